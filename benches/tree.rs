@@ -37,7 +37,7 @@ const FRESH: usize = 2_000;
 /// is then rounded up to a multiple of 16.
 struct Counting;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
@@ -46,13 +46,13 @@ fn cost(layout: Layout) -> usize {
 // SAFETY: this allocator only counts bytes. It forwards every call unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(cost(layout), Ordering::Relaxed);
+        ALLOCATED.fetch_add(cost(layout), Ordering::Relaxed);
         // SAFETY: `System.alloc` has the same requirements as this method, and the caller guarantees them.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        HELD.fetch_sub(cost(layout), Ordering::Relaxed);
+        ALLOCATED.fetch_sub(cost(layout), Ordering::Relaxed);
         // SAFETY: as the caller promises.
         unsafe { System.dealloc(block, layout) }
     }
@@ -221,12 +221,12 @@ impl<S: Store> Bench<S> {
     fn new(n: usize) -> Self {
         let keys = shuffled(0..n, 1);
         let fresh = shuffled(n..n + FRESH, 2);
-        let before = HELD.load(Ordering::Relaxed);
+        let before = ALLOCATED.load(Ordering::Relaxed);
         let mut store = S::new();
         for key in &keys {
             store.create(key);
         }
-        let bytes = (HELD.load(Ordering::Relaxed) - before) / n - path(0).len() - DATA_LEN;
+        let bytes = (ALLOCATED.load(Ordering::Relaxed) - before) / n - path(0).len() - DATA_LEN;
         // Request the keys in a different order than they were created in.
         Self { store, bytes, keys: shuffled(0..n, 3), fresh, next: 0 }
     }
@@ -268,26 +268,26 @@ impl<S: Store> Bench<S> {
     }
 
     /// Returns the average time of each operation in nanoseconds, in the order get, set, create, delete.
-    fn round(&mut self, times: usize) -> [f64; 4] {
+    fn measure(&mut self, times: usize) -> [f64; 4] {
         let (get, set) = (self.gets(times), self.sets(times));
         let [create, delete] = self.creates_and_deletes(times);
         [get, set, create, delete].map(|time| time.as_secs_f64() * 1e9 / times as f64)
     }
 }
 
-fn table(rounds: usize, times: usize) {
+fn table(runs: usize, times: usize) {
     println!(
-        "{:>8} {:>7} {:>12} {:>12} {:>7}   (medians of {rounds} turns)",
+        "{:>8} {:>7} {:>12} {:>12} {:>7}   (medians of {runs} runs)",
         "znodes", "", "HashMap", "versioned", "ratio"
     );
     for n in SIZES {
         let (mut plain, mut versioned) = (Bench::<Plain>::new(n), Bench::<Versioned>::new(n));
         let mut samples: [[Vec<f64>; 4]; 2] = Default::default();
-        for _ in 0..rounds {
-            for (op, time) in plain.round(times).into_iter().enumerate() {
+        for _ in 0..runs {
+            for (op, time) in plain.measure(times).into_iter().enumerate() {
                 samples[0][op].push(time);
             }
-            for (op, time) in versioned.round(times).into_iter().enumerate() {
+            for (op, time) in versioned.measure(times).into_iter().enumerate() {
                 samples[1][op].push(time);
             }
         }

@@ -16,9 +16,9 @@ use parts::zab::{Ensemble, record};
 fn main() {
     for batch in [1, 32] {
         let mut ensemble = Ensemble::new();
-        let rounds = 100;
-        (0..rounds).for_each(|_| ensemble.commit(batch));
-        let proposals = (rounds * batch) as f64;
+        let iterations = 100;
+        (0..iterations).for_each(|_| ensemble.commit(batch));
+        let proposals = (iterations * batch) as f64;
         let (packets, bytes) = (ensemble.traffic.packets as f64, ensemble.traffic.bytes as f64);
         println!(
             "zab: {batch} proposals at a time: {:.2} packets and {:.0} bytes a proposal, all links together \

@@ -13,18 +13,18 @@ use zoo_core::tree::map::{Entry, Heap, Map, hash_str};
 
 struct Counting;
 
-static HELD: AtomicIsize = AtomicIsize::new(0);
+static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
 
 // SAFETY: this allocator only counts bytes, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(layout.size() as isize, Ordering::SeqCst);
+        ALLOCATED.fetch_add(layout.size() as isize, Ordering::SeqCst);
         // SAFETY: as the caller promises.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size() as isize, Ordering::SeqCst);
+        ALLOCATED.fetch_sub(layout.size() as isize, Ordering::SeqCst);
         // SAFETY: the caller guarantees that `block` came from this allocator with this `layout`. This allocator gets
         // all its blocks from `System`.
         unsafe { System.dealloc(block, layout) }
@@ -81,8 +81,8 @@ fn edit_with_versions_alive(pins_go_first: bool) {
             heap.reclaim();
         }
     }
-    let held = HELD.load(Ordering::SeqCst);
-    assert!(held > (map.len() * 100) as isize, "{held} bytes for {} files", map.len());
+    let allocated = ALLOCATED.load(Ordering::SeqCst);
+    assert!(allocated > (map.len() * 100) as isize, "{allocated} bytes for {} files", map.len());
     map.clear(&mut heap);
     if pins_go_first {
         drop(pins);
@@ -99,9 +99,9 @@ fn all_memory_is_freed() {
     // Warm up, so that the permanent allocations of the test harness and the threads are not counted.
     edit_with_versions_alive(false);
     for pins_go_first in [true, false] {
-        let before = HELD.load(Ordering::SeqCst);
+        let before = ALLOCATED.load(Ordering::SeqCst);
         edit_with_versions_alive(pins_go_first);
-        let after = HELD.load(Ordering::SeqCst);
+        let after = ALLOCATED.load(Ordering::SeqCst);
         // Allow a small difference, because the test harness may allocate to print a line meanwhile.
         assert!((after - before).abs() < 4096, "{} bytes are left", after - before);
     }

@@ -186,14 +186,14 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
         executor::spawn_local(async move {
             let mut last = Instant::now();
             let mut batch = Vec::new();
-            for round in 0.. {
-                if stopped.load(Ordering::Relaxed) || ping.send(round).await.is_err() {
+            for iteration in 0.. {
+                if stopped.load(Ordering::Relaxed) || ping.send(iteration).await.is_err() {
                     return;
                 }
                 if ponged.recv_many(&mut batch, 4).await.is_err() {
                     return;
                 }
-                assert_eq!(batch.pop(), Some(round));
+                assert_eq!(batch.pop(), Some(iteration));
                 assert!(batch.is_empty());
                 progress.note(1, &mut last);
             }
@@ -472,7 +472,7 @@ fn shutdown_under_load_closes_everything() {
     join(stop, executors);
     let before = (descriptors(), sockets());
 
-    for round in 0..3 {
+    for iteration in 0..3 {
         let listener = listen();
         let addr = listener.local_addr();
         let (stop, executors) = start_shards(listener, &bare());
@@ -515,7 +515,7 @@ fn shutdown_under_load_closes_everything() {
             client.join().expect("no panic");
         }
         println!(
-            "shutdown {round} under load: {} answers, executors ended {ended:.1?} later",
+            "shutdown {iteration} under load: {} answers, executors ended {ended:.1?} later",
             served.load(Ordering::Relaxed)
         );
     }
@@ -706,13 +706,13 @@ fn a_lone_durable_write_is_measured() {
     use zoo_core::storage::disk::{BlockBuf, Disk, FileId, Operation};
     use zoo_runtime::rt::ring::{self, Ring};
 
-    const ROUNDS: usize = 300;
+    const ITERATIONS: usize = 300;
     const BLOCK: usize = 4096;
 
-    fn write(disk: &mut Ring, file: FileId, round: usize) {
+    fn write(disk: &mut Ring, file: FileId, iteration: usize) {
         let operation =
-            Operation::Write { offset: (round * BLOCK) as u64, block: BlockBuf::zeroed(BLOCK), durable: true };
-        disk.submit(file, operation, round as u64).expect("submitted");
+            Operation::Write { offset: (iteration * BLOCK) as u64, block: BlockBuf::zeroed(BLOCK), durable: true };
+        disk.submit(file, operation, iteration as u64).expect("submitted");
     }
     fn median(mut times: Vec<Duration>) -> Duration {
         times.sort_unstable();
@@ -722,14 +722,14 @@ fn a_lone_durable_write_is_measured() {
     let _alone = alone();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let mut disk = Ring::open(folder.path(), &ring::Options::default()).expect("opens");
-    let file = disk.create("log", (ROUNDS * BLOCK) as u64).expect("created");
+    let file = disk.create("log", (ITERATIONS * BLOCK) as u64).expect("created");
     // The first pass only fills the file. The second pass measures writes that this thread submits itself, without a
     // log thread.
     let mut alone_times = Vec::new();
     for pass in 0..2 {
-        for round in 0..ROUNDS {
+        for iteration in 0..ITERATIONS {
             let started = Instant::now();
-            write(&mut disk, file, round);
+            write(&mut disk, file, iteration);
             let mut done = Vec::new();
             while done.is_empty() {
                 disk.wait(true, &mut done).expect("waits");
@@ -746,8 +746,8 @@ fn a_lone_durable_write_is_measured() {
     let log = limits::spawn_thread("log", None, move || {
         let (mut batch, mut done) = (Vec::new(), Vec::new());
         while work.try_recv_many(&mut batch, 16).is_ok() {
-            for round in batch.drain(..) {
-                write(&mut disk, file, round);
+            for iteration in batch.drain(..) {
+                write(&mut disk, file, iteration);
             }
             disk.wait(true, &mut done).expect("waits");
             for completion in done.drain(..) {
@@ -760,12 +760,12 @@ fn a_lone_durable_write_is_measured() {
     let alone_time = median(alone_times);
     start("writes", Options::default(), move || async move {
         let (mut times, mut batch) = (Vec::new(), Vec::new());
-        for round in 0..ROUNDS {
+        for iteration in 0..ITERATIONS {
             let started = Instant::now();
-            to_log.send(round).await.expect("the log thread is alive");
+            to_log.send(iteration).await.expect("the log thread is alive");
             answers.recv_many(&mut batch, 16).await.expect("the log thread is alive");
             times.push(started.elapsed());
-            assert_eq!(std::mem::take(&mut batch), [round]);
+            assert_eq!(std::mem::take(&mut batch), [iteration]);
         }
         println!(
             "a lone durable write: {:.1?} by the log thread, {:.1?} through two inboxes",
@@ -780,7 +780,7 @@ fn a_lone_durable_write_is_measured() {
 
 #[test]
 fn a_wake_up_between_executors_is_measured() {
-    const ROUNDS: usize = 5_000;
+    const ITERATIONS: usize = 5_000;
     let _alone = alone();
     let (ping, mut pinged) = inbox::channel::<Instant>(4);
     let (pong, mut ponged) = inbox::channel::<()>(4);
@@ -798,13 +798,13 @@ fn a_wake_up_between_executors_is_measured() {
         println!("a hop between idle executors: p50 {:.1?}, p99 {:.1?}, p99.9 {:.1?}", at(500), at(990), at(999));
     });
     let a = start("wake-a", Options::default(), move || async move {
-        let rounds = Rc::new(Cell::new(0));
+        let iterations = Rc::new(Cell::new(0));
         let mut batch = Vec::new();
-        while rounds.get() < ROUNDS {
+        while iterations.get() < ITERATIONS {
             ping.send(Instant::now()).await.expect("B is alive");
             assert_eq!(ponged.recv_many(&mut batch, 4).await, Ok(1));
             batch.clear();
-            rounds.set(rounds.get() + 1);
+            iterations.set(iterations.get() + 1);
         }
     });
     a.join().expect("no panic");

@@ -22,7 +22,7 @@ const VERSIONS_ALIVE: usize = 4;
 /// its total size is rounded up to a multiple of 16.
 struct Counting;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
@@ -31,13 +31,13 @@ fn cost(layout: Layout) -> usize {
 // SAFETY: this allocator forwards every call to the system allocator. Apart from that, it only counts bytes.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(cost(layout), Ordering::Relaxed);
+        ALLOCATED.fetch_add(cost(layout), Ordering::Relaxed);
         // SAFETY: as the caller promises.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        HELD.fetch_sub(cost(layout), Ordering::Relaxed);
+        ALLOCATED.fetch_sub(cost(layout), Ordering::Relaxed);
         // SAFETY: the caller guarantees that `block` came from this allocator with this `layout`. This allocator gets
         // all its blocks from `System`.
         unsafe { System.dealloc(block, layout) }
@@ -68,7 +68,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     for parent in 0..ZNODES / siblings {
         create(&mut tree, 1, &format!("/parent{parent}"));
     }
-    let before = HELD.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed);
     let mut payload = 0;
     let mut versions = VecDeque::new();
     for n in 0..ZNODES {
@@ -84,7 +84,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     }
     drop(versions);
     assert!(tree.reclaim(usize::MAX));
-    (HELD.load(Ordering::Relaxed) - before - payload) / ZNODES
+    (ALLOCATED.load(Ordering::Relaxed) - before - payload) / ZNODES
 }
 
 #[test]

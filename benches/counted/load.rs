@@ -107,11 +107,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads `count` responses. Fails if a response has an error code other than `OK` or `may`.
-    fn answers(&mut self, count: usize, may: ErrorCode) -> io::Result<()> {
+    /// Reads `count` responses. Fails if a response has an error code other than `OK` or `tolerated`.
+    fn answers(&mut self, count: usize, tolerated: ErrorCode) -> io::Result<()> {
         self.frames(count, |frame| {
             let header = ReplyHeader::decode(&mut Reader::new(frame)).map_err(io::Error::other)?;
-            if header.err == ErrorCode::OK || header.err == may {
+            if header.err == ErrorCode::OK || header.err == tolerated {
                 Ok(())
             } else {
                 Err(io::Error::other(format!("an answer with error {}", header.err.0)))

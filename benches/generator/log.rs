@@ -42,12 +42,12 @@ impl Log {
     /// caller. The log thread ends when the closure is dropped.
     pub(crate) fn apart(mut self) -> io::Result<impl FnMut() -> io::Result<()> + Send> {
         let (ask, asked) = mpsc::channel::<()>();
-        let (tell, told) = mpsc::channel();
-        spawn_thread("log", None, move || while asked.recv().is_ok() && tell.send(self.append()).is_ok() {})?;
+        let (results_in, results) = mpsc::channel();
+        spawn_thread("log", None, move || while asked.recv().is_ok() && results_in.send(self.append()).is_ok() {})?;
         let has_ended = |_| io::Error::other("the log's thread has ended");
         Ok(move || {
             ask.send(()).map_err(|_| has_ended(mpsc::RecvError))?;
-            told.recv().map_err(has_ended)?
+            results.recv().map_err(has_ended)?
         })
     }
 }

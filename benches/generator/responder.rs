@@ -42,14 +42,14 @@ pub(crate) struct Character {
     /// Answers every n-th request with another key's data.
     pub(crate) wrong_each: u64,
     /// Answers the n-th request with the wrong xid: the request's xid plus one.
-    pub(crate) out_of_turn_at: u64,
+    pub(crate) out_of_order_at: u64,
     /// Closes the connection instead of answering the n-th request.
     pub(crate) close_at: u64,
 }
 
 impl Default for Character {
     fn default() -> Self {
-        Self { data_len: 100, pause: None, error_each: 0, wrong_each: 0, out_of_turn_at: 0, close_at: 0 }
+        Self { data_len: 100, pause: None, error_each: 0, wrong_each: 0, out_of_order_at: 0, close_at: 0 }
     }
 }
 
@@ -321,21 +321,21 @@ impl Replies {
             self.began = Some(Instant::now());
         }
         let character = &self.character;
-        let is_turn = |each: u64| each != 0 && self.requests.is_multiple_of(each);
+        let is_due = |each: u64| each != 0 && self.requests.is_multiple_of(each);
         if self.requests == character.close_at {
             return false;
         }
-        if is_turn(character.error_each) {
+        if is_due(character.error_each) {
             put_header_reply(out, Xid(xid), Zxid(1), ErrorCode::NODE_EXISTS);
             return true;
         }
         let start = out.len();
         out.extend_from_slice(&self.data);
-        let xid = if self.requests == character.out_of_turn_at { xid + 1 } else { xid };
+        let xid = if self.requests == character.out_of_order_at { xid + 1 } else { xid };
         out[start + 4..start + 8].copy_from_slice(&xid.to_be_bytes());
         // Copy the path's last digits, which precede the watch flag, to the start of the data.
         let digits = body.len() - 1 - DIGITS;
-        if character.data_len >= DIGITS && !is_turn(character.wrong_each) {
+        if character.data_len >= DIGITS && !is_due(character.wrong_each) {
             out[start + 24..start + 24 + DIGITS].copy_from_slice(&body[digits..digits + DIGITS]);
         } else if character.data_len >= DIGITS {
             out[start + 24..start + 24 + DIGITS].copy_from_slice(b"999999999");

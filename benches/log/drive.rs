@@ -159,7 +159,7 @@ impl Log {
             match report {
                 Report::Durable { through, .. } => self.under_way.retain(|&last| last > through),
                 Report::SnapshotDone(_) => self.snapshots_done += 1,
-                Report::Room { full, .. } => assert!(!full, "the disk is full"),
+                Report::Space { full, .. } => assert!(!full, "the disk is full"),
                 Report::SnapshotFailed { error, .. } | Report::Failed(error) => panic!("the log failed: {error}"),
                 _ => {}
             }
@@ -288,16 +288,16 @@ pub(crate) fn measure(log: &mut Log, plan: Plan) -> Measured {
     let mut gaps = Vec::with_capacity(1 << 16);
     let mut took = Duration::ZERO;
     let mut last = Instant::now();
-    let mut round = 0;
-    while took < time && round < frames_max || round <= warm_up {
+    let mut iteration = 0;
+    while took < time && iteration < frames_max || iteration <= warm_up {
         if let Some(len) = snapshots
-            && round >= warm_up
+            && iteration >= warm_up
             && !log.is_snapshotting()
         {
             log.start_snapshot(len);
         }
         let before = log.pending();
-        let mut handed_over = 0;
+        let mut submitted = 0;
         if before <= ahead {
             let start = Instant::now();
             let batch = log.batch_of_frame(frame_len);
@@ -305,20 +305,20 @@ pub(crate) fn measure(log: &mut Log, plan: Plan) -> Measured {
                 last += start.elapsed();
             }
             log.append(batch);
-            handed_over = 1;
+            submitted = 1;
         } else {
             log.wait();
         }
-        for _ in log.pending()..before + handed_over {
+        for _ in log.pending()..before + submitted {
             let now = Instant::now();
             let gap = now - last;
             last = now;
-            round += 1;
-            if round > warm_up {
+            iteration += 1;
+            if iteration > warm_up {
                 gaps.push(gap);
                 took += gap;
             }
-            if frame_len * round % (256 << 20) < frame_len {
+            if frame_len * iteration % (256 << 20) < frame_len {
                 log.remove_old();
                 last = Instant::now();
             }

@@ -3,7 +3,7 @@
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::pipeline::auth;
-use zoo_core::pipeline::read::{Asker, answer};
+use zoo_core::pipeline::read::{Requester, answer};
 use zoo_core::random::Random;
 use zoo_core::tree::Version;
 use zoo_core::watch::{Tables, WatchKind, WatchTable, Watcher};
@@ -57,9 +57,10 @@ impl Reads {
             self.out.clear();
         }
         let before = self.out.len();
-        let asker = Asker { watcher: Watcher(1), session: SessionId(1), identities: &[], list_bytes_max: usize::MAX };
+        let requester =
+            Requester { watcher: Watcher(1), session: SessionId(1), identities: &[], list_bytes_max: usize::MAX };
         let (watches, out) = (&mut self.watches, &mut self.out);
-        let err = answer(&self.version, &self.options, watches, &asker, header.xid, header.op, reader.rest(), out);
+        let err = answer(&self.version, &self.options, watches, &requester, header.xid, header.op, reader.rest(), out);
         assert_eq!(err, ErrorCode::OK, "a request was refused");
         self.at += 4 + len;
         self.out.len() - before
@@ -129,12 +130,12 @@ impl Watches {
         if self.out.len() > OUT_LEN {
             self.out.clear();
         }
-        let (path, out, mut heard) = (&*self.paths[at], &mut self.out, 0);
+        let (path, out, mut events) = (&*self.paths[at], &mut self.out, 0);
         self.table.fire(EventType::NodeDataChanged, path, Tables::Data, |_| {
             put_event_frame(out, EventType::NodeDataChanged, path, Zxid(7));
-            heard += 1;
+            events += 1;
         });
-        heard
+        events
     }
 
     /// Behaves like a real client: fires the event, and sets the watch again if it was one-shot.

@@ -67,7 +67,7 @@ impl Writes {
         };
         writes.step();
         let connect = Connect::new_session(CONNECTION, 30_000);
-        writes.told(ShardBatch { bodies: Vec::new(), items: vec![ShardItem::Connect(connect)] });
+        writes.submit(ShardBatch { bodies: Vec::new(), items: vec![ShardItem::Connect(connect)] });
         assert_ne!(writes.session, SessionId::NONE, "no session was opened");
         writes
     }
@@ -105,19 +105,19 @@ impl Writes {
                 identities: NOBODY.with(Clone::clone),
                 body: start..batch.bodies.len(),
                 after_read: false,
-                handed: Instant::default(),
+                enqueued_at: Instant::default(),
             }));
             rest = behind;
         }
         let count = batch.items.len();
         self.answered = 0;
-        self.told(batch);
+        self.submit(batch);
         assert_eq!(self.answered, count, "answers are missing");
     }
 
-    fn told(&mut self, batch: ShardBatch) {
+    fn submit(&mut self, batch: ShardBatch) {
         self.replica.handle(now(), Event::Shard(batch));
-        self.replica.settle(now());
+        self.replica.end_turn(now());
         self.step();
     }
 
@@ -143,10 +143,10 @@ impl Writes {
             self.core.confirm(&mut self.disk);
             while let Some(report) = self.core.poll_report() {
                 idle = false;
-                assert!(matches!(report, Report::Durable { .. } | Report::Room { .. }), "the log reported {report:?}");
+                assert!(matches!(report, Report::Durable { .. } | Report::Space { .. }), "the log reported {report:?}");
                 self.replica.handle(now(), Event::Log(report));
             }
-            self.replica.settle(now());
+            self.replica.end_turn(now());
             if idle {
                 return;
             }
@@ -155,7 +155,7 @@ impl Writes {
 
     fn published(&mut self, message: ToShard) {
         let ToShard::Published(published) = message else { return };
-        for reply in published.segments.iter().flat_map(|segment| &segment.replies[0]) {
+        for reply in published.sub_batches.iter().flat_map(|sub_batch| &sub_batch.replies[0]) {
             match reply.kind {
                 ReplyKind::Opened { session, .. } => self.session = session,
                 ReplyKind::Answer(_) => self.answered += 1,

@@ -51,7 +51,7 @@ def test_force_https(start_admin):
     output = status(*addresses, options=["--cacert", store("ca.pem")])
     assert output["verdict"] == "healthy", output
     assert all("--tls" in one["reason"] for one in status(*addresses)["servers"]), status(*addresses)
-    assert status(*addresses, options=["--cacert", store("stranger.pem")])["reason"] == "no server responds"
+    assert status(*addresses, options=["--cacert", store("untrusted.pem")])["reason"] == "no server responds"
 
 
 def test_port_unification(start_admin):
@@ -68,7 +68,7 @@ def test_client_certificates(start_admin):
     server = start_admin(STORES | {"admin.forceHttps": "true", "admin.needClientAuth": "true"})
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
         assert fetch(server, LIVE, tls=client_context("client.pem", version)).status == 200
-        for certificate in (None, "stranger.pem", "client_expired.pem"):
+        for certificate in (None, "untrusted.pem", "client_expired.pem"):
             assert is_rejected(server, client_context(certificate, version)), (certificate, version)
     trust = ["--cacert", store("ca.pem")]
     assert status(admin_address(server), options=trust)["verdict"] == "unavailable"

@@ -104,7 +104,7 @@ fn errors_fail_the_run_and_have_names() {
 
 #[test]
 fn an_out_of_order_response_closes_its_connection() {
-    let ran = against(Character { out_of_turn_at: 500, ..Character::default() }, &[]);
+    let ran = against(Character { out_of_order_at: 500, ..Character::default() }, &[]);
     assert_eq!((ran.code, number(&ran.run["wrong"])), (Some(1), 1.0), "{}", ran.stdout);
     assert!(ran.stdout.contains("response out of order"), "{}", ran.stdout);
 }
@@ -161,7 +161,7 @@ fn an_unreachable_server_fails_the_run() {
 
 #[test]
 fn invalid_arguments_are_rejected() {
-    for (words, said) in [
+    for (words, message) in [
         (&["get", "--rate", "0"][..], "requests per second"),
         (&["nonsense"][..], "possible values"),
         (&["get", "--root", "bench"][..], "--root"),
@@ -175,7 +175,7 @@ fn invalid_arguments_are_rejected() {
     ] {
         let ran = bench(words);
         assert_eq!(ran.code, Some(2), "{words:?}: {}", ran.stderr);
-        assert!(ran.stderr.contains(said), "{words:?}: {}", ran.stderr);
+        assert!(ran.stderr.contains(message), "{words:?}: {}", ran.stderr);
     }
 }
 

@@ -79,12 +79,12 @@ impl Running {
 
     /// Waits for the server to exit. Returns the exit code and the log output.
     fn ended(mut self) -> (Option<i32>, String) {
-        let told = Instant::now();
+        let signaled_at = Instant::now();
         let status = loop {
             if let Some(status) = self.child.try_wait().expect("waited") {
                 break status;
             }
-            assert!(told.elapsed() < PATIENCE, "the server does not exit");
+            assert!(signaled_at.elapsed() < PATIENCE, "the server does not exit");
             std::thread::sleep(Duration::from_millis(1));
         };
         let mut stderr = String::new();

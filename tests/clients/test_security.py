@@ -196,12 +196,12 @@ def test_tls_stores_and_versions(kind, tls_server, keys, trust):
 def test_tls_refused(tls_server):
     """A missing, untrusted or unrequested client certificate, and the enabled TLS versions."""
     server = tls_server()
-    for certificate in [None, "stranger.pem", "client_leaf.pem", "client_expired.pem"]:
+    for certificate in [None, "untrusted.pem", "client_leaf.pem", "client_expired.pem"]:
         assert_rejected(server, certificate)
     connect(server, "client_middle.pem")
     server = tls_server({"ssl.clientAuth": "want"})
     assert schemes(connect(server, None)) == ["ip"]
-    assert_rejected(server, "stranger.pem")
+    assert_rejected(server, "untrusted.pem")
     server = tls_server({"ssl.clientAuth": "none", "ssl.enabledProtocols": "TLSv1.2"})
     connect(server, None, TLS_1_2)
     assert_rejected(server, None, TLS_1_3)
@@ -397,7 +397,7 @@ def test_tls_shell(tls_server, tmp_path):
     assert said == (0, "x" * 100_000 + "\n", ""), (said[0], said[1][:100], said[2])
     for words, complaint in [
         (["--cacert", store("ca.pem"), "-server", address], "the server requires a client certificate"),
-        (["--cacert", store("stranger.pem"), "-server", address], "the server's certificate is not trusted"),
+        (["--cacert", store("untrusted.pem"), "-server", address], "the server's certificate is not trusted"),
         (["-server", address], "or expect TLS on this port"),
         ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
     ]:

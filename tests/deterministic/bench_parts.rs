@@ -12,13 +12,13 @@ use zoo_core::watch::WatchKind;
 use zoo_core::wire::op::OpCode;
 
 const ZNODES: usize = 2_000;
-const TURNS: usize = 100;
+const ITERATIONS: usize = 100;
 
 #[test]
 fn reads_are_answered() {
     for op in [OpCode::GET_DATA, OpCode::EXISTS] {
-        let mut reads = Reads::new(op, ZNODES, TURNS);
-        (0..TURNS).for_each(|_| assert!(reads.answer_one() > 0, "{op:?} has no answer"));
+        let mut reads = Reads::new(op, ZNODES, ITERATIONS);
+        (0..ITERATIONS).for_each(|_| assert!(reads.answer_one() > 0, "{op:?} has no answer"));
     }
 }
 
@@ -26,7 +26,7 @@ fn reads_are_answered() {
 fn watches_fire() {
     for kind in [WatchKind::Data, WatchKind::Persistent, WatchKind::PersistentRecursive] {
         let mut watches = Watches::new(kind, ZNODES, 1);
-        (0..TURNS).for_each(|_| watches.fire_and_renew());
+        (0..ITERATIONS).for_each(|_| watches.fire_and_renew());
         assert!(watches.fire(0) > 0, "{kind:?} did not fire");
     }
 }
@@ -35,7 +35,7 @@ fn watches_fire() {
 fn writes_are_committed() {
     for batch in [1, 32] {
         let mut writes = Writes::new(ZNODES);
-        for _ in 0..TURNS {
+        for _ in 0..ITERATIONS {
             let frames = writes.requests(batch);
             writes.commit(&frames);
         }
@@ -48,7 +48,7 @@ fn writes_are_committed() {
 fn proposals_are_committed() {
     for batch in [1, 32] {
         let mut ensemble = Ensemble::new();
-        (0..TURNS).for_each(|_| ensemble.commit(batch));
-        assert!(ensemble.traffic.packets >= (TURNS * batch) as u64, "{:?}", ensemble.traffic);
+        (0..ITERATIONS).for_each(|_| ensemble.commit(batch));
+        assert!(ensemble.traffic.packets >= (ITERATIONS * batch) as u64, "{:?}", ensemble.traffic);
     }
 }

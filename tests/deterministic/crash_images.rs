@@ -233,7 +233,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
     assert_eq!(recovered.tree.view().digest(), script.digests[end as usize], "{what}: the tree at {end}");
     assert_eq!(recovered.digest_mismatches.0, 0, "{what}");
     assert_eq!(recovered.sessions.len(), usize::from(end > 0), "{what}");
-    assert!(recovered.passed_over.is_empty(), "{what}: {:?}", recovered.passed_over);
+    assert!(recovered.skipped.is_empty(), "{what}: {:?}", recovered.skipped);
     if end % 4 == 0 {
         let beside = recover_with(image, 2).unwrap_or_else(|error| panic!("{what}, with threads: {error}"));
         assert_eq!(beside.log, recovered.log, "{what}, with threads");

@@ -209,7 +209,7 @@ impl Member {
                         keep_last(&mut self.promise.accepted);
                         keep_last(&mut self.promise.current);
                     }
-                    Report::Room { .. }
+                    Report::Space { .. }
                     | Report::SnapshotDone(_)
                     | Report::Purged { .. }
                     | Report::Kept { .. }
@@ -351,18 +351,18 @@ fn play(disk: &SimDisk) -> Member {
 fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}\n{:?}", image.files().keys()));
     let found = (recovered.log.tail.end.zxid, recovered.tree.view().digest());
-    assert!(recovered.passed_over.is_empty(), "{what}: {:?}", recovered.passed_over);
+    assert!(recovered.skipped.is_empty(), "{what}: {:?}", recovered.skipped);
     assert_eq!(recovered.digest_mismatches.0, 0, "{what}");
     let fits = promise.histories.iter().find_map(|(history, least)| {
-        let held = history.through(found.0);
-        (held.end() == found && found.0 >= *least).then_some(held)
+        let survived = history.through(found.0);
+        (survived.end() == found && found.0 >= *least).then_some(survived)
     });
-    let Some(held) = fits else {
+    let Some(survived) = fits else {
         let ends: Vec<_> = promise.histories.iter().map(|(history, least)| (history.end(), least)).collect();
         panic!("{what}: found {found:?}; promised {ends:?}");
     };
     let bytes: Vec<(Zxid, &[u8])> = recovered.history.iter().map(|(zxid, bytes)| (*zxid, &bytes[..])).collect();
-    let expected: Vec<(Zxid, &[u8])> = held.records.iter().map(|record| (record.zxid, &record.bytes[..])).collect();
+    let expected: Vec<(Zxid, &[u8])> = survived.records.iter().map(|record| (record.zxid, &record.bytes[..])).collect();
     assert!(expected.ends_with(&bytes), "{what}: the last records");
     // If a snapshot exists, the log before it may have been purged. The recovered history then has no minimum length.
     let files = image.files();
@@ -372,12 +372,12 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let Epochs { accepted, current, .. } = recovered.epochs;
     let is_promised = promise.accepted.contains(&accepted) && promise.current.contains(&current);
     assert!(is_promised, "{what}: {:?}", recovered.epochs);
-    held
+    survived
 }
 
 /// Checks that the log in a crash image is still usable. Opens the log, appends records, truncates the log or installs
 /// a snapshot, and then appends again.
-fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
+fn resume(image: &SimDisk, survived: &History, seed: u64, what: &str) {
     let epochs = recover(image).expect("it was recovered before").epochs;
     let (accepted, current) = (BTreeSet::from([epochs.accepted]), BTreeSet::from([epochs.current]));
     let tree = Tree::new(tree::Options::default());
@@ -385,14 +385,14 @@ fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
         disk: image.clone(),
         core: None,
         tree,
-        history: held.clone(),
-        promise: Promise { histories: vec![(held.clone(), held.end().0)], accepted, current },
+        history: survived.clone(),
+        promise: Promise { histories: vec![(survived.clone(), survived.end().0)], accepted, current },
         failed: false,
         cuts: 0,
         installs: 0,
     };
     member.open();
-    let start = held.end().0;
+    let start = survived.end().0;
     member.epochs(Some(21), None);
     member.append(20, 2);
     member.work((seed % 4) as usize);
@@ -437,13 +437,13 @@ fn truncations_and_snapshot_installs_survive_a_power_cut_at_every_operation() {
         for seed in 0..IMAGES {
             let what = format!("power cut before operation {operations} ({at}), image {seed}");
             let image = disk.crash_image(seed);
-            let held = check(&image, &promise, &what);
+            let survived = check(&image, &promise, &what);
             if let [(before, _), (behind, _)] = &promise.histories[..] {
-                either[0] += usize::from(held == before.through(held.end().0) && held != *behind);
-                either[1] += usize::from(held == *behind);
+                either[0] += usize::from(survived == before.through(survived.end().0) && survived != *behind);
+                either[1] += usize::from(survived == *behind);
             }
-            assert_eq!(check(&image, &promise, &what), held, "{what}: reading changes nothing");
-            go_on(&image, &held, seed, &what);
+            assert_eq!(check(&image, &promise, &what), survived, "{what}: reading changes nothing");
+            resume(&image, &survived, seed, &what);
             images += 1;
         }
     }

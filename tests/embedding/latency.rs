@@ -9,23 +9,23 @@ use zoo_server::{Ensemble, ZookeeperServer};
 /// The timeout for results that arrive asynchronously.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-type Told = BTreeMap<String, String>;
+type Metrics = BTreeMap<String, String>;
 
-fn number(told: &Told, name: &str) -> u64 {
-    let value = told.get(name).unwrap_or_else(|| panic!("no {name}"));
+fn number(metrics: &Metrics, name: &str) -> u64 {
+    let value = metrics.get(name).unwrap_or_else(|| panic!("no {name}"));
     value.parse().unwrap_or_else(|_| panic!("{name} is {value}"))
 }
 
-/// How much the metric `name` has grown from `before` to `told`. A metric that is missing from `before` counts as 0,
+/// How much the metric `name` has grown from `before` to `metrics`. A metric that is missing from `before` counts as 0,
 /// because an operation has no metrics until it is first requested.
-fn since(told: &Told, before: &Told, name: &str) -> u64 {
-    number(told, name) - before.get(name).map_or(0, |_| number(before, name))
+fn since(metrics: &Metrics, before: &Metrics, name: &str) -> u64 {
+    number(metrics, name) - before.get(name).map_or(0, |_| number(before, name))
 }
 
-/// Asserts that `told` contains all `mntr` keys that Apache reports in every role.
-fn assert_has_apaches_names(told: &Told) {
+/// Asserts that `metrics` contains all `mntr` keys that Apache reports in every role.
+fn assert_has_apaches_names(metrics: &Metrics) {
     let names = include_str!("../../src/runtime/admin/answer/apache_mntr_keys.txt").lines();
-    let missing: Vec<_> = names.filter(|name| !told.contains_key(*name)).collect();
+    let missing: Vec<_> = names.filter(|name| !metrics.contains_key(*name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
@@ -36,14 +36,14 @@ fn set_quota(server: &ZookeeperServer, path: &str, limits: &str) {
 }
 
 /// Polls a server's metrics until `is_there` holds, and returns them.
-fn once(server: &ZookeeperServer, what: &str, is_there: impl Fn(&Told) -> bool) -> Told {
+fn once(server: &ZookeeperServer, what: &str, is_there: impl Fn(&Metrics) -> bool) -> Metrics {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let told = server.monitor().expect("a server that runs");
-        if !told.is_empty() && is_there(&told) {
-            return told;
+        let metrics = server.monitor().expect("a server that runs");
+        if !metrics.is_empty() && is_there(&metrics) {
+            return metrics;
         }
-        assert!(Instant::now() < deadline, "timed out waiting until: {what}\n{told:#?}");
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}\n{metrics:#?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -60,17 +60,17 @@ fn a_standalone_server_syncs_once_per_write_of_a_synchronous_client() {
     assert!(server.set("/a", b"x", 1).is_err(), "a stale writer");
     // Each of these is one transaction: opening the session, the create, each set, and the rejected write.
     let writes = 1 + 1 + SETS + 1;
-    let told = server.monitor().expect("it runs");
-    assert_eq!(number(&told, "zk_stage_sync_cnt"), writes, "one sync per sequential write");
-    assert_eq!(number(&told, "zk_cnt_fsynctime"), writes);
-    assert_eq!(number(&told, "zk_stage_queue_cnt"), writes);
-    assert_eq!(number(&told, "zk_stage_publish_cnt"), writes);
-    assert_eq!(number(&told, "zk_stage_answer_cnt"), writes + SETS);
-    assert_eq!(number(&told, "zk_op_setData_latency_cnt"), SETS + 1);
-    assert_eq!(number(&told, "zk_op_getData_latency_cnt"), SETS);
-    assert_eq!(number(&told, "zk_op_create2_latency_cnt"), 1);
-    assert_eq!(number(&told, "zk_stage_quorum_cnt"), 0);
-    assert_has_apaches_names(&told);
+    let metrics = server.monitor().expect("it runs");
+    assert_eq!(number(&metrics, "zk_stage_sync_cnt"), writes, "one sync per sequential write");
+    assert_eq!(number(&metrics, "zk_cnt_fsynctime"), writes);
+    assert_eq!(number(&metrics, "zk_stage_queue_cnt"), writes);
+    assert_eq!(number(&metrics, "zk_stage_publish_cnt"), writes);
+    assert_eq!(number(&metrics, "zk_stage_answer_cnt"), writes + SETS);
+    assert_eq!(number(&metrics, "zk_op_setData_latency_cnt"), SETS + 1);
+    assert_eq!(number(&metrics, "zk_op_getData_latency_cnt"), SETS);
+    assert_eq!(number(&metrics, "zk_op_create2_latency_cnt"), 1);
+    assert_eq!(number(&metrics, "zk_stage_quorum_cnt"), 0);
+    assert_has_apaches_names(&metrics);
     for (name, value) in [
         ("zk_cnt_a_read_per_namespace", SETS),
         ("zk_sum_a_read_per_namespace", SETS * (2 + 1 + 68)),
@@ -87,7 +87,7 @@ fn a_standalone_server_syncs_once_per_write_of_a_synchronous_client() {
         ("zk_cnt_startup_snap_load_time", 1),
         ("zk_cnt_write_commitproc_time_ms", 0),
     ] {
-        assert_eq!(number(&told, name), value, "{name}");
+        assert_eq!(number(&metrics, name), value, "{name}");
     }
     server.stop();
     server.start().expect("restarts");
@@ -103,9 +103,9 @@ fn quotas_are_summed_by_namespace() {
     }
     set_quota(&server, "/a/x", "count=5,bytes=100");
     set_quota(&server, "/a/y", "count=5,bytes=200=;countHardLimit=7");
-    let told = server.monitor().expect("it runs");
+    let metrics = server.monitor().expect("it runs");
     for (name, value) in [("count_limit", 12), ("bytes_limit", 300), ("count_usage", 2), ("bytes_usage", 6)] {
-        assert_eq!(number(&told, &format!("zk_a_quota_{name}_per_namespace")), value, "{name}");
+        assert_eq!(number(&metrics, &format!("zk_a_quota_{name}_per_namespace")), value, "{name}");
     }
     server.stop();
 }
@@ -121,14 +121,18 @@ fn namespace_keys_are_bounded_and_parseable() {
     }
     server.get("/n1").expect("read");
     server.get("/n10").expect("read");
-    let told = server.monitor().expect("it runs");
+    let metrics = server.monitor().expect("it runs");
     for (suffix, lines) in [("_read_per_namespace", 5), ("_write_per_namespace", 5), ("_limit_per_namespace", 2)] {
-        assert_eq!(told.keys().filter(|name| name.ends_with(suffix)).count(), lines * (NAMESPACES_MAX + 1), "{suffix}");
+        assert_eq!(
+            metrics.keys().filter(|name| name.ends_with(suffix)).count(),
+            lines * (NAMESPACES_MAX + 1),
+            "{suffix}"
+        );
     }
-    assert_eq!(number(&told, "zk_cnt__other_read_per_namespace"), 4 + 3);
-    assert_eq!(number(&told, "zk__other_quota_count_limit_per_namespace"), 4 + 3);
-    assert_eq!(number(&told, "zk_cnt_n10_read_per_namespace"), 2, "n1 is only a prefix");
-    for name in told.keys() {
+    assert_eq!(number(&metrics, "zk_cnt__other_read_per_namespace"), 4 + 3);
+    assert_eq!(number(&metrics, "zk__other_quota_count_limit_per_namespace"), 4 + 3);
+    assert_eq!(number(&metrics, "zk_cnt_n10_read_per_namespace"), 2, "n1 is only a prefix");
+    for name in metrics.keys() {
         assert!(name.len() < 200 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'), "{name}");
     }
     server.stop();
@@ -142,11 +146,13 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     let follower = (leader + 1) % 3;
     // First wait until both followers are synchronized. A follower that joined late would receive the earlier writes
     // during its synchronization, and no metric counts those writes.
-    once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
+    once(ensemble.member(leader), "both follow", |metrics| number(metrics, "zk_synced_followers") == 2);
     // Before counting, wait until the setup is committed: the session password key, two sessions and two znodes.
     let has_committed = |count| {
-        move |told: &Told| {
-            ["zk_commit_count", "zk_cnt_proposal_ack_creation_latency"].iter().all(|name| number(told, name) == count)
+        move |metrics: &Metrics| {
+            ["zk_commit_count", "zk_cnt_proposal_ack_creation_latency"]
+                .iter()
+                .all(|name| number(metrics, name) == count)
         }
     };
     ensemble.member(leader).create("/of-leader", b"", 0).expect("made");
@@ -167,8 +173,8 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     let own = 1 + SETS;
     let all = 2 * own;
 
-    let of_leader = once(ensemble.member(leader), "its own log has all", |told| {
-        since(told, &leader_before, "zk_cnt_proposal_ack_creation_latency") >= all
+    let of_leader = once(ensemble.member(leader), "its own log has all", |metrics| {
+        since(metrics, &leader_before, "zk_cnt_proposal_ack_creation_latency") >= all
     });
     assert_eq!(since(&of_leader, &leader_before, "zk_stage_quorum_cnt"), all);
     assert_eq!(since(&of_leader, &leader_before, "zk_commit_count"), all);
@@ -179,8 +185,8 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     assert_eq!(since(&of_leader, &leader_before, "zk_stage_queue_cnt"), own, "only local clients count");
     assert_eq!(since(&of_leader, &leader_before, "zk_op_setData_latency_cnt"), SETS);
 
-    let of_follower = once(ensemble.member(follower), "all is applied", |told| {
-        since(told, &follower_before, "zk_cnt_commit_propagation_latency") >= all
+    let of_follower = once(ensemble.member(follower), "all is applied", |metrics| {
+        since(metrics, &follower_before, "zk_cnt_commit_propagation_latency") >= all
     });
     assert_eq!(since(&of_follower, &follower_before, "zk_cnt_proposal_latency"), all);
     assert_eq!(since(&of_follower, &follower_before, "zk_cnt_commit_propagation_latency"), all);
@@ -206,20 +212,21 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     assert_has_apaches_names(&of_follower);
     assert!(number(&of_leader, "zk_cnt_inflight_diff_count") + number(&of_leader, "zk_cnt_inflight_snap_count") >= 4);
     for name in ["learner_handler_qp_size", "learner_handler_qp_time_ms", "ack_latency"] {
-        let learners = |told: &Told| (1..=3).filter(|id| told.contains_key(&format!("zk_cnt_{id}_{name}"))).count();
-        once(ensemble.member(leader), name, |told| learners(told) == 2);
+        let learners =
+            |metrics: &Metrics| (1..=3).filter(|id| metrics.contains_key(&format!("zk_cnt_{id}_{name}"))).count();
+        once(ensemble.member(leader), name, |metrics| learners(metrics) == 2);
         assert_eq!(learners(&of_follower), 0, "{name}");
     }
-    once(ensemble.member(follower), "it acknowledges", |told| {
-        since(told, &follower_before, "zk_cnt_proposal_ack_creation_latency") >= all
+    once(ensemble.member(follower), "it acknowledges", |metrics| {
+        since(metrics, &follower_before, "zk_cnt_proposal_ack_creation_latency") >= all
     });
 
     // The other servers may commit a transaction before this server has synced it. So one sync may cover several
     // transactions.
-    for (told, before) in [(&of_leader, &leader_before), (&of_follower, &follower_before)] {
-        let syncs = since(told, before, "zk_stage_sync_cnt");
+    for (metrics, before) in [(&of_leader, &leader_before), (&of_follower, &follower_before)] {
+        let syncs = since(metrics, before, "zk_stage_sync_cnt");
         assert!((1..=all).contains(&syncs), "{syncs} syncs for {all} transactions");
-        assert_eq!(since(told, before, "zk_cnt_fsynctime"), syncs);
+        assert_eq!(since(metrics, before, "zk_cnt_fsynctime"), syncs);
     }
     ensemble.stop();
 }

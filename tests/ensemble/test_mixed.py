@@ -405,7 +405,7 @@ def test_replacement_by_apache(ensemble, load):
     for identity in ensemble.ids:
         client = connect(ensemble[identity])
         guessed = [other for other in ensemble.ids if is_guessed(ensemble, other, client.session)]
-        assert guessed == [], f"members that give the session of a client of {identity} to a stranger"
+        assert guessed == [], f"members that give the session of a client of {identity} to an attacker"
         client.end()
     replacement(ensemble, load, ["apache", "zoo"])
 

@@ -29,16 +29,16 @@ def test_watches_on_unreadable_znodes(server):
     owner = log_in(Client(server))
     create_private(owner, "/private", "/private/alice")
     paths = ["/private", "/private/alice"]
-    strangers = {(op, seen): Client(server) for op in (Op.SET_WATCHES, Op.SET_WATCHES2) for seen in (0, 1 << 40)}
-    for (op, seen), stranger in strangers.items():
+    attackers = {(op, seen): Client(server) for op in (Op.SET_WATCHES, Op.SET_WATCHES2) for seen in (0, 1 << 40)}
+    for (op, seen), attacker in attackers.items():
         persistent = {"persistent": paths, "recursive": paths} if op == Op.SET_WATCHES2 else {}
-        assert stranger.ask(op, set_watches_body(seen, paths, paths + ["/private/bob"], paths, **persistent)).err == OK
+        assert attacker.ask(op, set_watches_body(seen, paths, paths + ["/private/bob"], paths, **persistent)).err == OK
         for mode in (0, 1):
-            assert stranger.ask(Op.ADD_WATCH, string("/private") + i32(mode)).err == OK
+            assert attacker.ask(Op.ADD_WATCH, string("/private") + i32(mode)).err == OK
 
     def observed():
-        return {(*events(stranger), *(stranger.ask(Op.CHECK_WATCHES, string(path) + i32(kind)).err for path in paths for kind in (1, 2, 3)))
-                for stranger in (log_in(stranger, b"other:secret") for stranger in strangers.values())}
+        return {(*events(attacker), *(attacker.ask(Op.CHECK_WATCHES, string(path) + i32(kind)).err for path in paths for kind in (1, 2, 3)))
+                for attacker in (log_in(attacker, b"other:secret") for attacker in attackers.values())}
     assert observed() == {(0,) * 6}
     create_private(owner, "/private/bob", "/private/alice/key")
     assert owner.set("/private", b"new").err == owner.set("/private/alice", b"new").err == owner.delete("/private/bob") == OK

@@ -18,7 +18,7 @@ PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKE
 PROTOCOL = 0x10000
 SNAPSHOT_END = string("BenWasHere")
 UNNAMED = 77
-PATIENCE = 1.0              # how long a stranger waits for data that it should not get
+PATIENCE = 1.0              # how long a non-member waits for data that it should not get
 
 
 def packet(kind, zxid, data=None, identities=None):
@@ -109,28 +109,28 @@ def test_unknown_servers_that_do_not_read(members):
     members.check_memory(strike, 54, server=members.leader)
 
 
-def test_acknowledgements_of_a_stranger(members):
-    """With both followers stopped a stranger acknowledges every proposal: no write is confirmed without a quorum of members."""
+def test_acknowledgements_of_a_non_member(members):
+    """With both followers stopped a non-member acknowledges every proposal: no write is confirmed without a quorum of members."""
     client = Client(members.leader)
     client.create("/quorum")
-    strangers = [Learner(members, server, FOLLOWERINFO) for server in (UNNAMED, UNNAMED + 1)]
-    assert all(stranger.join() for stranger in strangers), "the leader has rejected an unknown server"
+    non_members = [Learner(members, server, FOLLOWERINFO) for server in (UNNAMED, UNNAMED + 1)]
+    assert all(non_member.join() for non_member in non_members), "the leader has rejected a non-member"
     followers = [follower.identity for follower in members.followers]
     with members.without_victims():
         members.ensemble.pause(*followers)
         try:
             client.push(Op.SET_DATA, set_data_body("/quorum", b"x", -1))
-            for stranger in strangers:
-                heard = stranger.read()
+            for non_member in non_members:
+                heard = non_member.read()
                 zxid = heard[1] if heard else 0
                 for ahead in range(3):
-                    stranger.socket.send(packet(ACK, zxid + ahead))
+                    non_member.socket.send(packet(ACK, zxid + ahead))
             answer = client.socket.receive(PATIENCE)
         finally:
             members.ensemble.resume(*followers)
         assert answer is SILENT, f"a write was answered while no other member could acknowledge it: {answer!r}"
-        for stranger in strangers:
-            stranger.close()
+        for non_member in non_members:
+            non_member.close()
         assert client.take().err == OK, "the write was not done when the followers were back"
 
 
@@ -153,7 +153,7 @@ def repeated(action):
 
 
 @pytest.mark.quiet
-def test_epochs_of_a_stranger(members):
+def test_epochs_of_a_non_member(members):
     """Learners promise the highest possible epochs, before and after a leader has a quorum: members keep a low epoch."""
     epochs = (0x7ffffffe, 0x7ffffffd, 0x10000000)
     ensemble = members.ensemble
@@ -185,7 +185,7 @@ def test_epochs_of_a_stranger(members):
             ensemble.spawn([members.leader.identity])
         leader = ensemble.wait_settled(seconds_max=20.0)
         epoch = int(ensemble[leader].ask("srvr").split("Zxid: 0x")[1].split()[0], 16) >> 32
-        assert epoch < 1 << 20, f"a stranger has raised the epoch to {epoch:#x}; there is none after {1 << 31:#x}"
+        assert epoch < 1 << 20, f"a non-member has raised the epoch to {epoch:#x}; there is none after {1 << 31:#x}"
 
 
 @contextlib.contextmanager
@@ -277,8 +277,8 @@ def test_garbage_at_the_ports_of_members(members):
 
 @pytest.mark.full
 @pytest.mark.quiet
-def test_votes_of_a_stranger(members):
-    """Votes for other leaders arrive with the ids of all members and of strangers, in every state: the leader stays, nobody waits."""
+def test_votes_of_a_non_member(members):
+    """Votes for other leaders arrive with the ids of all members and of non-members, in every state: the leader stays, nobody waits."""
     identities = [UNNAMED, *members.ensemble.ids]
 
     def strike():

@@ -68,11 +68,11 @@ def test_sessions_come_and_go(arena):
     arena.check_memory(lambda: arena.check_latency(strike, rounds=2), kept_mb=50)
 
 
-def take_over(owner, stranger, connect_anywhere):
-    """`stranger` knows the id of `owner`'s session and tries to close it. Each function in `connect_anywhere` connects
+def take_over(owner, attacker, connect_anywhere):
+    """`attacker` knows the id of `owner`'s session and tries to close it. Each function in `connect_anywhere` connects
     to one server."""
     assert owner.create("/lock", flags=1).err == OK, "no lock"
-    for session in (owner.session, stranger.session - 1):
+    for session in (owner.session, attacker.session - 1):
         for password in (session_password(session), bytes(16), b"", session_password(0)):
             for connect in connect_anywhere:
                 try:
@@ -80,8 +80,8 @@ def take_over(owner, stranger, connect_anywhere):
                 except (Refused, Gone):
                     continue
                 thief.end()
-                raise AssertionError("a stranger has taken over a session whose id it knew")
-    assert stranger.exists("/lock"), "the lock is gone"
+                raise AssertionError("an attacker has taken over a session whose id it knew")
+    assert attacker.exists("/lock"), "the lock is gone"
     assert owner.set("/lock", b"held").err == OK, "the owner is not served any more"
     assert owner.delete("/lock") == OK, "the owner cannot give up its lock"
 

@@ -138,10 +138,10 @@ def test_report_page(start_server, tmp_path):
     asked = requests_of_page(net_log)
     assert not asked, f"the page has made requests: {asked}"
     # Check that the network log would show a request.
-    stranger = os.path.join(tmp_path, "stranger.html")
-    with open(stranger, "w") as text:
+    foreign_page = os.path.join(tmp_path, "foreign_page.html")
+    with open(foreign_page, "w") as text:
         text.write('<img src="http://127.0.0.1:9/x.png">')
-    browse(stranger, tmp_path, f"--log-net-log={net_log}", "--dump-dom")
+    browse(foreign_page, tmp_path, f"--log-net-log={net_log}", "--dump-dom")
     assert requests_of_page(net_log) == {"http://127.0.0.1:9/x.png"}, requests_of_page(net_log)
     if screenshot := os.environ.get("ZOO_TEST_SCREENSHOT"):
         browse(page, tmp_path, f"--screenshot={os.path.abspath(screenshot)}")

@@ -15,7 +15,7 @@ use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::pipeline::{self, CONFIG_PATH, Pipeline};
 use zoo_core::quorum::Membership;
 use zoo_core::replica::event::{Action, DialId, Event, Options};
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_core::replica::{EnsembleOptions, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::core::{LogCore, Report};
@@ -94,7 +94,7 @@ impl Member {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             self.replica.handle(now, event);
-            self.replica.settle(now);
+            self.replica.end_turn(now);
             while let Some(action) = self.replica.poll_action() {
                 match action {
                     Action::Log(command) => self.core.handle(command),
@@ -111,7 +111,7 @@ impl Member {
             }
             self.run_log();
             while let Some(mut report) = self.core.poll_report() {
-                if let Report::Room { admit_through, .. } = &mut report {
+                if let Report::Space { admit_through, .. } = &mut report {
                     *admit_through += SESSION_RESERVE_BYTES;
                 }
                 events.push_back(Event::Log(report));
@@ -132,7 +132,7 @@ impl Member {
     }
 
     /// Tells the member that the two other voters have elected the leader.
-    fn hear_votes(&mut self, committed: &Membership) {
+    fn receive_votes(&mut self, committed: &Membership) {
         for (from, state) in [(LEADER, ServerState::Leading), (ServerId(2), ServerState::Following)] {
             let vote = Notification {
                 state,
@@ -149,7 +149,7 @@ impl Member {
         }
     }
 
-    fn hear_leader(&mut self, packet: &QuorumPacket) {
+    fn receive_packet(&mut self, packet: &QuorumPacket) {
         let Some(dial) = self.dial else { return };
         let mut bytes = Vec::new();
         packet.encode(&mut bytes);
@@ -176,25 +176,25 @@ pub fn join_leader(world: &World) -> Result<(), String> {
     let known = (!is_of_this_term && random.one_in(2)).then(|| new.clone());
     let mut member = Member::new(world, (old.clone(), known));
     member.handle(Event::Tick);
-    member.hear_votes(&old);
+    member.receive_votes(&old);
     let protocol = PROTOCOL_VERSION.to_be_bytes().to_vec();
-    member.hear_leader(&QuorumPacket::with_data(PacketType::LEADERINFO, start, protocol.into()));
-    member.hear_leader(&QuorumPacket::new(PacketType::DIFF, Zxid::ZERO));
+    member.receive_packet(&QuorumPacket::with_data(PacketType::LEADERINFO, start, protocol.into()));
+    member.receive_packet(&QuorumPacket::new(PacketType::DIFF, Zxid::ZERO));
     if is_of_this_term {
         let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(&text), version: -1 };
         let proposal = record(version, OpCode::RECONFIG, txn);
-        member.hear_leader(&QuorumPacket::with_data(PacketType::PROPOSAL, version, proposal.into()));
+        member.receive_packet(&QuorumPacket::with_data(PacketType::PROPOSAL, version, proposal.into()));
     }
-    member.hear_leader(&QuorumPacket::with_data(PacketType::NEWLEADER, start, text.into()));
-    member.hear_leader(&QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
+    member.receive_packet(&QuorumPacket::with_data(PacketType::NEWLEADER, start, text.into()));
+    member.receive_packet(&QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
     let expected = if is_of_this_term { (old, Some(new)) } else { (new, None) };
-    let (standing, epoch) = (member.replica.standing(), start.epoch().0);
-    if standing == Standing::Following && member.saved == expected {
+    let (serving_state, epoch) = (member.replica.serving_state(), start.epoch().0);
+    if serving_state == ServingState::Following && member.saved == expected {
         return Ok(());
     }
     let versions = |(committed, next): &Configurations| (committed.version, next.as_ref().map(|next| next.version));
     Err(format!(
-        "a member is {standing:?} under an Apache leader of epoch {epoch}, and has saved the configurations {:x?} \
+        "a member is {serving_state:?} under an Apache leader of epoch {epoch}, and has saved the configurations {:x?} \
          instead of {:x?}",
         versions(&member.saved),
         versions(&expected)

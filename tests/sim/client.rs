@@ -86,7 +86,7 @@ pub struct Client {
     /// The newest zxid in any reply header, exactly as the server sent it. The client sends it when it reconnects. It
     /// differs from `last_zxid` at the start of an epoch, when `last_zxid` still names the last transaction before that
     /// epoch.
-    newest_said: Zxid,
+    newest_reported_zxid: Zxid,
     next_xid: i32,
     pending: VecDeque<Pending>,
     /// Calls in flight, by xid. A multi has several calls.
@@ -101,8 +101,8 @@ pub struct Client {
     data_watches: BTreeMap<String, Zxid>,
     child_watches: BTreeMap<String, Zxid>,
     persistent: Option<Persistent>,
-    heard: u64,
-    said: u64,
+    last_received: u64,
+    last_sent: u64,
     /// The client does nothing before this time.
     pub idle_until: u64,
     next_value: u64,
@@ -125,17 +125,17 @@ pub struct Client {
 }
 
 /// An action that a client asks the simulator to perform.
-pub enum Wish {
+pub enum ClientAction {
     Connect,
     Send(Vec<u8>),
     HangUp,
 }
 
 /// The part of the simulation that a client can access.
-pub struct Sight<'a> {
+pub struct ClientContext<'a> {
     pub now: u64,
     /// The logical clock, which orders the starts and ends of all calls.
-    pub moment: u64,
+    pub logical_time: u64,
     pub random: &'a mut Random,
     pub ledger: &'a mut Ledger,
     pub history: &'a mut Vec<Call>,
@@ -159,7 +159,7 @@ impl Client {
             timeout_ms: 0,
             asked_ms: 800 + random.below(3000) as i32,
             last_zxid: Zxid::ZERO,
-            newest_said: Zxid::ZERO,
+            newest_reported_zxid: Zxid::ZERO,
             next_xid: 1,
             pending: VecDeque::new(),
             calls: BTreeMap::new(),
@@ -169,8 +169,8 @@ impl Client {
             data_watches: BTreeMap::new(),
             child_watches: BTreeMap::new(),
             persistent: None,
-            heard: 0,
-            said: 0,
+            last_received: 0,
+            last_sent: 0,
             idle_until: 0,
             next_value: 0,
             versions: BTreeMap::new(),
@@ -202,54 +202,54 @@ impl Client {
     }
 
     /// Gives the client a chance to act.
-    pub fn turn(&mut self, sight: &mut Sight<'_>) -> Vec<Wish> {
-        let now = sight.now;
+    pub fn turn(&mut self, cx: &mut ClientContext<'_>) -> Vec<ClientAction> {
+        let now = cx.now;
         if now < self.idle_until {
             return Vec::new();
         }
         match self.link {
-            Link::None => return vec![Wish::Connect],
+            Link::None => return vec![ClientAction::Connect],
             Link::Connecting(_, since) => {
-                return if now > since + self.timeout() / 2 { vec![Wish::HangUp] } else { Vec::new() };
+                return if now > since + self.timeout() / 2 { vec![ClientAction::HangUp] } else { Vec::new() };
             }
             Link::Open(_) => {}
         }
         if self.is_over {
-            return vec![Wish::HangUp];
+            return vec![ClientAction::HangUp];
         }
-        if now > self.heard + self.timeout() * 2 / 3 && now > self.said {
-            return vec![Wish::HangUp];
+        if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent {
+            return vec![ClientAction::HangUp];
         }
         if !self.is_steady && !self.is_retired {
-            match sight.random.below(400) {
-                0 => return vec![Wish::HangUp],
+            match cx.random.below(400) {
+                0 => return vec![ClientAction::HangUp],
                 // The client goes idle, sometimes for so long that its session expires.
                 1 => {
-                    self.idle_until = now + sight.random.below(2 * self.timeout());
+                    self.idle_until = now + cx.random.below(2 * self.timeout());
                     return Vec::new();
                 }
                 _ => {}
             }
         }
-        let mut wishes = Vec::new();
-        if self.pending.len() < sight.pipelined && !self.is_closing && !self.is_retired {
-            wishes.push(Wish::Send(self.make_request(sight)));
+        let mut actions = Vec::new();
+        if self.pending.len() < cx.pipelined && !self.is_closing && !self.is_retired {
+            actions.push(ClientAction::Send(self.make_request(cx)));
         }
-        if wishes.is_empty() && now > self.said + self.timeout() / 3 {
-            wishes.push(Wish::Send(self.request(sight, Xid::PING, OpCode::PING, "", |_| {})));
+        if actions.is_empty() && now > self.last_sent + self.timeout() / 3 {
+            actions.push(ClientAction::Send(self.request(cx, Xid::PING, OpCode::PING, "", |_| {})));
         }
-        wishes
+        actions
     }
 
     /// Returns the handshake for a new connection.
     pub fn connecting(&mut self, stream: StreamId, now: u64) -> Vec<u8> {
         self.link = Link::Connecting(stream, now);
-        self.heard = now;
-        self.said = now;
+        self.last_received = now;
+        self.last_sent = now;
         let mut frame = Vec::new();
         let request = ConnectRequest {
             protocol_version: 0,
-            last_zxid_seen: self.newest_said,
+            last_zxid_seen: self.newest_reported_zxid,
             timeout_ms: self.asked_ms,
             session: self.session,
             password: &self.password,
@@ -285,18 +285,25 @@ impl Client {
 
     fn request(
         &mut self,
-        sight: &mut Sight<'_>,
+        cx: &mut ClientContext<'_>,
         xid: Xid,
         op: OpCode,
         path: &str,
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Vec<u8> {
-        if sight.trace {
+        if cx.trace {
             println!("             client {}: asks {} {op} {path}", self.number, xid.0);
         }
-        let barrier = if op == OpCode::SYNC { sight.ledger.answered } else { Zxid::ZERO };
-        self.pending.push_back(Pending { xid, op, path: path.to_owned(), watch: false, barrier, begun: sight.moment });
-        self.said = sight.now;
+        let barrier = if op == OpCode::SYNC { cx.ledger.answered } else { Zxid::ZERO };
+        self.pending.push_back(Pending {
+            xid,
+            op,
+            path: path.to_owned(),
+            watch: false,
+            barrier,
+            begun: cx.logical_time,
+        });
+        self.last_sent = cx.now;
         let mut frame = Vec::new();
         RequestHeader { xid, op }.encode(&mut frame);
         body(&mut frame);
@@ -305,38 +312,38 @@ impl Client {
 
     fn write(
         &mut self,
-        sight: &mut Sight<'_>,
+        cx: &mut ClientContext<'_>,
         op: OpCode,
         path: &str,
         calls: &[(&str, What)],
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Vec<u8> {
-        let xid = self.take_xid();
-        sight.ledger.requested(self.session, xid.0);
+        let xid = self.allocate_xid();
+        cx.ledger.requested(self.session, xid.0);
         let call = |(path, what): &(&str, What)| Call {
             path: (*path).to_owned(),
             what: *what,
-            begun: sight.moment,
+            begun: cx.logical_time,
             ended: None,
         };
         self.calls.insert(xid.0, calls.iter().map(call).collect());
-        self.request(sight, xid, op, path, body)
+        self.request(cx, xid, op, path, body)
     }
 
-    fn read(&mut self, sight: &mut Sight<'_>, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
-        let xid = self.take_xid();
-        let frame = self.request(sight, xid, op, path, |out| PathWatchRequest { path: path.into(), watch }.encode(out));
+    fn read(&mut self, cx: &mut ClientContext<'_>, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
+        let xid = self.allocate_xid();
+        let frame = self.request(cx, xid, op, path, |out| PathWatchRequest { path: path.into(), watch }.encode(out));
         self.pending.back_mut().expect("the request was just queued").watch = watch;
         frame
     }
 
-    fn take_xid(&mut self) -> Xid {
+    fn allocate_xid(&mut self) -> Xid {
         let xid = Xid(self.next_xid);
         self.next_xid += 1;
         xid
     }
 
-    fn take_value(&mut self, random: &mut Random) -> Vec<u8> {
+    fn allocate_value(&mut self, random: &mut Random) -> Vec<u8> {
         self.next_value += 1;
         let value = (self.number as u64) << 32 | self.next_value;
         let mut data = value.to_be_bytes().to_vec();
@@ -345,92 +352,92 @@ impl Client {
         data
     }
 
-    fn make_request(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
+    fn make_request(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
         if !self.has_directories {
             // Creates the directories one by one, until the client has seen that all exist.
-            let path = DIRECTORIES[sight.random.index(DIRECTORIES.len())];
-            if sight.random.one_in(3) {
+            let path = DIRECTORIES[cx.random.index(DIRECTORIES.len())];
+            if cx.random.one_in(3) {
                 self.has_directories =
-                    DIRECTORIES.iter().all(|path| sight.ledger.model.at(path, self.last_zxid).is_some());
+                    DIRECTORIES.iter().all(|path| cx.ledger.model.at(path, self.last_zxid).is_some());
             }
-            return self.create(sight, path, PERSISTENT);
+            return self.create(cx, path, PERSISTENT);
         }
-        let register = format!("/r/{}", sight.random.below(REGISTERS));
-        match sight.random.below(100) {
+        let register = format!("/r/{}", cx.random.below(REGISTERS));
+        match cx.random.below(100) {
             0..20 => {
-                let data = self.take_value(sight.random);
-                let expected = if sight.random.one_in(3) { self.versions.get(&register).copied() } else { None };
+                let data = self.allocate_value(cx.random);
+                let expected = if cx.random.one_in(3) { self.versions.get(&register).copied() } else { None };
                 let what = What::Set { value: value_of(&data), version: expected.map(|version| version + 1) };
-                self.write(sight, OpCode::SET_DATA, &register, &[(&register, what)], |out| {
+                self.write(cx, OpCode::SET_DATA, &register, &[(&register, what)], |out| {
                     let version = expected.unwrap_or(-1);
                     SetDataRequest { path: register.as_str().into(), data: Some(&data), version }.encode(out);
                 })
             }
-            20..25 => self.create(sight, &register, PERSISTENT),
-            25..27 => self.delete(sight, &register),
-            27..40 => self.read(sight, OpCode::GET_DATA, &register, false),
+            20..25 => self.create(cx, &register, PERSISTENT),
+            25..27 => self.delete(cx, &register),
+            27..40 => self.read(cx, OpCode::GET_DATA, &register, false),
             40..48 => {
-                let xid = self.take_xid();
-                self.request(sight, xid, OpCode::SYNC, &register, |out| out.put_ustring("/"))
+                let xid = self.allocate_xid();
+                self.request(cx, xid, OpCode::SYNC, &register, |out| out.put_ustring("/"))
             }
             48..56 => {
-                let watch = sight.random.one_in(2);
-                self.read(sight, OpCode::GET_DATA, &register, watch)
+                let watch = cx.random.one_in(2);
+                self.read(cx, OpCode::GET_DATA, &register, watch)
             }
             56..60 => {
-                let watch = sight.random.one_in(2);
-                self.read(sight, OpCode::EXISTS, &register, watch)
+                let watch = cx.random.one_in(2);
+                self.read(cx, OpCode::EXISTS, &register, watch)
             }
             60..68 => {
-                let path = DIRECTORIES[sight.random.index(DIRECTORIES.len())];
-                let watch = sight.random.one_in(2);
-                self.read(sight, OpCode::GET_CHILDREN2, path, watch)
+                let path = DIRECTORIES[cx.random.index(DIRECTORIES.len())];
+                let watch = cx.random.one_in(2);
+                self.read(cx, OpCode::GET_CHILDREN2, path, watch)
             }
             68..75 => {
-                let lock = format!("/e/{}", sight.random.below(LOCKS));
-                self.create(sight, &lock, EPHEMERAL)
+                let lock = format!("/e/{}", cx.random.below(LOCKS));
+                self.create(cx, &lock, EPHEMERAL)
             }
             75..79 => {
-                let lock = format!("/e/{}", sight.random.below(LOCKS));
-                self.delete(sight, &lock)
+                let lock = format!("/e/{}", cx.random.below(LOCKS));
+                self.delete(cx, &lock)
             }
-            79..84 => self.create(sight, "/s/n-", PERSISTENT_SEQUENTIAL),
-            84..87 if sight.has_long_names => {
-                let name = "n".repeat(sight.random.between(2_000, 7_000) as usize);
-                self.create(sight, &format!("/e/{name}-"), EPHEMERAL_SEQUENTIAL)
+            79..84 => self.create(cx, "/s/n-", PERSISTENT_SEQUENTIAL),
+            84..87 if cx.has_long_names => {
+                let name = "n".repeat(cx.random.between(2_000, 7_000) as usize);
+                self.create(cx, &format!("/e/{name}-"), EPHEMERAL_SEQUENTIAL)
             }
-            84..87 => self.create(sight, "/e/n-", EPHEMERAL_SEQUENTIAL),
+            84..87 => self.create(cx, "/e/n-", EPHEMERAL_SEQUENTIAL),
             87..90 => {
-                let number = sight.random.below(1 + self.next_value);
-                self.delete(sight, &format!("/s/n-{number:010}"))
+                let number = cx.random.below(1 + self.next_value);
+                self.delete(cx, &format!("/s/n-{number:010}"))
             }
-            90..95 => self.multi(sight),
+            90..95 => self.multi(cx),
             95..97 if self.persistent.is_none() => {
-                let xid = self.take_xid();
-                self.request(sight, xid, OpCode::ADD_WATCH, WATCHED_FOR_GOOD, |out| {
+                let xid = self.allocate_xid();
+                self.request(cx, xid, OpCode::ADD_WATCH, WATCHED_FOR_GOOD, |out| {
                     PathKindRequest { path: WATCHED_FOR_GOOD.into(), kind: 1 }.encode(out);
                 })
             }
-            97 if !self.is_steady && sight.random.one_in(4) => {
+            97 if !self.is_steady && cx.random.one_in(4) => {
                 self.is_closing = true;
-                let xid = self.take_xid();
-                self.request(sight, xid, OpCode::CLOSE_SESSION, "", |_| {})
+                let xid = self.allocate_xid();
+                self.request(cx, xid, OpCode::CLOSE_SESSION, "", |_| {})
             }
-            98 if !self.is_steady && sight.reconfigures.is_some() => self.reconfigure(sight),
-            95..98 if !self.is_steady && sight.replaces_members => self.reconfigure(sight),
-            _ => self.read(sight, OpCode::GET_DATA, &register, false),
+            98 if !self.is_steady && cx.reconfigures.is_some() => self.reconfigure(cx),
+            95..98 if !self.is_steady && cx.replaces_members => self.reconfigure(cx),
+            _ => self.read(cx, OpCode::GET_DATA, &register, false),
         }
     }
 
-    /// Builds a `reconfig` request that adds a server, changes its role, or removes it. If `sight.replaces_members` is
+    /// Builds a `reconfig` request that adds a server, changes its role, or removes it. If `cx.replaces_members` is
     /// set, the request may replace the whole member list.
-    fn reconfigure(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
-        let servers = sight.reconfigures.expect("reconfiguration is enabled");
-        if sight.replaces_members && sight.random.one_in(2) {
-            return self.replace_members(sight, servers);
+    fn reconfigure(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
+        let servers = cx.reconfigures.expect("reconfiguration is enabled");
+        if cx.replaces_members && cx.random.one_in(2) {
+            return self.replace_members(cx, servers);
         }
-        let server = sight.random.below(servers);
-        let role = match sight.random.below(4) {
+        let server = cx.random.below(servers);
+        let role = match cx.random.below(4) {
             0 => None,
             1 => Some("observer"),
             _ => Some("participant"),
@@ -438,14 +445,14 @@ impl Client {
         let joining = role.map(|role| format!("server.{}=h{server}:2888:3888:{role};1", server + 1).into());
         let leaving = role.is_none().then(|| (server + 1).to_string().into());
         let request = ReconfigRequest { joining, leaving, members: None, from_version: -1 };
-        self.write(sight, OpCode::RECONFIG, "", &[], |out| request.encode(out))
+        self.write(cx, OpCode::RECONFIG, "", &[], |out| request.encode(out))
     }
 
     /// Replaces the member list with random servers, each a participant or an observer.
-    fn replace_members(&mut self, sight: &mut Sight<'_>, servers: u64) -> Vec<u8> {
+    fn replace_members(&mut self, cx: &mut ClientContext<'_>, servers: u64) -> Vec<u8> {
         let mut lines = Vec::new();
         for server in 0..servers {
-            match sight.random.below(4) {
+            match cx.random.below(4) {
                 0 => {}
                 1 => lines.push(format!("server.{}=h{server}:2888:3888:observer;1", server + 1)),
                 _ => lines.push(format!("server.{}=h{server}:2888:3888:participant;1", server + 1)),
@@ -453,35 +460,35 @@ impl Client {
         }
         let members = Some(lines.join(",").into());
         let request = ReconfigRequest { joining: None, leaving: None, members, from_version: -1 };
-        self.write(sight, OpCode::RECONFIG, "", &[], |out| request.encode(out))
+        self.write(cx, OpCode::RECONFIG, "", &[], |out| request.encode(out))
     }
 
-    fn create(&mut self, sight: &mut Sight<'_>, path: &str, flags: i32) -> Vec<u8> {
-        let data = self.take_value(sight.random);
-        let op = if sight.random.one_in(2) { OpCode::CREATE } else { OpCode::CREATE2 };
+    fn create(&mut self, cx: &mut ClientContext<'_>, path: &str, flags: i32) -> Vec<u8> {
+        let data = self.allocate_value(cx.random);
+        let op = if cx.random.one_in(2) { OpCode::CREATE } else { OpCode::CREATE2 };
         let call = [(path, What::Create { value: value_of(&data) })];
-        self.write(sight, op, path, if is_register(path) { &call } else { &[] }, |out| {
+        self.write(cx, op, path, if is_register(path) { &call } else { &[] }, |out| {
             let request = CreateRequest { path: path.into(), data: Some(&data), acl: AclList::OPEN, flags, ttl_ms: -1 };
             request.encode(op, out);
         })
     }
 
-    fn delete(&mut self, sight: &mut Sight<'_>, path: &str) -> Vec<u8> {
+    fn delete(&mut self, cx: &mut ClientContext<'_>, path: &str) -> Vec<u8> {
         let call = [(path, What::Delete)];
-        self.write(sight, OpCode::DELETE, path, if is_register(path) { &call } else { &[] }, |out| {
+        self.write(cx, OpCode::DELETE, path, if is_register(path) { &call } else { &[] }, |out| {
             PathVersionRequest { path: path.into(), version: -1 }.encode(out);
         })
     }
 
     /// Sets two registers atomically if a third one is unchanged.
-    fn multi(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
-        let (first, second) = (self.take_value(sight.random), self.take_value(sight.random));
-        let [one, two, three] = [(); 3].map(|()| format!("/r/{}", sight.random.below(REGISTERS)));
+    fn multi(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
+        let (first, second) = (self.allocate_value(cx.random), self.allocate_value(cx.random));
+        let [one, two, three] = [(); 3].map(|()| format!("/r/{}", cx.random.below(REGISTERS)));
         let version = self.versions.get(&three).copied().unwrap_or(-1);
         let set = |data: &[u8]| What::Set { value: value_of(data), version: None };
         // If the same znode is set twice, only the second value can be read, but both writes count.
         let calls = [(&*one, set(&first)), (&*two, set(&second))];
-        self.write(sight, OpCode::MULTI, "", &calls, |out| {
+        self.write(cx, OpCode::MULTI, "", &calls, |out| {
             let ops = [
                 MultiOp::Check(PathVersionRequest { path: three.as_str().into(), version }),
                 MultiOp::SetData(SetDataRequest { path: one.as_str().into(), data: Some(&first), version: -1 }),
@@ -502,36 +509,36 @@ impl Client {
     }
 
     /// Handles bytes from the server, which are always whole frames.
-    pub fn received(&mut self, bytes: &[u8], sight: &mut Sight<'_>) -> Result<Vec<Wish>, String> {
-        let mut wishes = Vec::new();
+    pub fn received(&mut self, bytes: &[u8], cx: &mut ClientContext<'_>) -> Result<Vec<ClientAction>, String> {
+        let mut actions = Vec::new();
         let mut reader = Reader::new(bytes);
-        self.heard = sight.now;
+        self.last_received = cx.now;
         while !reader.is_empty() {
             let frame = reader.buffer().ok().flatten().ok_or("a frame that is not whole")?;
             if self.is_over {
                 break;
             }
             if self.is_open() {
-                self.answer(frame, sight)?;
+                self.answer(frame, cx)?;
             } else if matches!(self.link, Link::Connecting(..)) {
-                wishes.extend(self.connected(frame, sight)?);
+                actions.extend(self.connected(frame, cx)?);
             }
         }
-        Ok(wishes)
+        Ok(actions)
     }
 
-    fn connected(&mut self, frame: &[u8], sight: &mut Sight<'_>) -> Result<Option<Wish>, String> {
+    fn connected(&mut self, frame: &[u8], cx: &mut ClientContext<'_>) -> Result<Option<ClientAction>, String> {
         let Link::Connecting(stream, _) = self.link else { return Ok(None) };
         let response = ConnectResponse::decode(&mut Reader::new(frame)).map_err(|error| error.to_string())?;
         if response.timeout_ms <= 0 {
-            if sight.is_alone && sight.ledger.model.is_live(self.session) {
+            if cx.is_alone && cx.ledger.model.is_live(self.session) {
                 return Err(format!("session {} is refused and lives", self.session));
             }
             self.sessions_lost += 1;
             self.forget_session();
-            return Ok(Some(Wish::HangUp));
+            return Ok(Some(ClientAction::HangUp));
         }
-        if !sight.ledger.model.has_been(response.session) {
+        if !cx.ledger.model.has_been(response.session) {
             return Err(format!("session {} is open and was never committed", response.session));
         }
         let is_back = self.session != SessionId::NONE;
@@ -547,7 +554,7 @@ impl Client {
             return Ok(None);
         }
         // Classify the watched znodes by whether they existed when the client last saw them.
-        let model = &sight.ledger.model;
+        let model = &cx.ledger.model;
         let (there, missing): (Vec<&String>, Vec<&String>) = self
             .data_watches
             .iter()
@@ -568,22 +575,24 @@ impl Client {
             persistent: Vec::new(),
             persistent_recursive: self.persistent.iter().map(|_| WATCHED_FOR_GOOD.into()).collect(),
         };
-        Ok(Some(Wish::Send(self.request(sight, Xid::SET_WATCHES, OpCode::SET_WATCHES2, "", |out| request.encode(out)))))
+        Ok(Some(ClientAction::Send(
+            self.request(cx, Xid::SET_WATCHES, OpCode::SET_WATCHES2, "", |out| request.encode(out)),
+        )))
     }
 
-    fn answer(&mut self, frame: &[u8], sight: &mut Sight<'_>) -> Result<(), String> {
+    fn answer(&mut self, frame: &[u8], cx: &mut ClientContext<'_>) -> Result<(), String> {
         let mut reader = Reader::new(frame);
         let mut header = ReplyHeader::decode(&mut reader).map_err(|error| error.to_string())?;
-        self.newest_said = self.newest_said.max(header.zxid);
+        self.newest_reported_zxid = self.newest_reported_zxid.max(header.zxid);
         if header.zxid.0 > 0 && header.zxid.counter() == 0 {
             // A zxid with counter 0 is no transaction. It stands for the state after the last transaction before it.
-            header.zxid = sight.ledger.last_before(header.zxid);
+            header.zxid = cx.ledger.last_before(header.zxid);
         }
         if header.xid == Xid::NOTIFICATION {
-            if sight.trace {
+            if cx.trace {
                 println!("             client {}: event of {} {:?}", self.number, header.zxid, &frame[16..]);
             }
-            return self.event(header, &mut reader, sight.ledger);
+            return self.event(header, &mut reader, cx.ledger);
         }
         let Some(pending) = self.pending.pop_front() else {
             return Err(format!("an answer to {} came, and nothing was asked", header.xid.0));
@@ -592,7 +601,7 @@ impl Client {
             return Err(format!("an answer to {} came before that to {}", header.xid.0, pending.xid.0));
         }
         self.requests_done += 1;
-        if sight.trace {
+        if cx.trace {
             println!(
                 "             client {}: told {} {} {} at {} {:?}",
                 self.number, pending.xid.0, pending.op, pending.path, header.zxid, header.err
@@ -600,21 +609,21 @@ impl Client {
         }
         if header.err == ErrorCode::SESSION_EXPIRED || header.err == ErrorCode::SESSION_MOVED {
             // A server may send these errors just before it closes the connection.
-            sight.ledger.refused(self.session, header.xid.0)?;
+            cx.ledger.refused(self.session, header.xid.0)?;
             self.calls.remove(&header.xid.0);
             return Ok(());
         }
         if header.zxid.0 > 0 {
-            self.saw(&pending, header.zxid, sight.ledger)?;
-            self.unanswered.drain(..).try_for_each(|xid| sight.ledger.resumed(self.session, xid, header.zxid))?;
+            self.saw(&pending, header.zxid, cx.ledger)?;
+            self.unanswered.drain(..).try_for_each(|xid| cx.ledger.resumed(self.session, xid, header.zxid))?;
         }
-        self.judge(&pending, header, &mut reader, sight)
+        self.judge(&pending, header, &mut reader, cx)
             .map_err(|error| format!("{} of {:?}: {error}", pending.op, pending.path))?;
         if pending.op == OpCode::SYNC && header.err == ErrorCode::OK {
             self.synced_since = Some(pending.begun);
         }
         if pending.op == OpCode::CLOSE_SESSION && header.err == ErrorCode::OK {
-            if !sight.ledger.model.is_over(self.session) {
+            if !cx.ledger.model.is_over(self.session) {
                 return Err(format!("session {} is said to be closed and lives", self.session));
             }
             self.is_closing = false;
@@ -714,7 +723,7 @@ impl Client {
         pending: &Pending,
         header: ReplyHeader,
         reader: &mut Reader<'_>,
-        sight: &mut Sight<'_>,
+        cx: &mut ClientContext<'_>,
     ) -> Result<(), String> {
         let (op, path, zxid, err) = (pending.op, &*pending.path, header.zxid, header.err);
         let undecodable = |error: zoo_core::wire::jute::DecodeError| error.to_string();
@@ -723,7 +732,7 @@ impl Client {
             if zxid < self.floor {
                 return Err(format!("{zxid} is shown behind a sync, {} had been answered before it", self.floor));
             }
-            let node = sight.ledger.model.at(path, zxid);
+            let node = cx.ledger.model.at(path, zxid);
             let synced_since = self.synced_since.filter(|_| op == OpCode::GET_DATA && is_register(path));
             let mut read = None;
             match (node, err) {
@@ -739,7 +748,7 @@ impl Client {
                     if op == OpCode::GET_CHILDREN2 {
                         let names = reader.ustrings().map_err(undecodable)?;
                         let names: std::collections::BTreeSet<&str> = names.iter().map(|name| &**name).collect();
-                        if names != sight.ledger.model.children_at(path, zxid) {
+                        if names != cx.ledger.model.children_at(path, zxid) {
                             return Err(format!("other children than those of {zxid}"));
                         }
                     }
@@ -754,7 +763,7 @@ impl Client {
             }
             if let Some(begun) = synced_since {
                 let (path, what) = (path.to_owned(), What::Read(read));
-                sight.history.push(Call { path, what, begun, ended: Some(sight.moment) });
+                cx.history.push(Call { path, what, begun, ended: Some(cx.logical_time) });
             }
             let is_left = pending.watch && (err == ErrorCode::OK || op == OpCode::EXISTS);
             if is_left {
@@ -770,7 +779,7 @@ impl Client {
                 return Ok(());
             }
             OpCode::ADD_WATCH if err == ErrorCode::OK => {
-                let next = sight.ledger.model.changes.partition_point(|(changed, _)| *changed <= zxid);
+                let next = cx.ledger.model.changes.partition_point(|(changed, _)| *changed <= zxid);
                 self.persistent.get_or_insert(Persistent { next });
                 return Ok(());
             }
@@ -781,9 +790,9 @@ impl Client {
         let calls = self.calls.remove(&header.xid.0);
         if err == ErrorCode::SYSTEM_ERROR {
             // In the simulator, this error means that the write was rejected because the disk is full.
-            return sight.ledger.refused(self.session, header.xid.0);
+            return cx.ledger.refused(self.session, header.xid.0);
         }
-        let Some(entry) = sight.ledger.find(zxid) else { return Err(format!("{zxid} is answered and not committed")) };
+        let Some(entry) = cx.ledger.find(zxid) else { return Err(format!("{zxid} is answered and not committed")) };
         if (entry.session, entry.cxid) != (self.session, header.xid.0) {
             return Err(format!("{zxid} is answered, which is request {} of {}", entry.cxid, entry.session));
         }
@@ -792,7 +801,7 @@ impl Client {
         }
         let is_done = err == ErrorCode::OK && entry.err == ErrorCode::OK;
         let made = entry.created.clone();
-        sight.ledger.answered = sight.ledger.answered.max(zxid);
+        cx.ledger.answered = cx.ledger.answered.max(zxid);
         if !is_done {
             return Ok(());
         }
@@ -805,20 +814,20 @@ impl Client {
                     return Err(format!("{created} is answered, {zxid} made {made:?}"));
                 }
                 if op == OpCode::CREATE2 {
-                    is_shown = self.check_stat(&created, zxid, reader, sight.ledger);
+                    is_shown = self.check_stat(&created, zxid, reader, cx.ledger);
                 }
             }
-            OpCode::SET_DATA => is_shown = self.check_stat(path, zxid, reader, sight.ledger),
-            OpCode::RECONFIG => sight.ledger.told_configurations.push(zxid.0),
+            OpCode::SET_DATA => is_shown = self.check_stat(path, zxid, reader, cx.ledger),
+            OpCode::RECONFIG => cx.ledger.confirmed_configurations.push(zxid.0),
             _ => {}
         }
         let answered = self.versions.get(path).copied().filter(|_| op == OpCode::SET_DATA);
         for mut call in calls.unwrap_or_default() {
-            call.ended = Some(sight.moment);
+            call.ended = Some(cx.logical_time);
             if let What::Set { version, .. } = &mut call.what {
                 *version = answered.or(*version);
             }
-            sight.history.push(call);
+            cx.history.push(call);
         }
         is_shown
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::quorum::Membership;
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 
 use crate::files::Configurations;
 use crate::ledger::Ledger;
@@ -64,7 +64,7 @@ impl World {
     /// Called when a server's configurations change. Sometimes schedules a crash of that server a few steps later. Some
     /// or all of the other servers may crash too.
     pub fn maybe_crash_in_reconfiguration(&mut self, server: usize) {
-        let is_spared = self.plan.grows_from_one && self.servers[server].standing() != Some(Standing::Leading);
+        let is_spared = self.plan.grows_from_one && self.servers[server].serving_state() != Some(ServingState::Leading);
         if !self.plan.cuts_reconfigurations || !self.is_faulty || is_spared || !self.cuts.one_in(3) {
             return;
         }

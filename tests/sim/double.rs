@@ -240,7 +240,7 @@ impl World {
     }
 
     /// Handles whole frames from the server.
-    pub fn double_hears(&mut self, double: usize, stream: StreamId, bytes: &[u8]) {
+    pub fn double_receives(&mut self, double: usize, stream: StreamId, bytes: &[u8]) {
         self.note(double as u64, crate::random::fingerprint(bytes));
         let mut reader = Reader::new(bytes);
         while let Ok(Some(frame)) = reader.buffer() {

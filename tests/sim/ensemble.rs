@@ -92,7 +92,7 @@ impl World {
         slot.sent = Some(bytes.clone());
         self.network.electors.insert((from.min(to), from.max(to)));
         self.trace(|| format!("vote of {from} to {to}: {:?}", zoo_core::wire::election::Notification::decode(&bytes)));
-        self.tell_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
+        self.send_to_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
     }
 
     /// Simulates how the other servers reconnect to a newly started server and resend their last votes.
@@ -134,7 +134,7 @@ impl World {
                 return self.at(100_000, Due::Dial { server, life, dial, target, attempt: attempt + 1 });
             }
             self.process(server).expect("the learner is running").dials.remove(&dial);
-            return self.tell_replica(server, Event::LeaderLost(dial));
+            return self.send_to_replica(server, Event::LeaderLost(dial));
         }
         let leader_life = self.servers[leader].life;
         let process = self.process(leader).expect("the leader is running");
@@ -145,11 +145,11 @@ impl World {
         self.process(leader).expect("the leader is running").links.insert(link, stream);
         self.process(server).expect("the learner is running").dials.insert(dial, Some(stream));
         self.trace(|| format!("server {server} connects to {leader}, {link:?}, {dial:?}"));
-        self.tell_replica(leader, Event::LinkOpened(link, PEER));
-        self.tell_replica(server, Event::LeaderConnected(dial));
+        self.send_to_replica(leader, Event::LinkOpened(link, PEER));
+        self.send_to_replica(server, Event::LeaderConnected(dial));
     }
 
-    pub fn say_to_leader(&mut self, server: usize, dial: DialId, bytes: Vec<u8>) {
+    pub fn send_to_leader(&mut self, server: usize, dial: DialId, bytes: Vec<u8>) {
         let stream = self.process(server).and_then(|process| process.dials.get(&dial).copied().flatten());
         if let Some(stream) = stream {
             self.send(stream, 0, bytes);
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    pub fn say_to_link(&mut self, server: usize, link: LinkId, bytes: Vec<u8>) {
+    pub fn send_to_link(&mut self, server: usize, link: LinkId, bytes: Vec<u8>) {
         let stream = self.process(server).and_then(|process| process.links.get(&link).copied());
         if let Some(stream) = stream {
             self.send(stream, 1, bytes);
@@ -196,24 +196,24 @@ impl World {
         match read {
             Ok(()) => {
                 self.trace(|| format!("server {server} sends {link:?} its log after {after} through {through}"));
-                self.figures.logs_sent += 1;
-                self.say_to_link(server, link, bytes);
-                self.tell_when_sent(server, link);
+                self.stats.logs_sent += 1;
+                self.send_to_link(server, link, bytes);
+                self.report_when_sent(server, link);
             }
             Err(error) => {
                 self.trace(|| format!("server {server} cannot read its log after {after} through {through}: {error}"));
-                self.figures.logs_unread += 1;
+                self.stats.logs_unread += 1;
                 if !may_be_gone {
                     self.check(Err(format!("the log that a learner needs after {after} is gone: {error}")));
                 }
                 self.close_link(server, link);
-                self.tell_replica(server, Event::LinkClosed(link));
+                self.send_to_replica(server, Event::LinkClosed(link));
             }
         }
     }
 
     /// Schedules the notification that the data queued for a learner has been sent.
-    pub fn tell_when_sent(&mut self, server: usize, link: LinkId) {
+    pub fn report_when_sent(&mut self, server: usize, link: LinkId) {
         let life = self.servers[server].life;
         // While a part of the log is waiting to be read for this link, the queued data cannot be sent yet.
         if self.process(server).is_some_and(|process| !process.reading.contains(&link)) {
@@ -224,7 +224,7 @@ impl World {
 
     pub fn sent(&mut self, server: usize, link: LinkId) {
         if self.process(server).is_some_and(|process| process.links.contains_key(&link)) {
-            self.tell_replica(server, Event::LinkSent(link));
+            self.send_to_replica(server, Event::LinkSent(link));
         }
     }
 
@@ -233,7 +233,7 @@ impl World {
         let stream = self.process(server).and_then(|process| process.links.get(&link).copied());
         let stream = stream.and_then(|stream| self.network.streams.get(&stream));
         if let Some(learner) = stream.map(|stream| stream.machines[0]) {
-            self.ledger.truths[learner].sent = self.ledger.truths[server].records.clone();
+            self.ledger.disk_states[learner].sent = self.ledger.disk_states[server].records.clone();
         }
     }
 
@@ -284,7 +284,7 @@ impl World {
         let link = LinkId(process.next_link);
         self.trace(|| format!("an impostor tells {leader} that {member:?} has promised epoch {accepted:#x}"));
         for event in [Event::LinkOpened(link, PEER), Event::LinkBytes(link, bytes), Event::LinkClosed(link)] {
-            self.tell_replica(leader, event);
+            self.send_to_replica(leader, event);
         }
     }
 }

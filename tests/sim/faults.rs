@@ -32,7 +32,7 @@ fn newest_snapshot(device: &SimDisk) -> Zxid {
 
 impl World {
     /// Injects the next fault.
-    pub fn strike(&mut self) {
+    pub fn inject_fault(&mut self) {
         if !self.is_faulty {
             return;
         }
@@ -44,7 +44,7 @@ impl World {
         let fault = self.plan.faults[self.random.index(self.plan.faults.len())];
         let victim = self.random.index(self.servers.len());
         self.trace(|| format!("fault: {fault:?}, victim {victim}"));
-        self.figures.faults += 1;
+        self.stats.faults += 1;
         match fault {
             Fault::Kill => self.crash(victim, Crash::Kill),
             Fault::PowerCut => self.crash(victim, Crash::PowerCut),
@@ -153,13 +153,13 @@ impl World {
     /// discards that server's data.
     pub fn ask_operator(&mut self, server: usize) {
         let has_refused = self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused());
-        if !has_refused || std::mem::replace(&mut self.servers[server].is_refusing, true) {
+        if !has_refused || std::mem::replace(&mut self.servers[server].has_refused, true) {
             return;
         }
-        self.figures.refused += 1;
+        self.stats.refused += 1;
         self.trace(|| format!("server {server} has refused its leader"));
         let entries: Vec<_> = self.ledger.entries.iter().map(|entry| entry.logged.clone()).collect();
-        if self.ledger.truths[server].lost_by(&entries).is_none() {
+        if self.ledger.disk_states[server].lost_by(&entries).is_none() {
             self.check(Err(format!("server {server} refuses a leader that has all of its data")));
         }
         let delay = self.random.between(100_000, 3_000_000);
@@ -167,7 +167,7 @@ impl World {
     }
 
     fn discard(&mut self, server: usize) {
-        self.servers[server].is_refusing = false;
+        self.servers[server].has_refused = false;
         if self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused()) {
             self.crash(server, Crash::Kill);
             self.wipe(server);
@@ -207,11 +207,11 @@ impl World {
 
     /// Makes a backup of a server's log.
     fn copy_log(&mut self, server: usize) {
-        let (truth, own) = (&self.ledger.truths[server], &mut self.servers[server]);
-        if own.is_serving() && truth.truncating.is_none() && truth.installing.is_none() {
+        let (disk_state, own) = (&self.ledger.disk_states[server], &mut self.servers[server]);
+        if own.is_serving() && disk_state.truncating.is_none() && disk_state.installing.is_none() {
             let mut files = own.device.files();
             files.retain(|name, _| !is_beside_snapshots(name));
-            own.log_copy = Some((truth.last(), files));
+            own.log_copy = Some((disk_state.last(), files));
         }
     }
 
@@ -233,8 +233,8 @@ impl World {
     /// Removes the log of a stopped server, and returns whether it did. The log stays if a file is corrupted, or if the
     /// server was about to truncate or replace the log.
     fn remove_log(&mut self, server: usize) -> bool {
-        let truth = &self.ledger.truths[server];
-        if truth.truncating.is_some() || truth.installing.is_some() || self.servers[server].is_rotten {
+        let disk_state = &self.ledger.disk_states[server];
+        if disk_state.truncating.is_some() || disk_state.installing.is_some() || self.servers[server].is_rotten {
             return false;
         }
         self.replace_log(server, BTreeMap::new());
@@ -245,11 +245,11 @@ impl World {
     /// Replaces a server's log with `files`. The log in `files` ends before the zxid of the server's newest snapshot.
     fn replace_log(&mut self, server: usize, mut files: BTreeMap<String, Vec<u8>>) {
         let own = &mut self.servers[server];
-        self.ledger.truths[server].fall_back(newest_snapshot(&own.device));
+        self.ledger.disk_states[server].fall_back(newest_snapshot(&own.device));
         files.extend(own.device.files().into_iter().filter(|(name, _)| is_beside_snapshots(name)));
         own.device = SimDisk::with_files(files);
         own.is_in_doubt = true;
-        self.figures.restored += 1;
+        self.stats.restored += 1;
     }
 
     /// Records whether a server has served clients, and whether its history is in doubt (may lack acknowledged writes).
@@ -265,9 +265,9 @@ impl World {
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
         // A server with a corrupted file does not count: its next start may detect the damage and lead to a wipe.
-        let truth = &self.ledger.truths[server];
+        let disk_state = &self.ledger.disk_states[server];
         // While a server replaces an empty log with a snapshot, it has no log file. A crash then looks like a lost log.
-        let may_lack_log = truth.durable == Zxid::ZERO && truth.installing.is_some();
+        let may_lack_log = disk_state.durable == Zxid::ZERO && disk_state.installing.is_some();
         own.has_served && !own.is_in_doubt && !own.is_rotten && !may_lack_log
     }
 
@@ -275,18 +275,18 @@ impl World {
     pub fn wipe(&mut self, server: usize) {
         (self.servers[server].is_in_doubt, self.servers[server].log_copy) = (true, None);
         self.servers[server].device = SimDisk::new(self.random.next_u64());
-        self.ledger.truths[server].lose();
-        self.figures.wiped += 1;
+        self.ledger.disk_states[server].lose();
+        self.stats.wiped += 1;
     }
 
     /// Whether the ensemble can afford to lose this server's data. For a voter, a quorum of other servers must have
     /// stored every committed transaction and every record in this server's log.
     fn is_dispensable(&self, server: usize) -> bool {
-        let Some(own) = self.ledger.truths.get(server) else { return false };
+        let Some(own) = self.ledger.disk_states.get(server) else { return false };
         let newest = own.last().max(self.ledger.last());
         let holders = (0..self.servers.len()).filter(|other| {
-            let truth = &self.ledger.truths[*other];
-            *other != server && truth.durable >= newest && self.servers[*other].is_serving()
+            let disk_state = &self.ledger.disk_states[*other];
+            *other != server && disk_state.durable >= newest && self.servers[*other].is_serving()
         });
         let configuration = self.ledger.configuration();
         let is_voter = configuration.is_participant(server_id(server));
@@ -298,11 +298,11 @@ impl World {
 
     /// Whether all servers use the same configuration, and no other is proposed.
     pub fn is_agreed(&self) -> bool {
-        let holds = |server| {
+        let has_records = |server| {
             let (committed, next) = self.files(server);
             committed.version != 0 && committed.version == self.ledger.configuration().version && next.is_none()
         };
-        !self.plan.reconfigures || (0..self.servers.len()).all(holds)
+        !self.plan.reconfigures || (0..self.servers.len()).all(has_records)
     }
 
     /// Flips some bits in a file while the server is down.

@@ -15,7 +15,7 @@ use crate::world::World;
 
 /// Time is divided into periods of this many microseconds. In each period, a server's folder either rejects all writes
 /// or accepts them.
-const REFUSING: u64 = 2_000_000;
+const UNWRITABLE_PERIOD: u64 = 2_000_000;
 
 /// The content of the files: the committed configuration, and a newer proposed one.
 pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
@@ -23,43 +23,43 @@ pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
 impl World {
     /// Whether a server's files are currently unwritable. This function uses its own random generator, so it does not
     /// change the other random numbers in a run. The regression seeds in `kept.rs` depend on those numbers.
-    fn refuses_files(&self, server: usize) -> bool {
-        let window = self.now / REFUSING;
+    fn are_files_unwritable(&self, server: usize) -> bool {
+        let window = self.now / UNWRITABLE_PERIOD;
         let mut random = Random::new(self.plan.seed ^ 0xf17e5 ^ (server as u64) << 32 ^ window << 40);
-        self.is_faulty && self.plan.files_refuse.is_some_and(|one_in| random.one_in(one_in))
+        self.is_faulty && self.plan.files_unwritable_one_in.is_some_and(|one_in| random.one_in(one_in))
     }
 
     /// Simulates how the log thread saves the configurations before it handles any later command. Returns false if the
     /// process crashed during the save.
     pub fn save_configurations(&mut self, server: usize, (committed, last_seen): Configurations) -> bool {
-        if self.refuses_files(server) {
+        if self.are_files_unwritable(server) {
             self.trace(|| format!("server {server} cannot save the configuration {:x}", committed.version));
             let is_hidden = self.sabotages(Sabotage::UnsavedConfiguration);
-            self.tell_replica(server, if is_hidden { Event::Configured } else { Event::ConfigureFailed });
+            self.send_to_replica(server, if is_hidden { Event::Configured } else { Event::ConfigureFailed });
             return true;
         }
         let first = crate::ensemble::options(&self.plan, server).membership;
-        let (mut held, mut proposed) = self.servers[server].configurations.clone().unwrap_or((first, None));
+        let (mut saved, mut proposed) = self.servers[server].configurations.clone().unwrap_or((first, None));
         if last_seen.is_some() {
             proposed.clone_from(&last_seen);
-            self.save_files(server, &held, proposed.as_deref());
-            self.servers[server].configurations = Some((held.clone(), proposed.clone()));
+            self.save_files(server, &saved, proposed.as_deref());
+            self.servers[server].configurations = Some((saved.clone(), proposed.clone()));
             if self.step_towards_crash(server) {
                 return false;
             }
         }
-        if committed.version > held.version {
-            held = committed;
-            self.save_files(server, &held, proposed.as_deref());
-            proposed = proposed.filter(|proposed| proposed.version > held.version);
-            self.servers[server].configurations = Some((held.clone(), proposed));
+        if committed.version > saved.version {
+            saved = committed;
+            self.save_files(server, &saved, proposed.as_deref());
+            proposed = proposed.filter(|proposed| proposed.version > saved.version);
+            self.servers[server].configurations = Some((saved.clone(), proposed));
             if self.step_towards_crash(server) {
                 return false;
             }
         }
-        self.save_files(server, &held, last_seen.as_deref());
-        self.servers[server].configurations = Some((held, last_seen));
-        self.tell_replica(server, Event::Configured);
+        self.save_files(server, &saved, last_seen.as_deref());
+        self.servers[server].configurations = Some((saved, last_seen));
+        self.send_to_replica(server, Event::Configured);
         self.maybe_stop_at_promotion(server);
         true
     }
@@ -70,7 +70,7 @@ impl World {
         let Some(membership) = self.ledger.configuration_of(version) else { return };
         let has_saved = |server: &usize| {
             let own = &self.servers[*server];
-            own.configurations.as_ref().is_some_and(|(held, _)| held.version >= version)
+            own.configurations.as_ref().is_some_and(|(saved, _)| saved.version >= version)
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
         if !Ledger::is_quorum(membership, servers.iter().copied()) {

@@ -82,7 +82,7 @@ impl World {
         let folder = own.folder.get_or_insert_with(|| Folder::new(&self.plan, server));
         let names_it = |membership: &Membership| membership.members.contains_key(&server_id(server));
         let is_joining = !names_it(&committed) && next.as_deref().is_some_and(names_it);
-        self.figures.joiners_restarted += u64::from(is_joining);
+        self.stats.joiners_restarted += u64::from(is_joining);
         let loaded = if is_joining { folder.load_without_comments(&committed) } else { folder.load() };
         let verdict = match &loaded {
             Err(error) => Err(format!("server {server} does not start from its configuration files: {error}")),

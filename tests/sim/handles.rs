@@ -19,7 +19,7 @@ use zoo_core::wire::header::{ReplyHeader, Xid};
 use zoo_core::wire::jute::Reader;
 
 use crate::network::StreamId;
-use crate::shard::Said;
+use crate::shard::Output;
 use crate::world::World;
 
 /// The number of ticks during which a connection may still get responses after its session has ended or moved.
@@ -122,15 +122,15 @@ impl Handles {
 
 /// Whether this output lets a client assume that it still holds its session. A successful response to `closeSession`
 /// does not: it tells the client that the session has ended (seed 333282).
-fn has_success(said: &Said) -> bool {
-    let mut reader = Reader::new(&said.bytes);
+fn has_success(output: &Output) -> bool {
+    let mut reader = Reader::new(&output.bytes);
     while let Ok(Some(frame)) = reader.buffer() {
         let mut frame = Reader::new(frame);
-        let is_success = if said.is_greeting {
+        let is_success = if output.is_greeting {
             ConnectResponse::decode(&mut frame).is_ok_and(|response| response.timeout_ms > 0)
         } else {
             let header = ReplyHeader::decode(&mut frame);
-            let is_counted = |xid| xid != Xid::NOTIFICATION && Some(xid) != said.close_xid;
+            let is_counted = |xid| xid != Xid::NOTIFICATION && Some(xid) != output.close_xid;
             header.is_ok_and(|header| is_counted(header.xid) && header.err == ErrorCode::OK)
         };
         if is_success {
@@ -142,7 +142,7 @@ fn has_success(said: &Said) -> bool {
 
 impl World {
     /// Checks the connections that a shard has open at the end of a turn.
-    pub fn judge_open(&mut self, server: usize, shard: usize) {
+    pub fn check_open(&mut self, server: usize, shard: usize) {
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
         // Skip a shard with unread messages: after a pause, it may not know yet that a session has ended.
         let Some(process) = self.process(server).filter(|process| process.shard_inboxes[shard].is_empty()) else {
@@ -156,13 +156,13 @@ impl World {
     }
 
     /// Checks the output that a shard sends to a client.
-    pub fn judge_answer(&mut self, server: usize, said: &Said) {
-        if said.session == SessionId::NONE || !has_success(said) {
+    pub fn check_answer(&mut self, server: usize, output: &Output) {
+        if output.session == SessionId::NONE || !has_success(output) {
             return;
         }
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
         let answered = Answered { server, first: now, last: now };
-        let verdict = self.ledger.handles.answered(said.session, said.stream, answered, tick);
+        let verdict = self.ledger.handles.answered(output.session, output.stream, answered, tick);
         self.check(verdict);
     }
 }

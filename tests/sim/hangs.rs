@@ -1,6 +1,6 @@
 //! Makes disks hang in a write or in a sync, and tests the production code that counts slow disk operations
-//! (`zoo_runtime::server::disk_watch`). The calls mirror `src/runtime/server/log_thread.rs` and `src/runtime/server/replica_shell`. The
-//! checks are:
+//! (`zoo_runtime::server::disk_monitor`). The calls mirror `src/runtime/server/log_thread.rs` and
+//! `src/runtime/server/replica_loop`. The checks are:
 //!
 //! - a slow append to the log is counted by the time it completes, whether its write or its sync was slow;
 //! - an append that still hangs is counted at the first tick after it exceeds the threshold;
@@ -15,7 +15,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::core::LogCore;
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
-use zoo_runtime::server::disk_watch::{DiskWatch, HangWatch, SlowOperations};
+use zoo_runtime::server::disk_monitor::{DiskActivity, HangDetector, SlowOperations};
 
 use crate::random::Random;
 
@@ -39,8 +39,8 @@ struct Append {
 
 /// The state that these checks keep for one server process.
 pub struct Hangs {
-    disk: DiskWatch,
-    hanging: HangWatch,
+    disk: DiskActivity,
+    hanging: HangDetector,
     ended: SlowOperations,
     stall: Option<Stall>,
     append: Option<Append>,
@@ -56,8 +56,8 @@ pub type Verdict = Result<bool, String>;
 impl Hangs {
     pub fn new(seed: u64) -> Self {
         Self {
-            disk: DiskWatch::default(),
-            hanging: HangWatch::new(THRESHOLD),
+            disk: DiskActivity::default(),
+            hanging: HangDetector::new(THRESHOLD),
             ended: SlowOperations::new(THRESHOLD),
             stall: None,
             append: None,
@@ -77,7 +77,7 @@ impl Hangs {
 
     /// Called after each step of the log core.
     pub fn stepped(&mut self, core: &LogCore, now: Instant) {
-        self.disk.works_since(core.working_since());
+        self.disk.set_busy_since(core.working_since());
         let stall = self.stall.take().unwrap_or(Stall { since: now, is_counted: false });
         self.stall = core.has_io_in_flight().then_some(stall);
         if core.is_appending() && self.append.is_none() {
@@ -104,8 +104,8 @@ impl Hangs {
     }
 
     /// Called at each tick of the replica.
-    pub fn look(&mut self, now: Instant) -> Verdict {
-        let is_counted = self.hanging.look(&self.disk, now);
+    pub fn check_stall(&mut self, now: Instant) -> Verdict {
+        let is_counted = self.hanging.check(&self.disk, now);
         self.judge(is_counted, now, "still hangs")
     }
 

@@ -16,7 +16,7 @@ impl World {
             return;
         }
         for shard in 0..self.plan.shards {
-            let waits = |shard: &Shard| shard.is_silent || !shard.held.is_empty();
+            let waits = |shard: &Shard| shard.is_silent || !shard.deferred_frames.is_empty();
             if self.process(server).is_some_and(|process| waits(&process.shards[shard])) {
                 self.wake_shard(server, shard);
             }
@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Lets a shard process its clients' frames while its lease is valid.
-    pub fn take_frames(&mut self, server: usize, shard: usize) {
+    pub fn process_frames(&mut self, server: usize, shard: usize) {
         let now = self.servers[server].clock.now(self.now).instant;
         let Some(process) = self.process(server) else { return };
         if now > process.shards[shard].lease && now <= process.lease {
@@ -32,13 +32,13 @@ impl World {
             // The replica may have seen sessions end before it granted this lease. Process its queued messages first,
             // so that the shard knows that those sessions have ended.
             for message in std::mem::take(&mut process.shard_inboxes[shard]) {
-                process.shards[shard].hear(message, now);
+                process.shards[shard].handle_message(message, now);
             }
         }
         let shard = &mut process.shards[shard];
         shard.is_silent &= now > shard.lease;
         while now <= shard.lease
-            && let Some((stream, frame)) = shard.held.pop_front()
+            && let Some((stream, frame)) = shard.deferred_frames.pop_front()
         {
             shard.frame(stream, &frame);
         }

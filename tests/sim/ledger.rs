@@ -43,7 +43,7 @@ impl Logged {
 
 /// The content of a server's disk.
 #[derive(Clone, Default)]
-pub struct Truth {
+pub struct DiskState {
     /// The log begins after this zxid. Earlier transactions exist only in a snapshot.
     pub base: Zxid,
     /// All transactions in the server's state, from the first one on. The list includes transactions that the server
@@ -64,7 +64,7 @@ pub struct Truth {
     lost: Vec<Logged>,
 }
 
-impl Truth {
+impl DiskState {
     /// The newest transaction that was handed to the log.
     pub fn last(&self) -> Zxid {
         self.records.last().map_or(Zxid::ZERO, |record| record.zxid)
@@ -155,7 +155,7 @@ pub struct Entry {
 pub struct Ledger {
     /// The configurations that have taken effect, by version.
     configurations: BTreeMap<i64, Membership>,
-    pub truths: Vec<Truth>,
+    pub disk_states: Vec<DiskState>,
     pub entries: Vec<Entry>,
     pub model: Model,
     by_request: BTreeMap<(SessionId, i32), Zxid>,
@@ -174,10 +174,10 @@ pub struct Ledger {
     pub checks_quorum: bool,
     pub handles: Handles,
     /// The number of `closeSession` records that have no list of ephemeral paths.
-    pub long_ends: u64,
+    pub long_closes: u64,
     shown_count: u64,
     /// The versions of the reconfigurations that clients have just seen succeed.
-    pub told_configurations: Vec<i64>,
+    pub confirmed_configurations: Vec<i64>,
 }
 
 type Verdict = Result<(), String>;
@@ -186,7 +186,7 @@ impl Ledger {
     pub fn new(servers: usize, first: Membership) -> Self {
         Self {
             configurations: BTreeMap::from([(first.version, first)]),
-            truths: vec![Truth::default(); servers],
+            disk_states: vec![DiskState::default(); servers],
             entries: Vec::new(),
             model: Model::default(),
             by_request: BTreeMap::new(),
@@ -197,14 +197,14 @@ impl Ledger {
             reconfigured: None,
             checks_quorum: true,
             handles: Handles::default(),
-            long_ends: 0,
+            long_closes: 0,
             shown_count: 0,
-            told_configurations: Vec::new(),
+            confirmed_configurations: Vec::new(),
         }
     }
 
     /// Notes in the ledger that a server has activated this configuration. Returns whether the configuration is new.
-    pub fn holds(&mut self, membership: &Membership) -> Result<bool, String> {
+    pub fn note_activated(&mut self, membership: &Membership) -> Result<bool, String> {
         if membership.version == 0 {
             // A configuration with version 0 comes from the operator. It differs for each joining server, so it is not
             // recorded or compared.
@@ -307,79 +307,82 @@ impl Ledger {
     /// Records that a server has appended a record to its log.
     pub fn appended(&mut self, server: usize, zxid: Zxid, bytes: &[u8]) -> Verdict {
         crate::apache::check_record(server, zxid, bytes)?;
-        let truth = &mut self.truths[server];
-        if zxid <= truth.last() {
-            return Err(format!("server {server} logs {zxid} behind {}", truth.last()));
+        let disk_state = &mut self.disk_states[server];
+        if zxid <= disk_state.last() {
+            return Err(format!("server {server} logs {zxid} behind {}", disk_state.last()));
         }
-        truth.records.push(Logged::new(zxid, bytes));
-        truth.lost = Vec::new();
+        disk_state.records.push(Logged::new(zxid, bytes));
+        disk_state.lost = Vec::new();
         Ok(())
     }
 
     /// Records that a server's log is durable through this zxid.
     pub fn durable(&mut self, server: usize, through: Zxid) {
-        let truth = &mut self.truths[server];
-        truth.durable = truth.durable.max(through);
+        let disk_state = &mut self.disk_states[server];
+        disk_state.durable = disk_state.durable.max(through);
     }
 
     /// Checks the records that a server recovered at startup. Its log begins after `base`.
     pub fn recovered(&mut self, server: usize, base: Zxid, records: Vec<Logged>, is_rotten: bool) -> Verdict {
         let last = records.last().map_or(base, |record| record.zxid);
-        let truth = &mut self.truths[server];
+        let disk_state = &mut self.disk_states[server];
         // The server may have stopped before the disk confirmed a truncation or a snapshot installation. The recovered
         // log shows whether that operation took effect.
-        if let Some(to) = truth.truncating.take().filter(|to| last <= *to) {
-            truth.truncate(to)?;
+        if let Some(to) = disk_state.truncating.take().filter(|to| last <= *to) {
+            disk_state.truncate(to)?;
         }
-        if let Some(zxid) = truth.installing.take().filter(|zxid| base == *zxid && truth.base != *zxid) {
-            truth.install(zxid)?;
+        if let Some(zxid) = disk_state.installing.take().filter(|zxid| base == *zxid && disk_state.base != *zxid) {
+            disk_state.install(zxid)?;
         }
-        if !is_rotten && last < truth.durable {
-            return Err(format!("server {server} had {} durably and comes back with {last}", truth.durable));
+        if !is_rotten && last < disk_state.durable {
+            return Err(format!("server {server} had {} durably and comes back with {last}", disk_state.durable));
         }
-        if last > truth.last().max(truth.base) {
-            return Err(format!("server {server} comes back with {last}, it never logged more than {}", truth.last()));
+        if last > disk_state.last().max(disk_state.base) {
+            return Err(format!(
+                "server {server} comes back with {last}, it never logged more than {}",
+                disk_state.last()
+            ));
         }
         let kept = |record: &&Logged| record.zxid > base && record.zxid <= last;
-        if truth.records.iter().filter(kept).count() != records.len() {
+        if disk_state.records.iter().filter(kept).count() != records.len() {
             return Err(format!("server {server} comes back with a hole in its log between {base} and {last}"));
         }
         let differs =
-            |record: &&Logged| truth.find(record.zxid).map(|known| known.fingerprint) != Some(record.fingerprint);
+            |record: &&Logged| disk_state.find(record.zxid).map(|known| known.fingerprint) != Some(record.fingerprint);
         if let Some(other) = records.iter().find(differs) {
             return Err(format!("server {server} comes back with another {}", other.zxid));
         }
-        truth.records.retain(|record| record.zxid <= last);
-        truth.base = base;
-        truth.durable = last;
-        truth.shown = Zxid::ZERO;
+        disk_state.records.retain(|record| record.zxid <= last);
+        disk_state.base = base;
+        disk_state.durable = last;
+        disk_state.shown = Zxid::ZERO;
         Ok(())
     }
 
     /// Checks a state that a server makes visible to clients.
     pub fn shown(&mut self, server: usize, view: &View) -> Verdict {
-        let truth = &self.truths[server];
+        let disk_state = &self.disk_states[server];
         let zxid = match view.zxid() {
             // A zxid with counter 0 is no transaction. It stands for the state after the last transaction before it.
             zxid if zxid.counter() == 0 => {
-                let end = truth.records.partition_point(|record| record.zxid <= zxid);
-                truth.records[..end].last().map_or(Zxid::ZERO, |record| record.zxid)
+                let end = disk_state.records.partition_point(|record| record.zxid <= zxid);
+                disk_state.records[..end].last().map_or(Zxid::ZERO, |record| record.zxid)
             }
             zxid => zxid,
         };
-        if zxid < truth.shown {
-            return Err(format!("server {server} shows {zxid} behind {}", truth.shown));
+        if zxid < disk_state.shown {
+            return Err(format!("server {server} shows {zxid} behind {}", disk_state.shown));
         }
-        let from = truth.shown;
+        let from = disk_state.shown;
         // A learner may show a committed transaction before its own log has space for it.
-        let is_ahead = zxid > truth.last();
+        let is_ahead = zxid > disk_state.last();
         if is_ahead && zxid > self.last() {
             return Err(format!("server {server} shows {zxid}, which it never logged, {} is committed", self.last()));
         }
-        let shown = if is_ahead { truth.last().max(from) } else { zxid };
-        let start = truth.records.partition_point(|record| record.zxid <= from);
-        let end = truth.records.partition_point(|record| record.zxid <= zxid);
-        let news: Vec<Logged> = truth.records[start..end].to_vec();
+        let shown = if is_ahead { disk_state.last().max(from) } else { zxid };
+        let start = disk_state.records.partition_point(|record| record.zxid <= from);
+        let end = disk_state.records.partition_point(|record| record.zxid <= zxid);
+        let news: Vec<Logged> = disk_state.records[start..end].to_vec();
         let mut at = self.index_behind(from);
         if let Some(unseen) = self.entries[..at].last().filter(|entry| entry.logged.zxid > from) {
             return Err(format!("the order of commits is broken at {}", unseen.logged.zxid));
@@ -411,7 +414,7 @@ impl Ledger {
             let lost = self.entries[at.min(shown_here)].logged.zxid;
             return Err(format!("server {server} shows {zxid} without {lost}, which was committed"));
         }
-        self.truths[server].shown = shown;
+        self.disk_states[server].shown = shown;
         self.compare_digest(server, view)?;
         self.shown_count += 1;
         if self.shown_count.is_multiple_of(64) { self.compare_tree(server, view) } else { Ok(()) }
@@ -458,7 +461,8 @@ impl Ledger {
             self.reconfigured = Some(zxid);
         }
         if self.checks_quorum {
-            let holders = || (0..self.truths.len()).filter(|holder| self.truths[*holder].has_durably(&logged));
+            let holders =
+                || (0..self.disk_states.len()).filter(|holder| self.disk_states[*holder].has_durably(&logged));
             let before =
                 self.configurations.range(..zxid.0).next_back().or_else(|| self.configurations.first_key_value());
             let (_, before) = before.expect("the initial configuration exists");
@@ -518,7 +522,7 @@ impl Ledger {
         };
         if matches!(record.txn, Txn::CloseSession { .. }) {
             self.handles.ended(request.0, zxid);
-            self.long_ends += u64::from(matches!(record.txn, Txn::CloseSession { paths: None }));
+            self.long_closes += u64::from(matches!(record.txn, Txn::CloseSession { paths: None }));
         }
         self.model.apply(&record.header, &record.txn)?;
         self.entries.push(Entry {

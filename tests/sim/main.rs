@@ -67,7 +67,7 @@ const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
 const SABOTAGE_SEEDS: u64 = 2_000;
 
 /// Prints a line, bypassing the output capture of the test harness.
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Stdout may be closed.
     let _ = writeln!(std::io::stdout(), "\n{line}");
 }
@@ -80,21 +80,22 @@ fn seeds() {
         // Print the servers' own log messages. Only the first call installs the subscriber.
         let _ = tracing_subscriber::fmt().without_time().with_ansi(false).with_writer(std::io::stdout).try_init();
         let outcome = run::run(Plan { trace: true, ..Plan::of(seed, sabotage) });
-        say(&format!("seed {seed}: hash {:016x}, {:?}", outcome.hash, outcome.figures));
+        print_line(&format!("seed {seed}: hash {:016x}, {:?}", outcome.hash, outcome.stats));
         assert_eq!(outcome.violation, None, "seed {seed}");
         return;
     }
     let from = env_number("ZOO_SIM_FROM").unwrap_or(0);
     let count = env_number("ZOO_SIM_SEEDS").unwrap_or(SEEDS);
     let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
-    say(&tally.figures());
+    print_line(&tally.stats());
     if count >= 500 {
         // Every situation that the simulator is meant to test must have occurred. The linearizability check must also
         // have reached a verdict in nearly all cases.
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
         let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
-        let mut met = met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_ends, total.slowdowns]);
+        let mut met =
+            met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_closes, total.slowdowns]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }
@@ -106,7 +107,7 @@ fn the_same_seed_gives_the_same_run() {
     for seed in 0..12 {
         let [one, two] = [(); 2].map(|()| std::thread::spawn(move || run::run(Plan::of(seed, None))));
         let (one, two) = (one.join().expect("a run"), two.join().expect("a run"));
-        assert_eq!((one.hash, one.figures.events), (two.hash, two.figures.events), "seed {seed}");
+        assert_eq!((one.hash, one.stats.events), (two.hash, two.stats.events), "seed {seed}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use zoo_core::ids::{SessionId, Zxid};
-use zoo_core::session::ENDING_MS;
+use zoo_core::session::PARTLY_CLOSED_MS;
 use zoo_core::tree::View;
 use zoo_core::wire::stat::Stat;
 use zoo_core::wire::txn::{CreateKind, Txn, TxnHeader};
@@ -150,7 +150,7 @@ impl Model {
     fn change(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), String> {
         let zxid = header.zxid;
         match txn {
-            Txn::CreateSession { timeout_ms: ENDING_MS } => {
+            Txn::CreateSession { timeout_ms: PARTLY_CLOSED_MS } => {
                 self.sessions.insert(header.session, Life::Ending);
             }
             Txn::CreateSession { .. } => {

@@ -244,7 +244,7 @@ pub struct Plan {
     /// counter.
     pub epoch_txns_max: u32,
     /// The maximum number of ephemerals that one transaction deletes when a session ends.
-    pub ending_step: usize,
+    pub close_step_ephemerals: usize,
     /// If set, every disk starts the run with one transaction, whose zxid has epoch 1 and this counter. If `None`, the
     /// disks start empty.
     pub past: Option<u32>,
@@ -256,7 +256,7 @@ pub struct Plan {
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
     /// If set to n, a server's configuration files are unwritable in one of every n time periods, on average.
-    pub files_refuse: Option<u64>,
+    pub files_unwritable_one_in: Option<u64>,
     /// Whether servers often crash in the middle of a reconfiguration. In such a run, a reconfiguration may also
     /// replace the whole member list.
     pub cuts_reconfigurations: bool,
@@ -374,7 +374,7 @@ impl Plan {
                 let mut random = Random::new(seed ^ 0xe90c);
                 if random.one_in(8) { random.between(30, 400) as u32 } else { u32::MAX }
             },
-            ending_step: Random::new(seed ^ 0xe9d5).between(1, 4) as usize,
+            close_step_ephemerals: Random::new(seed ^ 0xe9d5).between(1, 4) as usize,
             past: (participants > 1 && random.one_in(16))
                 .then(|| u32::MAX - 1 - random.below(400) as u32)
                 .filter(|_| grown.is_none()),
@@ -384,7 +384,7 @@ impl Plan {
                     None => random.one_in(3) && wipe.is_none(),
                     Some(sabotage) => sabotage == Sabotage::UnsavedConfiguration,
                 },
-            files_refuse: {
+            files_unwritable_one_in: {
                 let mut random = Random::new(seed ^ 0xf17e);
                 let refuse = random.one_in(3) || sabotage == Some(Sabotage::UnsavedConfiguration);
                 refuse.then(|| 2 + random.below(6))
@@ -448,7 +448,7 @@ impl Plan {
         self.has_hangs = random.one_in(12);
         self.has_long_names = random.one_in(24);
         if random.one_in(2) && self.has_long_names {
-            self.ending_step = 1000;
+            self.close_step_ephemerals = 1000;
         }
         // Make snapshot installations slow only in runs with a stable leader. Frequent leader changes could interrupt
         // every slow installation.

@@ -22,7 +22,7 @@ use zoo_runtime::server::back_pressure::BackPressure;
 use crate::network::{Life, StreamId};
 use crate::plan::Probe;
 use crate::random::Random;
-use crate::shard::{Said, Shard};
+use crate::shard::{Output, Shard};
 use crate::world::World;
 
 /// The probe's connection. The network never uses this id.
@@ -40,7 +40,7 @@ const SOCKET_BYTES: usize = 2 << 20;
 const READ_AHEAD_REQUESTS: u64 = 55;
 
 /// The interval at which the simulated client and its connection's task each get a turn.
-const TURN: u64 = 50_000;
+const INTERVAL: u64 = 50_000;
 
 /// The two session timeouts that probes use. The longer one exceeds the worst delays of a healthy network.
 const TIMEOUT: u64 = 2_000_000;
@@ -73,13 +73,13 @@ fn scaled_len(frames: &VecDeque<Vec<u8>>) -> usize {
 
 impl Connection {
     /// Takes the shard's output.
-    pub fn receive(&mut self, said: &Said) {
-        self.is_closed |= said.is_last;
-        if said.is_greeting {
-            self.session = said.session;
+    pub fn receive(&mut self, output: &Output) {
+        self.is_closed |= output.is_last;
+        if output.is_greeting {
+            self.session = output.session;
             return;
         }
-        let mut reader = Reader::new(&said.bytes);
+        let mut reader = Reader::new(&output.bytes);
         while let Ok(Some(frame)) = reader.buffer() {
             self.unsent.push_back(frame.to_vec());
         }
@@ -143,7 +143,7 @@ impl World {
         let has_expired = self.ledger.model.has_been(session) && self.ledger.model.is_over(session);
         let verdict = match outcome {
             Ok(()) => {
-                self.figures.probes += 1;
+                self.stats.probes += 1;
                 Ok(())
             }
             Err(Stop::Closed) if probe != Probe::MissesClose && has_expired => {
@@ -192,9 +192,9 @@ impl World {
         while !self.connection().pending.is_empty() {
             // The client waits only if no response is ready. Responses that are ready are read without delay.
             if self.connection().unsent.is_empty() {
-                idle += TURN;
+                idle += INTERVAL;
                 self.connection().ping();
-                self.probe_waits(TURN, |_| false)?;
+                self.probe_waits(INTERVAL, |_| false)?;
             }
             if idle > PATIENCE {
                 return Err(Stop::Violation("its requests are not answered although it reads".to_owned()));
@@ -253,7 +253,7 @@ impl World {
             if is_so(self) || self.now >= end {
                 return Ok(is_so(self));
             }
-            self.run_until(TURN.min(end - self.now), |_| false);
+            self.run_until(INTERVAL.min(end - self.now), |_| false);
         }
     }
 
@@ -262,18 +262,18 @@ impl World {
     fn serve_probe(&mut self) -> Result<(), Stop> {
         let Connection { server, shard, .. } = *self.connection();
         let now = self.servers[server].clock.instant(self.now);
-        while !self.probe_shard()?.held.iter().any(|(stream, _)| *stream == STREAM) {
+        while !self.probe_shard()?.deferred_frames.iter().any(|(stream, _)| *stream == STREAM) {
             let connection = self.connection();
             let pressure = connection.back_pressure();
             if let Some(frame) = connection.read_ahead.pop_front_if(|_| !pressure.pauses_requests()) {
-                self.probe_shard()?.held.push_back((STREAM, frame));
-                self.take_frames(server, shard);
+                self.probe_shard()?.deferred_frames.push_back((STREAM, frame));
+                self.process_frames(server, shard);
                 self.end_shard_turn(server, shard);
             } else if let Some(frame) =
                 connection.unread.pop_front_if(|_| !pressure.pauses_requests() || pressure.reads_ahead())
             {
                 connection.read_ahead.push_back(frame);
-                self.probe_shard()?.heard(STREAM, now);
+                self.probe_shard()?.touch(STREAM, now);
             } else {
                 break;
             }
@@ -281,7 +281,7 @@ impl World {
         let connection = self.connection();
         let (pressure, unread) = (connection.back_pressure(), scaled_len(&connection.unread));
         if pressure.poll_unread_heartbeat(|| std::mem::replace(&mut connection.unread_before, unread) != unread) {
-            self.probe_shard()?.heard(STREAM, now);
+            self.probe_shard()?.touch(STREAM, now);
         }
         Ok(())
     }

@@ -6,14 +6,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use zoo_core::ids::Zxid;
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 
 use crate::apache;
 use crate::linear;
 use crate::network::server_id;
 use crate::plan::Plan;
 use crate::server::{Crash, Server};
-use crate::world::{Figures, World};
+use crate::world::{Stats, World};
 
 /// The virtual time within which clients must make progress once a quorum is healed.
 const PROGRESS_WITHIN: u64 = 60_000_000;
@@ -31,7 +31,7 @@ const LOGS_BESIDES: u64 = 60;
 pub struct Outcome {
     pub violation: Option<String>,
     pub hash: u64,
-    pub figures: Figures,
+    pub stats: Stats,
 }
 
 thread_local! {
@@ -68,18 +68,18 @@ pub fn run(plan: Plan) -> Outcome {
         let panic = PANIC.with_borrow_mut(std::mem::take);
         world.violation = Some(format!("a panic: {panic}"));
     }
-    world.figures.simulated = world.now;
-    world.figures.committed = world.ledger.entries.len() as u64;
-    world.figures.long_ends = world.ledger.long_ends;
+    world.stats.simulated = world.now;
+    world.stats.committed = world.ledger.entries.len() as u64;
+    world.stats.long_closes = world.ledger.long_closes;
     if result.is_ok() {
-        world.figures.slowdowns += world.servers.iter().map(Server::slowdowns).sum::<u64>();
+        world.stats.slowdowns += world.servers.iter().map(Server::slowdowns).sum::<u64>();
     }
     for client in &world.clients {
-        world.figures.writes += client.writes_done;
-        world.figures.requests += client.requests_done;
-        world.figures.sessions_lost += client.sessions_lost;
+        world.stats.writes += client.writes_done;
+        world.stats.requests += client.requests_done;
+        world.stats.sessions_lost += client.sessions_lost;
     }
-    Outcome { violation: world.violation, hash: world.hash, figures: world.figures }
+    Outcome { violation: world.violation, hash: world.hash, stats: world.stats }
 }
 
 fn phases(world: &mut World) {
@@ -116,7 +116,7 @@ fn phases(world: &mut World) {
     // leader may be among them.
     let mut full = Vec::new();
     if world.plan.keeps_full && world.is_agreed() && !world.plan.cuts_reconfigurations && !needs_all {
-        let leader = world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));
+        let leader = world.servers.iter().position(|server| server.serving_state() == Some(ServingState::Leading));
         full.extend(leader.filter(|leader| quorum.contains(leader) && world.random.one_in(2)));
         while full.len() < healthy - majority {
             let server = quorum[world.random.index(quorum.len())];
@@ -130,8 +130,8 @@ fn phases(world: &mut World) {
     world.doubles.iter_mut().for_each(|double| double.is_retired = true);
     world.heal(&quorum, &full);
     let writes = if full.is_empty() { PROGRESS_WRITES } else { PROGRESS_WRITES_FULL };
-    let with_room: Vec<usize> = quorum.iter().copied().filter(|server| !full.contains(server)).collect();
-    must_progress(world, "with a quorum", writes, |world| !asks_for_more(world, &with_room));
+    let with_space: Vec<usize> = quorum.iter().copied().filter(|server| !full.contains(server)).collect();
+    must_progress(world, "with a quorum", writes, |world| !asks_for_more(world, &with_space));
     must_settle(world, &quorum);
     let all: Vec<usize> = (0..world.servers.len()).collect();
     world.trace(|| "healed: all".to_owned());
@@ -148,7 +148,7 @@ fn phases(world: &mut World) {
         clients[client].lost(history);
     }
     match linear::judge(&world.history) {
-        Ok(judged) => (world.figures.linear, world.figures.undecided) = (judged.calls, judged.undecided),
+        Ok(judged) => (world.stats.linear, world.stats.undecided) = (judged.calls, judged.undecided),
         Err(violation) => world.check(Err(violation)),
     }
     world.check(apache::join_leader(world));
@@ -199,17 +199,18 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
         world.clients.iter().zip(&goals).all(|(client, goal)| client.writes_done >= *goal)
     });
     if !is_done && is_owed(world) {
-        let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
+        let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();
         let done: Vec<u64> =
             world.clients.iter().zip(&goals).map(|(client, goal)| goal.saturating_sub(client.writes_done)).collect();
-        world.check(Err(format!("no progress {what}: servers {standings:?}, writes missing {done:?}")));
+        world.check(Err(format!("no progress {what}: servers {serving_states:?}, writes missing {done:?}")));
     }
 }
 
 /// Restarts the leader while a removed server has accepted a later epoch, as the ensemble guide advises. Such a server
 /// cannot follow the leader, and only a member may cause an election (seed 450553).
 fn admit_removed_servers(world: &mut World) {
-    let leader = |world: &World| world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));
+    let leader =
+        |world: &World| world.servers.iter().position(|server| server.serving_state() == Some(ServingState::Leading));
     while let Some(leader) = leader(world).filter(|_| world.violation.is_none()) {
         let is_locked_out = |(index, server): (usize, &Server)| {
             !world.ledger.configuration().members.contains_key(&server_id(index))
@@ -230,8 +231,8 @@ fn must_join(world: &mut World) {
         return;
     }
     if !run_with_fast_links(world, |world| world.servers.iter().all(Server::is_serving)) {
-        let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
-        world.check(Err(format!("a server does not join while clients write: {standings:?}")));
+        let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();
+        world.check(Err(format!("a server does not join while clients write: {serving_states:?}")));
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::plan::{Plan, Sabotage};
 use crate::run::{Outcome, run};
-use crate::world::Figures;
+use crate::world::Stats;
 
 /// No more seeds are started after this many have failed.
 pub const FAILURES_MAX: usize = 5;
@@ -23,14 +23,14 @@ pub struct Tally {
     pub failures: Vec<String>,
     /// The violations, by seed.
     pub found: Vec<(u64, String)>,
-    pub total: Figures,
+    pub total: Stats,
     begun: Instant,
 }
 
 impl Tally {
-    fn take(&mut self, seed: u64, sabotage: Option<Sabotage>, outcome: Outcome) {
+    fn add(&mut self, seed: u64, sabotage: Option<Sabotage>, outcome: Outcome) {
         self.runs += 1;
-        self.total.add(&outcome.figures);
+        self.total.add(&outcome.stats);
         if let Some(violation) = outcome.violation {
             let sabotage = sabotage.map_or_else(String::new, |sabotage| format!(" ZOO_SIM_SABOTAGE={sabotage:?}"));
             let command = format!("ZOO_SIM_SEED={seed}{sabotage} cargo test --release --test sim seeds -- --nocapture");
@@ -40,7 +40,7 @@ impl Tally {
         }
     }
 
-    pub fn figures(&self) -> String {
+    pub fn stats(&self) -> String {
         let minutes = self.begun.elapsed().as_secs_f64() / 60.0;
         let hours = self.total.simulated as f64 / 3.6e9;
         format!(
@@ -65,7 +65,7 @@ pub fn run_seeds(
         runs: 0,
         failures: Vec::new(),
         found: Vec::new(),
-        total: Figures::default(),
+        total: Stats::default(),
         begun: Instant::now(),
     });
     let work = || {
@@ -74,7 +74,7 @@ pub fn run_seeds(
             let plan = plan(seed);
             let sabotage = plan.sabotage;
             let outcome = run(plan);
-            tally.lock().expect("no run panics").take(seed, sabotage, outcome);
+            tally.lock().expect("no run panics").add(seed, sabotage, outcome);
         }
     };
     std::thread::scope(|scope| {

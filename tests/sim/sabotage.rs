@@ -17,7 +17,7 @@
 
 use zoo_core::ids::Zxid;
 use zoo_core::replica::event::{Event, LinkId, Reloaded};
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, LogCore, Report};
 use zoo_core::storage::disk::{Disk, Took};
@@ -36,19 +36,19 @@ impl World {
     }
 
     /// Tells the replica of a synchronizing member that `batch` is durable, but delays the actual write.
-    pub fn withhold(&mut self, server: usize, batch: Batch) {
+    pub fn delay_append(&mut self, server: usize, batch: Batch) {
         let life = self.servers[server].life;
         let last = batch.last();
         let Some(process) = self.process(server) else { return };
-        process.withheld.push(batch);
+        process.delayed_batches.push(batch);
         let delay = self.random.between(200_000, 3_000_000);
         self.at(delay, Due::Release { server, life });
-        self.tell_replica(server, durable(last));
+        self.send_to_replica(server, durable(last));
     }
 
     pub fn release(&mut self, server: usize) {
         let Some(process) = self.process(server) else { return };
-        for batch in std::mem::take(&mut process.withheld) {
+        for batch in std::mem::take(&mut process.delayed_batches) {
             self.command(server, Command::Append(batch));
         }
     }
@@ -61,9 +61,10 @@ impl World {
         let links: Vec<(LinkId, u64)> = process.links.iter().map(|(link, stream)| (*link, *stream)).collect();
         for (link, stream) in links {
             let learner = self.network.streams.get(&stream).map(|stream| stream.machines[0]);
-            let follows = learner.and_then(|learner| self.servers[learner].standing()) == Some(Standing::Following);
+            let follows =
+                learner.and_then(|learner| self.servers[learner].serving_state()) == Some(ServingState::Following);
             if follows {
-                self.tell_replica(server, Event::LinkBytes(link, acks.clone()));
+                self.send_to_replica(server, Event::LinkBytes(link, acks.clone()));
             }
         }
     }
@@ -77,10 +78,10 @@ impl World {
         match truncated(&mut copy, storage, &options, to) {
             Ok(Some(reloaded)) => {
                 self.trace(|| format!("server {server} does not truncate its log to {to}"));
-                self.tell_replica(server, Event::Reloaded(Box::new(reloaded)));
+                self.send_to_replica(server, Event::Reloaded(Box::new(reloaded)));
             }
             Ok(None) | Err(_) => {
-                self.ledger.truths[server].truncating = Some(to);
+                self.ledger.disk_states[server].truncating = Some(to);
                 self.command(server, Command::Truncate { to });
             }
         }

@@ -2,7 +2,7 @@
 //! [`Replica`], the real [`LogCore`] and the shards of [`crate::shard`]. Each of them is scheduled separately, as if it
 //! had its own thread.
 //!
-//! This file does what `src/runtime/server/replica_shell` and `src/runtime/server/log_thread.rs` do, without threads.
+//! This file does what `src/runtime/server/replica_loop` and `src/runtime/server/log_thread.rs` do, without threads.
 //!
 //! Fault model:
 //! - A process can crash between any two steps: handling an event, performing an action, a step of the log core, a disk
@@ -21,7 +21,7 @@ use zoo_core::ids::{Epoch, HistoryId, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::Replica;
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
-use zoo_core::replica::message::{Standing, ToShard};
+use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, LogCore, Report};
@@ -99,7 +99,7 @@ pub struct Server {
     /// The backup of the log: its last zxid and its files.
     pub log_copy: Option<(Zxid, BTreeMap<String, Vec<u8>>)>,
     /// The server has refused its leader, and the operator is about to discard its data.
-    pub is_refusing: bool,
+    pub has_refused: bool,
     /// Whether the operator keeps the server down instead of restarting it.
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
@@ -130,7 +130,7 @@ impl Server {
             accepted_epoch: Epoch(0),
             back_at: 0,
             log_copy: None,
-            is_refusing: false,
+            has_refused: false,
             is_kept_down: false,
             disk_slowness: 1,
             down_since: 0,
@@ -140,13 +140,14 @@ impl Server {
     }
 
     /// The server's current role, or `None` if its process is not running.
-    pub fn standing(&self) -> Option<Standing> {
-        Some(self.process.as_ref()?.shards[0].standing)
+    pub fn serving_state(&self) -> Option<ServingState> {
+        Some(self.process.as_ref()?.shards[0].serving_state)
     }
 
     pub fn is_serving(&self) -> bool {
-        let serving = [Standing::Standalone, Standing::Leading, Standing::Following, Standing::Observing];
-        self.standing().is_some_and(|standing| serving.contains(&standing))
+        let serving =
+            [ServingState::Standalone, ServingState::Leading, ServingState::Following, ServingState::Observing];
+        self.serving_state().is_some_and(|serving_state| serving.contains(&serving_state))
     }
 
     /// How many times the running process has slowed down its commits for a joining voter.
@@ -165,7 +166,7 @@ pub struct Process {
     /// When the replica's timer fires next.
     timer_at: Option<Instant>,
     /// The batches that [`Sabotage::EpochBeforeHistory`] has reported as durable but not yet written.
-    pub withheld: Vec<Batch>,
+    pub delayed_batches: Vec<Batch>,
     /// `None` only while the log is reloaded after a truncation.
     core: Option<LogCore>,
     pub disk: SimDisk,
@@ -328,15 +329,15 @@ impl World {
         let loaded = self.load_files(server);
         match self.recover(server, &mut disk) {
             Ok((core, replica)) => {
-                let (standing, version) = (replica.standing(), replica.published_version().clone());
-                if standing == Standing::Standalone {
+                let (serving_state, version) = (replica.serving_state(), replica.published_version().clone());
+                if serving_state == ServingState::Standalone {
                     let shown = self.ledger.shown(server, &version);
                     self.check(shown);
                     self.ledger.applied(server, version.zxid(), self.now);
                 }
                 let shards = (0..self.plan.shards).map(|number| {
-                    let mut shard = Shard::new(number as u8, standing, version.clone());
-                    shard.tells_late = self.sabotages(Sabotage::EventAfterRead);
+                    let mut shard = Shard::new(number as u8, serving_state, version.clone());
+                    shard.sends_events_late = self.sabotages(Sabotage::EventAfterRead);
                     shard.is_deaf = self.sabotages(Sabotage::DeafShard);
                     shard
                 });
@@ -347,7 +348,7 @@ impl World {
                     is_replica_due: false,
                     next_tick: Instant(0),
                     timer_at: None,
-                    withheld: Vec::new(),
+                    delayed_batches: Vec::new(),
                     core: Some(core),
                     disk,
                     commands: VecDeque::new(),
@@ -417,8 +418,8 @@ impl World {
         let mut base = index.reaches_back_to().or(recovered.snapshot).unwrap_or(Zxid::ZERO);
         let mut records = Vec::new();
         let mut replay = index.replay(base)?;
-        while let Some(segment) = replay.next_segment(disk)? {
-            records.extend(segment.records().map(|record| Logged::new(record.zxid, record.payload)));
+        while let Some(sub_batch) = replay.next_segment(disk)? {
+            records.extend(sub_batch.records().map(|record| Logged::new(record.zxid, record.payload)));
         }
         if recovered.log.repairs.behind_snapshot.is_some() {
             // The log continues after the snapshot, and its old records are discarded.
@@ -448,7 +449,7 @@ impl World {
             session_timeout_max_ms: 20 * tick,
             txn_bytes_max: RECORD_LEN_MAX - 4096,
             epoch_txns_max: self.plan.epoch_txns_max,
-            ending_step: self.plan.ending_step,
+            close_step_ephemerals: self.plan.close_step_ephemerals,
             reconfig_enabled: true,
             auth: pipeline::auth::Options { skip_acl: self.plan.reconfigures, ..Default::default() },
             ..pipeline::Options::default()
@@ -503,14 +504,14 @@ impl World {
         if own.process.is_none() && crash == Crash::Kill {
             return;
         }
-        self.figures.crashes += 1;
+        self.stats.crashes += 1;
         let own = &mut self.servers[server];
         own.down_since = self.now;
         if crash == Crash::PowerCut {
             own.device = own.device.crash_image(seed);
             own.is_powered = false;
         }
-        self.figures.slowdowns += own.slowdowns();
+        self.stats.slowdowns += own.slowdowns();
         own.process = None;
         self.trace(|| format!("server {server} is down: {crash:?}"));
         for (stream, side) in self.network.of_process(server, life) {
@@ -553,7 +554,7 @@ impl World {
     }
 
     /// Queues an event for the replica's next turn.
-    pub fn tell_replica(&mut self, server: usize, event: Event) {
+    pub fn send_to_replica(&mut self, server: usize, event: Event) {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
         process.inbox.push_back(event);
@@ -574,7 +575,7 @@ impl World {
         }
     }
 
-    fn tell_shard(&mut self, server: usize, shard: usize, message: ToShard) {
+    fn send_to_shard(&mut self, server: usize, shard: usize, message: ToShard) {
         let Some(process) = self.process(server) else { return };
         process.shard_inboxes[shard].push_back(message);
         self.wake_shard(server, shard);
@@ -600,7 +601,7 @@ impl World {
         let life = self.servers[server].life;
         self.ask_operator(server);
         self.note_history(server);
-        self.watch_disk(server, Hangs::look);
+        self.watch_disk(server, Hangs::check_stall);
         let Some(process) = self.process(server) else { return };
         if !process.is_replica_due {
             process.is_replica_due = true;
@@ -616,7 +617,7 @@ impl World {
         let own = &mut self.servers[server];
         let Some(hangs) = own.process.as_mut().and_then(|process| process.hangs.as_mut()) else { return };
         match watch(hangs, own.clock.instant(self.now)) {
-            Ok(is_counted) => self.figures.hangs += u64::from(is_counted),
+            Ok(is_counted) => self.stats.hangs += u64::from(is_counted),
             Err(violation) => self.check(Err(format!("server {server}: {violation}"))),
         }
     }
@@ -663,7 +664,7 @@ impl World {
             }
         }
         let Some(process) = self.process(server) else { return };
-        process.replica.settle(now);
+        process.replica.end_turn(now);
         let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
         // A turn may publish a record before it appends the record to the log. So give the ledger the bytes of all
         // appended records before performing any action.
@@ -704,9 +705,9 @@ impl World {
             Action::Log(command) => self.observe_command(server, command),
             Action::ToShard(shard, message) => {
                 if shard == 0 {
-                    self.look_at(server, &message);
+                    self.check_visible(server, &message);
                 }
-                self.tell_shard(server, shard, message);
+                self.send_to_shard(server, shard, message);
             }
             Action::Configure { committed, last_seen } => {
                 self.trace(|| {
@@ -714,8 +715,8 @@ impl World {
                     format!("server {server} goes by {:?}, next {next:?}", committed.to_text())
                 });
                 self.note(16, committed.version as u64);
-                match self.ledger.holds(&committed) {
-                    Ok(is_new) => self.figures.reconfigured += u64::from(is_new),
+                match self.ledger.note_activated(&committed) {
+                    Ok(is_new) => self.stats.reconfigured += u64::from(is_new),
                     violation => self.check(violation.map(drop)),
                 }
                 self.maybe_crash_in_reconfiguration(server);
@@ -727,18 +728,18 @@ impl World {
             }
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),
-            Action::ToLink(link, bytes) => self.say_to_link(server, link, bytes),
+            Action::ToLink(link, bytes) => self.send_to_link(server, link, bytes),
             Action::SnapshotToLink { link, version, sessions, configuration } => {
                 self.lineage_to_link(server, link);
                 let bytes = self.snapshot_stream(&version, sessions, configuration.as_deref());
-                self.say_to_link(server, link, bytes);
+                self.send_to_link(server, link, bytes);
             }
             Action::LogToLink { link, after, through } => self.log_to_link(server, link, after, through),
-            Action::TellWhenSent(link) => self.tell_when_sent(server, link),
+            Action::ReportWhenSent(link) => self.report_when_sent(server, link),
             Action::CloseLink(link) => self.close_link(server, link),
             Action::LookUpMember(_) => panic!("all servers have the same address here"),
             Action::Dial(dial, leader) => self.begin_dial(server, dial, leader),
-            Action::ToLeader(dial, bytes) => self.say_to_leader(server, dial, bytes),
+            Action::ToLeader(dial, bytes) => self.send_to_leader(server, dial, bytes),
             Action::HangUp(dial) => self.hang_up(server, dial),
         }
     }
@@ -757,16 +758,18 @@ impl World {
                 }
                 self.trace(|| format!("server {server} logs {} to {}", batch.first(), batch.last()));
                 if self.sabotages(Sabotage::AckBeforeSync) {
-                    self.tell_replica(server, crate::sabotage::durable(batch.last()));
+                    self.send_to_replica(server, crate::sabotage::durable(batch.last()));
                 }
                 if self.sabotages(Sabotage::CommitWithoutQuorum) {
                     let zxids: Vec<Zxid> = batch.iter().map(|(zxid, _)| zxid).collect();
                     self.forge_acks(server, &zxids);
                 }
                 if self.sabotages(Sabotage::EpochBeforeHistory) {
-                    let is_synchronizing = self.servers[server].standing() == Some(Standing::Looking);
-                    if is_synchronizing || self.process(server).is_some_and(|process| !process.withheld.is_empty()) {
-                        return self.withhold(server, batch);
+                    let is_synchronizing = self.servers[server].serving_state() == Some(ServingState::Looking);
+                    if is_synchronizing
+                        || self.process(server).is_some_and(|process| !process.delayed_batches.is_empty())
+                    {
+                        return self.delay_append(server, batch);
                     }
                 }
                 return self.command(server, Command::Append(batch));
@@ -787,18 +790,18 @@ impl World {
             }
             Command::Truncate { to } => {
                 self.trace(|| format!("server {server} truncates its log to {to}"));
-                self.figures.truncations += 1;
+                self.stats.truncations += 1;
                 self.servers[server].log_copy = None;
                 self.release(server);
-                self.ledger.truths[server].truncating = Some(to);
+                self.ledger.disk_states[server].truncating = Some(to);
             }
             Command::Install { ref source, .. } => {
                 let zxid = source.info().zxid;
                 self.trace(|| format!("server {server} installs the state of {zxid}"));
-                self.figures.installs += 1;
+                self.stats.installs += 1;
                 self.servers[server].log_copy = None;
                 self.release(server);
-                self.ledger.truths[server].installing = Some(zxid);
+                self.ledger.disk_states[server].installing = Some(zxid);
                 if let Some(process) = &mut self.servers[server].process {
                     process.install_time = self.plan.install_time;
                 }
@@ -823,30 +826,30 @@ impl World {
     }
 
     /// Checks the state that clients are about to see.
-    fn look_at(&mut self, server: usize, message: &ToShard) {
+    fn check_visible(&mut self, server: usize, message: &ToShard) {
         match message {
             ToShard::Published(published) => {
-                for segment in &published.segments {
-                    let shown = self.ledger.shown(server, &segment.version);
+                for sub_batch in &published.sub_batches {
+                    let shown = self.ledger.shown(server, &sub_batch.version);
                     self.check(shown);
-                    self.ledger.applied(server, segment.version.zxid(), self.now);
-                    self.note(11, segment.version.digest());
+                    self.ledger.applied(server, sub_batch.version.zxid(), self.now);
+                    self.note(11, sub_batch.version.digest());
                     self.trace(|| {
                         let changes: Vec<_> =
-                            segment.changes.iter().map(|change| (change.zxid, &*change.path)).collect();
-                        format!("server {server} shows {} with {changes:?}", segment.version.zxid())
+                            sub_batch.changes.iter().map(|change| (change.zxid, &*change.path)).collect();
+                        format!("server {server} shows {} with {changes:?}", sub_batch.version.zxid())
                     });
                 }
             }
-            ToShard::Standing(standing, version) => {
+            ToShard::ServingState(serving_state, version) => {
                 self.note(12, version.zxid().0 as u64);
-                self.trace(|| format!("server {server} is {standing:?} at {}", version.zxid()));
-                self.figures.elections += u64::from(*standing == Standing::Leading);
-                if *standing == Standing::Leading {
+                self.trace(|| format!("server {server} is {serving_state:?} at {}", version.zxid()));
+                self.stats.elections += u64::from(*serving_state == ServingState::Leading);
+                if *serving_state == ServingState::Leading {
                     self.leads(server);
                 }
-                self.note(15, *standing as u64);
-                if matches!(standing, Standing::Leading | Standing::Following | Standing::Observing) {
+                self.note(15, *serving_state as u64);
+                if matches!(serving_state, ServingState::Leading | ServingState::Following | ServingState::Observing) {
                     let shown = self.ledger.shown(server, version);
                     self.check(shown);
                     self.ledger.applied(server, version.zxid(), self.now);
@@ -912,13 +915,13 @@ impl World {
             // Tell the log core the time only if this run simulates hangs. A core that knows the time also paces its
             // background work.
             if process.hangs.is_some() {
-                core.tell_time(now);
+                core.set_time(now);
             }
             let again = core.step(&mut process.disk);
             if let Some(hangs) = &mut process.hangs {
                 hangs.stepped(core, now);
             }
-            let rests = core.is_quiet() && core.rest().is_some();
+            let rests = core.is_quiet() && core.remaining_pause().is_some();
             if !self.log_reports(server) {
                 return;
             }
@@ -935,7 +938,7 @@ impl World {
         let Server { life, disk_slowness, .. } = self.servers[server];
         let Some(process) = &mut self.servers[server].process else { return };
         let core = process.core.as_ref().expect(CORE);
-        let (is_busy, rest) = (core.has_io_in_flight(), core.rest());
+        let (is_busy, rest) = (core.has_io_in_flight(), core.remaining_pause());
         let rest = rest.filter(|_| !is_busy && !std::mem::replace(&mut process.is_log_due, true));
         if !std::mem::replace(&mut process.is_disk_due, true) {
             let mut delay = self.random.between(50, 400) * disk_slowness;
@@ -993,7 +996,7 @@ impl World {
                     self.ledger.durable(server, through);
                     self.note(13, through.0 as u64);
                 }
-                Report::Room { ref mut admit_through, full } => {
+                Report::Space { ref mut admit_through, full } => {
                     // A server cannot take snapshots while its disk is full. So count only the records that it logs
                     // after the disk has space again (seed 324954).
                     if full || process.is_full {
@@ -1005,7 +1008,7 @@ impl World {
                 }
                 Report::SnapshotDone(done) => {
                     process.logged_since_snapshot = 0;
-                    self.figures.snapshots += 1;
+                    self.stats.snapshots += 1;
                     self.trace(|| format!("server {server} has written its snapshot of {}", done.zxid));
                 }
                 Report::SnapshotFailed { zxid, ref error } => {
@@ -1017,7 +1020,7 @@ impl World {
                 // These only cause log messages.
                 Report::Purged { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
-                    let truncated = self.ledger.truths[server].truncate(through);
+                    let truncated = self.ledger.disk_states[server].truncate(through);
                     self.check(truncated);
                     if let Err(error) = self.reload(server) {
                         self.disk_failed(server, &error);
@@ -1026,7 +1029,7 @@ impl World {
                     continue;
                 }
                 Report::TruncateImpossible { .. } => {
-                    self.ledger.truths[server].truncating = None;
+                    self.ledger.disk_states[server].truncating = None;
                 }
                 Report::EpochsSaved => {
                     let current = process.saving.pop_front().flatten();
@@ -1039,11 +1042,11 @@ impl World {
                 }
                 Report::Installed { zxid } => {
                     process.logged_since_snapshot = 0;
-                    let installed = self.ledger.truths[server].install(zxid);
+                    let installed = self.ledger.disk_states[server].install(zxid);
                     self.check(installed);
                 }
                 Report::InstallFailed { .. } => {
-                    self.ledger.truths[server].installing = None;
+                    self.ledger.disk_states[server].installing = None;
                 }
                 Report::Failed(error) => {
                     if matches!(error, StorageError::Disk(DiskError::Full { .. })) {
@@ -1055,7 +1058,7 @@ impl World {
                 Report::Files(_) | Report::SnapshotNeeded => panic!("nothing changes the files of a running server"),
                 Report::Closed => return false,
             }
-            self.tell_replica(server, Event::Log(report));
+            self.send_to_replica(server, Event::Log(report));
         }
     }
 
@@ -1066,13 +1069,13 @@ impl World {
         let core = process.core.take().expect(CORE);
         let (core, recovered) = recovery::reload(core, &mut process.disk, &options, &mut |_| {})?;
         process.core = Some(core);
-        self.tell_replica(server, Event::Reloaded(Box::new(recovered.into())));
+        self.send_to_replica(server, Event::Reloaded(Box::new(recovered.into())));
         Ok(())
     }
 
     fn disk_failed(&mut self, server: usize, error: &StorageError) {
         self.trace(|| format!("server {server}: {error}"));
-        self.figures.disk_failures += 1;
+        self.stats.disk_failures += 1;
         // After a real disk failure, the kernel may keep or lose unsynced data. A kill simulates keeping the data, and
         // a power cut simulates losing it.
         let crash = if self.random.one_in(2) { Crash::Kill } else { Crash::PowerCut };
@@ -1085,9 +1088,9 @@ impl World {
         process.is_shard_due[shard] = false;
         process.shards[shard].is_silent |= now > process.shards[shard].lease && now > process.lease;
         for message in std::mem::take(&mut process.shard_inboxes[shard]) {
-            process.shards[shard].hear(message, now);
+            process.shards[shard].handle_message(message, now);
         }
-        self.take_frames(server, shard);
+        self.process_frames(server, shard);
         self.end_shard_turn(server, shard);
     }
 
@@ -1096,31 +1099,31 @@ impl World {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
         let is_silent = process.shards[shard].is_silent;
-        let said = if is_silent { Vec::new() } else { process.shards[shard].end_turn() };
+        let output = if is_silent { Vec::new() } else { process.shards[shard].end_turn() };
         let batch = std::mem::take(&mut process.shards[shard].outgoing);
         if !batch.is_empty() {
-            self.tell_replica(server, Event::Shard(batch));
+            self.send_to_replica(server, Event::Shard(batch));
         }
-        self.judge_open(server, shard);
-        for said in said {
-            if said.stream == probe::STREAM {
-                self.probe.iter_mut().for_each(|connection| connection.receive(&said));
+        self.check_open(server, shard);
+        for output in output {
+            if output.stream == probe::STREAM {
+                self.probe.iter_mut().for_each(|connection| connection.receive(&output));
                 continue;
             }
-            self.judge_answer(server, &said);
+            self.check_answer(server, &output);
             let end = End::Shard { server, life, shard };
             let Some(side) =
-                self.network.streams.get(&said.stream).and_then(|stream| {
+                self.network.streams.get(&output.stream).and_then(|stream| {
                     stream.ends.iter().position(|own| *own == end).filter(|side| stream.is_open[*side])
                 })
             else {
                 continue;
             };
-            if !said.bytes.is_empty() {
-                self.send(said.stream, side, said.bytes);
+            if !output.bytes.is_empty() {
+                self.send(output.stream, side, output.bytes);
             }
-            if said.is_last {
-                self.close(said.stream, side);
+            if output.is_last {
+                self.close(output.stream, side);
             }
         }
     }

@@ -1,20 +1,20 @@
 //! A shard without sockets. It handles client frames and replica messages with the same sequence of calls as
-//! `src/runtime/server/shard`. The corresponding code there is `request.rs`, `handshake.rs` and `publish.rs`, plus the ticker
-//! and the function `stand` in `mod.rs`. If you change the order of operations in one shard implementation, change it
-//! in the other too.
+//! `src/runtime/server/shard`. The corresponding code there is `request.rs`, `connect.rs` and `publish.rs`, plus the ticker
+//! and the function `set_serving_state` in `mod.rs`. If you change the order of operations in one shard implementation,
+//! change it in the other too.
 //!
 //! The simulated shard omits the parts that do not affect ordering: statistics, four-letter commands, authentication
 //! and limits on client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's
 //! messages before the shard responds. That step only lets reads see a newer version of the tree. The lease
-//! (`lease.rs`) is simulated in [`World::take_frames`](crate::world::World::take_frames).
+//! (`lease.rs`) is simulated in [`World::process_frames`](crate::world::World::process_frames).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use zoo_core::ids::SessionId;
 use zoo_core::pipeline::{self, auth, read};
-use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
-use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, Standing, ToShard, Write};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, SubBatch};
+use zoo_core::replica::message::{Connect, ConnectionId, ServingState, ShardBatch, ShardItem, ToShard, Write};
 use zoo_core::time::Instant;
 use zoo_core::tree::{Change, Version};
 use zoo_core::watch::{WatchTable, Watcher};
@@ -68,8 +68,8 @@ struct Connection {
     close: Close,
     /// The xid of the client's first `closeSession` request, if it has sent one.
     close_xid: Option<Xid>,
-    heard: Instant,
-    heard_told: Instant,
+    last_active: Instant,
+    last_reported: Instant,
 }
 
 impl Connection {
@@ -80,14 +80,14 @@ impl Connection {
     }
 
     fn unheard(&mut self) -> Option<ShardItem> {
-        let is_new = self.session != SessionId::NONE && self.heard > self.heard_told;
-        self.heard_told = self.heard;
-        is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
+        let is_new = self.session != SessionId::NONE && self.last_active > self.last_reported;
+        self.last_reported = self.last_active;
+        is_new.then_some(ShardItem::Heartbeat { connection: self.id, session: self.session, at: self.last_active })
     }
 }
 
 /// A shard's output for one client at the end of a turn.
-pub struct Said {
+pub struct Output {
     pub stream: StreamId,
     pub session: SessionId,
     /// The bytes are the handshake response.
@@ -101,7 +101,7 @@ pub struct Said {
 
 pub struct Shard {
     number: u8,
-    pub standing: Standing,
+    pub serving_state: ServingState,
     pub version: Version,
     watches: WatchTable,
     connections: BTreeMap<u32, Connection>,
@@ -110,33 +110,33 @@ pub struct Shard {
     options: auth::Options,
     pub outgoing: ShardBatch,
     /// For [`crate::plan::Sabotage::EventAfterRead`].
-    pub tells_late: bool,
+    pub sends_events_late: bool,
     /// For [`crate::plan::Sabotage::DeafShard`].
     pub is_deaf: bool,
-    /// The watch events that are held back while `tells_late` is set.
+    /// The watch events that are held back while `sends_events_late` is set.
     late: Vec<(u32, Vec<u8>)>,
     /// The end of the lease, as far as this shard knows.
     pub lease: Instant,
     /// Whether the shard holds back all output until the lease is renewed.
     pub is_silent: bool,
     /// The frames from clients that the shard holds back until the lease is renewed.
-    pub held: VecDeque<(StreamId, Vec<u8>)>,
+    pub deferred_frames: VecDeque<(StreamId, Vec<u8>)>,
 }
 
 /// A shard's initial lease after a role change, as in the real `State::first_lease`. It starts out expired on a leader
 /// or learner, and never expires in the other roles.
-const fn first_lease(standing: Standing) -> Instant {
-    match standing {
-        Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
-        Standing::Standalone | Standing::ReadOnly | Standing::Looking => Instant(u64::MAX),
+const fn first_lease(serving_state: ServingState) -> Instant {
+    match serving_state {
+        ServingState::Leading | ServingState::Following | ServingState::Observing => Instant(0),
+        ServingState::Standalone | ServingState::ReadOnly | ServingState::Looking => Instant(u64::MAX),
     }
 }
 
 impl Shard {
-    pub fn new(number: u8, standing: Standing, version: Version) -> Self {
+    pub fn new(number: u8, serving_state: ServingState, version: Version) -> Self {
         Self {
             number,
-            standing,
+            serving_state,
             version,
             watches: WatchTable::new(7),
             connections: BTreeMap::new(),
@@ -144,12 +144,12 @@ impl Shard {
             generation: 0,
             options: auth::Options::default(),
             outgoing: ShardBatch::default(),
-            tells_late: false,
+            sends_events_late: false,
             is_deaf: false,
             late: Vec::new(),
-            lease: first_lease(standing),
+            lease: first_lease(serving_state),
             is_silent: false,
-            held: VecDeque::new(),
+            deferred_frames: VecDeque::new(),
         }
     }
 
@@ -170,8 +170,8 @@ impl Shard {
             is_given_up: false,
             close: Close::Arrives,
             close_xid: None,
-            heard: now,
-            heard_told: now,
+            last_active: now,
+            last_reported: now,
         };
         let taken = self.connections.insert(slot, connection);
         assert!(taken.is_none(), "slot {slot} is used twice");
@@ -207,9 +207,9 @@ impl Shard {
     }
 
     /// Records that bytes have arrived from a client.
-    pub fn heard(&mut self, stream: StreamId, now: Instant) {
+    pub fn touch(&mut self, stream: StreamId, now: Instant) {
         if let Some(slot) = self.slot_of(stream) {
-            self.connections.get_mut(&slot).expect("the connection was just found").heard = now;
+            self.connections.get_mut(&slot).expect("the connection was just found").last_active = now;
         }
     }
 
@@ -230,7 +230,7 @@ impl Shard {
     fn handshake(&mut self, slot: u32, frame: &[u8]) {
         let connection = self.connections.get_mut(&slot).expect("the connection being read exists");
         let Ok(request) = ConnectRequest::decode(&mut Reader::new(frame)) else { return connection.give_up() };
-        if self.standing == Standing::Looking {
+        if self.serving_state == ServingState::Looking {
             return connection.give_up();
         }
         connection.stage = Stage::Connecting;
@@ -241,7 +241,7 @@ impl Shard {
             password: request.password.try_into().ok(),
             timeout_ms: request.timeout_ms,
             last_zxid_seen: request.last_zxid_seen,
-            handed: Instant::default(),
+            enqueued_at: Instant::default(),
         }));
     }
 
@@ -263,14 +263,14 @@ impl Shard {
 
     fn answer_read(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
         let connection = self.connections.get_mut(&slot).expect("the connection being answered exists");
-        let asker = read::Asker {
+        let requester = read::Requester {
             watcher: Watcher(slot),
             session: connection.session,
             identities: &connection.identities,
             list_bytes_max: usize::MAX,
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
-        read::answer(&self.version, &self.options, watches, &asker, header.xid, header.op, body, out);
+        read::answer(&self.version, &self.options, watches, &requester, header.xid, header.op, body, out);
     }
 
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
@@ -290,26 +290,26 @@ impl Shard {
             identities: connection.identities.clone(),
             body: start..self.outgoing.bodies.len(),
             after_read,
-            handed: Instant::default(),
+            enqueued_at: Instant::default(),
         }));
     }
 
     /// Handles a message from the replica. Queries and `Stop` are ignored here: the simulator sends no queries, and it
     /// stops a server at the process level.
-    pub fn hear(&mut self, message: ToShard, now: Instant) {
+    pub fn handle_message(&mut self, message: ToShard, now: Instant) {
         match message {
             ToShard::Published(published) => self.publish(&published),
-            ToShard::Displaced(_) | ToShard::Left(_) if self.is_deaf => {}
-            ToShard::Displaced(id) => self.close_at_once(id),
-            ToShard::Left(id) => self.leave(id, now),
-            ToShard::Standing(standing, version) => self.stand(standing, version),
-            ToShard::Tell(_) | ToShard::Answer(..) | ToShard::Stop => {}
+            ToShard::Disconnect(_) | ToShard::SessionMoved(_) if self.is_deaf => {}
+            ToShard::Disconnect(id) => self.close_at_once(id),
+            ToShard::SessionMoved(id) => self.session_moved(id, now),
+            ToShard::ServingState(serving_state, version) => self.set_serving_state(serving_state, version),
+            ToShard::Query(_) | ToShard::QueryResult(..) | ToShard::Stop => {}
         }
     }
 
     fn publish(&mut self, published: &Published) {
-        for segment in &published.segments {
-            self.take_segment(segment);
+        for sub_batch in &published.sub_batches {
+            self.take_sub_batch(sub_batch);
         }
         // Send the delayed watch events. There are none unless the run injects the bug `Sabotage::EventAfterRead`.
         for (slot, frame) in std::mem::take(&mut self.late) {
@@ -319,16 +319,16 @@ impl Shard {
         }
     }
 
-    fn take_segment(&mut self, segment: &Segment) {
-        self.version = segment.version.clone();
+    fn take_sub_batch(&mut self, sub_batch: &SubBatch) {
+        self.version = sub_batch.version.clone();
         let mut unblocked = Vec::new();
         let mut fired = 0;
-        for reply in &segment.replies[usize::from(self.number)] {
-            self.fire(&segment.changes[fired..reply.changes_before]);
+        for reply in &sub_batch.replies[usize::from(self.number)] {
+            self.fire(&sub_batch.changes[fired..reply.changes_before]);
             fired = reply.changes_before;
-            self.deliver(reply, &segment.frames, &mut unblocked);
+            self.deliver(reply, &sub_batch.frames, &mut unblocked);
         }
-        self.fire(&segment.changes[fired..]);
+        self.fire(&sub_batch.changes[fired..]);
         for slot in unblocked {
             self.run_unblocked(slot);
         }
@@ -336,13 +336,13 @@ impl Shard {
 
     fn fire(&mut self, changes: &[Change]) {
         for change in changes {
-            let Self { watches, connections, options, tells_late, late, .. } = self;
+            let Self { watches, connections, options, sends_events_late, late, .. } = self;
             pipeline::fire(watches, change, |watcher| {
                 let Some(connection) = connections.get_mut(&watcher.0) else { return };
-                if !pipeline::may_hear(change, &connection.identities, options) {
+                if !pipeline::may_notify(change, &connection.identities, options) {
                     return;
                 }
-                if *tells_late {
+                if *sends_events_late {
                     let mut frame = Vec::new();
                     put_event_frame(&mut frame, change.event, &change.path, change.zxid);
                     late.push((watcher.0, frame));
@@ -440,7 +440,7 @@ impl Shard {
         }
     }
 
-    fn leave(&mut self, id: ConnectionId, now: Instant) {
+    fn session_moved(&mut self, id: ConnectionId, now: Instant) {
         if self.is_silent {
             return self.close_at_once(id);
         }
@@ -462,9 +462,9 @@ impl Shard {
         connection.stage = Stage::Ending;
     }
 
-    fn stand(&mut self, standing: Standing, version: Version) {
-        self.standing = standing;
-        (self.lease, self.is_silent) = (first_lease(standing), false);
+    fn set_serving_state(&mut self, serving_state: ServingState, version: Version) {
+        self.serving_state = serving_state;
+        (self.lease, self.is_silent) = (first_lease(serving_state), false);
         self.version = version;
         for connection in self.connections.values_mut() {
             connection.give_up();
@@ -473,8 +473,8 @@ impl Shard {
 
     /// Called several times per tick.
     pub fn tick(&mut self, now: Instant, tick_ms: u32) {
-        let held: Vec<StreamId> = self.held.iter().map(|(stream, _)| *stream).collect();
-        held.into_iter().for_each(|stream| self.heard(stream, now));
+        let deferred_frames: Vec<StreamId> = self.deferred_frames.iter().map(|(stream, _)| *stream).collect();
+        deferred_frames.into_iter().for_each(|stream| self.touch(stream, now));
         let items = &mut self.outgoing.items;
         for connection in self.connections.values_mut() {
             match connection.stage {
@@ -488,7 +488,8 @@ impl Shard {
     /// The connections that have a session, or had one before it moved. Empty unless the server is leading, following
     /// or observing.
     pub fn sessions(&self) -> impl Iterator<Item = (StreamId, SessionId)> {
-        let is_member = matches!(self.standing, Standing::Leading | Standing::Following | Standing::Observing);
+        let is_member =
+            matches!(self.serving_state, ServingState::Leading | ServingState::Following | ServingState::Observing);
         let open = self.connections.values().filter(move |connection| {
             is_member
                 && matches!(connection.stage, Stage::Open | Stage::Left(_))
@@ -499,8 +500,8 @@ impl Shard {
     }
 
     /// Takes this turn's output for the clients.
-    pub fn end_turn(&mut self) -> Vec<Said> {
-        let mut said = Vec::new();
+    pub fn end_turn(&mut self) -> Vec<Output> {
+        let mut output = Vec::new();
         let mut over = Vec::new();
         for (slot, connection) in &mut self.connections {
             let is_last = connection.stage == Stage::Ending;
@@ -508,7 +509,7 @@ impl Shard {
                 connection.out.clear();
             }
             if is_last || !connection.out.is_empty() {
-                said.push(Said {
+                output.push(Output {
                     stream: connection.stream,
                     session: connection.session,
                     is_greeting: std::mem::take(&mut connection.is_greeting),
@@ -522,7 +523,7 @@ impl Shard {
             }
         }
         over.into_iter().for_each(|slot| self.remove(slot));
-        said
+        output
     }
 }
 

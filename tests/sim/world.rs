@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::replica::event::{DialId, Event, LinkId};
 
-use crate::client::{Client, Link, Sight, Wish};
+use crate::client::{Client, ClientAction, ClientContext, Link};
 use crate::clock::Clock;
 use crate::double::Double;
 use crate::ledger::Ledger;
@@ -182,7 +182,7 @@ impl Due {
 
 /// A run's statistics, for the summary.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Figures {
+pub struct Stats {
     pub events: u64,
     pub crashes: u64,
     pub faults: u64,
@@ -215,7 +215,7 @@ pub struct Figures {
     /// The number of probes (runs of a deliberately misbehaving client) that completed.
     pub probes: u64,
     /// Sessions that ended with more ephemerals than a record can list.
-    pub long_ends: u64,
+    pub long_closes: u64,
     /// How many times a leader slowed down its commits for a joining voter.
     pub slowdowns: u64,
     /// The number of requests that were checked for linearizability. `undecided`, below, is the number of znodes whose
@@ -226,7 +226,7 @@ pub struct Figures {
     pub simulated: u64,
 }
 
-impl Figures {
+impl Stats {
     pub fn add(&mut self, other: &Self) {
         self.events += other.events;
         self.crashes += other.crashes;
@@ -249,7 +249,7 @@ impl Figures {
         self.joiners_restarted += other.joiners_restarted;
         self.hangs += other.hangs;
         self.probes += other.probes;
-        self.long_ends += other.long_ends;
+        self.long_closes += other.long_closes;
         self.slowdowns += other.slowdowns;
         self.linear += other.linear;
         self.undecided += other.undecided;
@@ -261,7 +261,7 @@ pub struct World {
     pub plan: Plan,
     /// True time, microseconds.
     pub now: u64,
-    moment: u64,
+    logical_time: u64,
     queue: Queue<Due>,
     pub random: Random,
     /// The random number generator that decides at which points a crash interrupts a reconfiguration.
@@ -275,7 +275,7 @@ pub struct World {
     pub history: Vec<Call>,
     pub hash: u64,
     pub violation: Option<String>,
-    pub figures: Figures,
+    pub stats: Stats,
     /// Whether faults are being injected.
     pub is_faulty: bool,
     /// The server process that led each epoch.
@@ -302,7 +302,7 @@ impl World {
         ledger.checks_quorum = plan.checks_disks;
         let mut world = Self {
             now: 0,
-            moment: 0,
+            logical_time: 0,
             queue: Queue::default(),
             servers,
             network: Network::default(),
@@ -313,7 +313,7 @@ impl World {
             history: Vec::new(),
             hash: plan.seed,
             violation: None,
-            figures: Figures::default(),
+            stats: Stats::default(),
             is_faulty: true,
             leaders: BTreeMap::new(),
             cuts: Random::new(plan.seed ^ 0xc075),
@@ -348,8 +348,8 @@ impl World {
 
     /// Schedules an event `delay` microseconds from now.
     pub fn at(&mut self, delay: u64, due: Due) {
-        self.moment += 1;
-        self.queue.insert((self.now + delay, self.moment), due);
+        self.logical_time += 1;
+        self.queue.insert((self.now + delay, self.logical_time), due);
     }
 
     /// Sets the time at which a server's pause ends. If that shortens the pause, the events that were postponed to the
@@ -386,19 +386,19 @@ impl World {
     /// condition holds.
     pub fn run_until(&mut self, bound: u64, mut is_so: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + bound;
-        let mut look = self.now;
-        let (mut moment, mut steps) = (self.now, 0);
+        let mut next_check = self.now;
+        let (mut logical_time, mut steps) = (self.now, 0);
         while self.violation.is_none() {
-            steps = if self.now > moment { 0 } else { steps + 1 };
-            moment = self.now;
+            steps = if self.now > logical_time { 0 } else { steps + 1 };
+            logical_time = self.now;
             if steps > STEPS_AT_ONCE_MAX {
                 self.check(Err(format!("time stands still: more than {STEPS_AT_ONCE_MAX} things at one moment")));
             }
-            if self.now >= look {
+            if self.now >= next_check {
                 if is_so(self) {
                     return true;
                 }
-                look = self.now + 20_000;
+                next_check = self.now + 20_000;
             }
             if !self.step(end) {
                 return is_so(self);
@@ -409,7 +409,7 @@ impl World {
 
     /// Processes the next event that is due by `end`. Returns false if there is none.
     fn step(&mut self, end: u64) -> bool {
-        let Some(((at, moment), due)) = self.queue.pop_until(end) else {
+        let Some(((at, logical_time), due)) = self.queue.pop_until(end) else {
             self.now = end;
             return false;
         };
@@ -417,7 +417,7 @@ impl World {
         if let Some((server, life)) = due.process(&self.network) {
             let own = &self.servers[server];
             if own.paused_until > self.now && own.process.is_some() && own.life == life {
-                self.queue.insert((own.paused_until, moment), due);
+                self.queue.insert((own.paused_until, logical_time), due);
                 return true;
             }
             let is_own_turn = !matches!(due, Due::Piece { .. } | Due::Closed { .. });
@@ -425,7 +425,7 @@ impl World {
                 return true;
             }
         }
-        self.figures.events += 1;
+        self.stats.events += 1;
         self.note(self.now, due.code());
         self.happen(due);
         true
@@ -446,7 +446,7 @@ impl World {
             Due::Closed { stream, side } => self.closed(stream, side),
             Due::Client { client } => self.client_turn(client),
             Due::Double { double } => self.double_turn(double),
-            Due::Fault => self.strike(),
+            Due::Fault => self.inject_fault(),
             Due::Mend(mend) => self.mend(mend),
             Due::Release { server, .. } => self.release(server),
             Due::Sent { server, link, .. } => self.sent(server, link),
@@ -560,21 +560,21 @@ impl World {
 
     fn deliver(&mut self, stream: StreamId, end: End, bytes: Vec<u8>) {
         match end {
-            End::Client(client) => self.client_hears(client, stream, &bytes),
-            End::Double(double) => self.double_hears(double, stream, &bytes),
+            End::Client(client) => self.client_receives(client, stream, &bytes),
+            End::Double(double) => self.double_receives(double, stream, &bytes),
             End::Shard { server, shard, .. } => {
                 let now = self.servers[server].clock.now(self.now).instant;
                 if let Some(process) = self.process(server) {
-                    process.shards[shard].heard(stream, now);
-                    process.shards[shard].held.push_back((stream, bytes));
-                    self.take_frames(server, shard);
+                    process.shards[shard].touch(stream, now);
+                    process.shards[shard].deferred_frames.push_back((stream, bytes));
+                    self.process_frames(server, shard);
                     self.end_shard_turn(server, shard);
                 }
             }
-            End::Leader { server, link, .. } => self.tell_replica(server, Event::LinkBytes(link, bytes)),
+            End::Leader { server, link, .. } => self.send_to_replica(server, Event::LinkBytes(link, bytes)),
             End::Learner { server, dial, .. } => {
                 let bytes = self.tampered(server, bytes);
-                self.tell_replica(server, Event::LeaderBytes(dial, bytes));
+                self.send_to_replica(server, Event::LeaderBytes(dial, bytes));
             }
         }
     }
@@ -603,12 +603,12 @@ impl World {
             }
             End::Leader { server, link, .. } => {
                 if self.process(server).is_some_and(|process| process.links.remove(&link).is_some()) {
-                    self.tell_replica(server, Event::LinkClosed(link));
+                    self.send_to_replica(server, Event::LinkClosed(link));
                 }
             }
             End::Learner { server, dial, .. } => {
                 if self.process(server).is_some_and(|process| process.dials.remove(&dial).is_some()) {
-                    self.tell_replica(server, Event::LeaderLost(dial));
+                    self.send_to_replica(server, Event::LeaderLost(dial));
                 }
             }
         }
@@ -617,18 +617,18 @@ impl World {
     // --- clients ---
 
     fn client_turn(&mut self, client: usize) {
-        let wishes = self.with_client(client, |own, sight| own.turn(sight));
-        self.grant(client, wishes);
+        let actions = self.with_client(client, |own, cx| own.turn(cx));
+        self.grant(client, actions);
         let think = self.plan.think;
         let delay = self.random.between(think / 4 + 1, think * 2 + 2);
         self.at(delay, Due::Client { client });
     }
 
-    fn with_client<T>(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Sight<'_>) -> T) -> T {
-        self.moment += 1;
-        let mut sight = Sight {
+    fn with_client<T>(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut ClientContext<'_>) -> T) -> T {
+        self.logical_time += 1;
+        let mut cx = ClientContext {
             now: self.now,
-            moment: self.moment,
+            logical_time: self.logical_time,
             random: &mut self.random,
             ledger: &mut self.ledger,
             history: &mut self.history,
@@ -639,21 +639,21 @@ impl World {
             has_long_names: self.plan.has_long_names,
             trace: self.plan.trace,
         };
-        act(&mut self.clients[client], &mut sight)
+        act(&mut self.clients[client], &mut cx)
     }
 
-    fn client_hears(&mut self, client: usize, stream: StreamId, bytes: &[u8]) {
+    fn client_receives(&mut self, client: usize, stream: StreamId, bytes: &[u8]) {
         let link = self.clients[client].link;
         if link != Link::Open(stream) && !matches!(link, Link::Connecting(own, _) if own == stream) {
             return;
         }
         self.note(client as u64, crate::random::fingerprint(bytes));
-        match self.with_client(client, |own, sight| own.received(bytes, sight)) {
-            Ok(wishes) => {
-                for version in std::mem::take(&mut self.ledger.told_configurations) {
+        match self.with_client(client, |own, cx| own.received(bytes, cx)) {
+            Ok(actions) => {
+                for version in std::mem::take(&mut self.ledger.confirmed_configurations) {
                     self.check_saved(version);
                 }
-                self.grant(client, wishes);
+                self.grant(client, actions);
             }
             Err(violation) => {
                 let session = self.clients[client].session;
@@ -662,12 +662,12 @@ impl World {
         }
     }
 
-    fn grant(&mut self, client: usize, wishes: Vec<Wish>) {
-        for wish in wishes {
-            match (wish, self.clients[client].link) {
-                (Wish::Connect, Link::None) => self.connect(client),
-                (Wish::Send(frame), Link::Open(stream)) => self.send(stream, 0, frame),
-                (Wish::HangUp, Link::Open(stream) | Link::Connecting(stream, _)) => {
+    fn grant(&mut self, client: usize, actions: Vec<ClientAction>) {
+        for action in actions {
+            match (action, self.clients[client].link) {
+                (ClientAction::Connect, Link::None) => self.connect(client),
+                (ClientAction::Send(frame), Link::Open(stream)) => self.send(stream, 0, frame),
+                (ClientAction::HangUp, Link::Open(stream) | Link::Connecting(stream, _)) => {
                     self.clients[client].lost(&mut self.history);
                     self.close(stream, 0);
                 }

@@ -18,8 +18,8 @@
 //! - The server's own vote counts at once, without passing through a queue.
 //! - `finalizeWait` is skipped if all reachable voters have the same candidate ([`Options::decide_early`]). A voter
 //!   counts as reachable until the connection manager reports otherwise. The server decides only after handling all
-//!   received messages ([`Election::turn_ended`]). The reason is that after a partition, votes of several rounds arrive
-//!   together, and the first ones are stale.
+//!   received messages ([`Election::try_decide_early`]). The reason is that after a partition, votes of several rounds
+//!   arrive together, and the first ones are stale.
 //! - A vote that does not change this server's proposal does not restart `finalizeWait`. The vote's sender learns the
 //!   election's result when that wait ends.
 //! - A peer that votes for a worse candidate in this round is sent our vote once more. It may have started looking
@@ -48,7 +48,7 @@ const SENDS_MAX: usize = 1024;
 
 /// The longest wait before this server resends its vote, after it hears of a leader that it cannot join yet. The
 /// replies show whether that leader has gained a quorum in the meantime.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RESEND_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
 /// existing leader.
@@ -155,14 +155,14 @@ pub struct Election {
     /// This server's vote for itself, with its last logged zxid and its current epoch.
     own: Vote,
     /// Whether this server's history may lack writes that it has acknowledged.
-    is_unproven: bool,
+    is_in_doubt: bool,
     /// This server's acceptedEpoch at the time when it began to collect the other servers' votes (see `listening`).
-    promised: Epoch,
+    accepted_epoch: Epoch,
     /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
     listening: Option<Listening>,
     /// The best candidate that the other servers reported while this server was listening. This server uses that
     /// candidate as its initial vote, so it never votes for a worse one.
-    pledge: Option<Vote>,
+    vote_floor: Option<Vote>,
     proposal: Vote,
     /// The vote that won the last election. The server sends it to its peers while it is leading or following.
     current: Option<Vote>,
@@ -186,7 +186,7 @@ pub struct Election {
     ///
     /// Suppose that a peer does not know this server as a voter. That peer answers every proposal with its own vote,
     /// but never leaves its old round. Without the limit, each of these votes would trigger another reply.
-    told: BTreeMap<ServerId, i64>,
+    answered_rounds: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
     actions: VecDeque<ElectionAction>,
@@ -211,10 +211,10 @@ impl Election {
             state: None,
             round: 0,
             own: nobody,
-            is_unproven: false,
-            promised: Epoch(0),
+            is_in_doubt: false,
+            accepted_epoch: Epoch(0),
             listening: None,
-            pledge: None,
+            vote_floor: None,
             proposal: nobody,
             current: None,
             votes: BTreeMap::new(),
@@ -224,7 +224,7 @@ impl Election {
             resend_at: Instant(0),
             interval_ms: options.notification_interval_min_ms,
             reminded: BTreeSet::new(),
-            told: BTreeMap::new(),
+            answered_rounds: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             actions: VecDeque::new(),
             options,
@@ -241,7 +241,7 @@ impl Election {
     pub fn start(&mut self, now: Instant, last_logged: Zxid, current_epoch: Epoch) {
         self.own.zxid = last_logged;
         self.own.peer_epoch = i64::from(current_epoch.0);
-        (self.is_unproven, self.listening, self.pledge) = (false, None, None);
+        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
         self.begin_round(now);
     }
 
@@ -250,7 +250,7 @@ impl Election {
     /// as it does after an election. If that fails, call [`Election::start`].
     pub fn designate(&mut self, leader: ServerId, last_logged: Zxid, current_epoch: Epoch) {
         (self.own.zxid, self.own.peer_epoch) = (last_logged, i64::from(current_epoch.0));
-        (self.is_unproven, self.listening, self.pledge) = (false, None, None);
+        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
         let vote = Vote { leader, election_epoch: self.round, state: ServerState::Looking, version: 0, ..self.own };
         self.decide(vote, &BTreeSet::new());
     }
@@ -270,7 +270,7 @@ impl Election {
             return;
         }
         let looking = state == ServerState::Looking;
-        if looking && self.sees_newer_membership(now, notification) {
+        if looking && self.adopt_newer_membership(now, notification) {
             return;
         }
         if !self.voters.contains(&from) {
@@ -280,11 +280,14 @@ impl Election {
             return;
         }
         if self.listening.is_some() {
-            self.hear(now, from, notification);
+            self.record_vote(now, from, notification);
         } else if looking {
             let round = notification.election_epoch;
             let is_behind = round < self.round && self.initial().zxid != LOST;
-            if notification.state == ServerState::Looking && is_behind && self.told.insert(from, round) != Some(round) {
+            if notification.state == ServerState::Looking
+                && is_behind
+                && self.answered_rounds.insert(from, round) != Some(round)
+            {
                 self.send(from);
             }
             self.count(now, from, notification);
@@ -301,7 +304,7 @@ impl Election {
     /// have been lost.
     pub fn connected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.remove(&peer);
-        self.told.remove(&peer);
+        self.answered_rounds.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
             // This peer is now reachable and may propose a better candidate. So check again whether `finalizeWait` can
@@ -314,7 +317,7 @@ impl Election {
     /// remains.
     pub fn disconnected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.insert(peer);
-        self.unhear(peer);
+        self.forget_vote(peer);
         if self.state == Some(ServerState::Looking) {
             self.evaluate(now);
         }
@@ -350,7 +353,7 @@ impl Election {
 
     /// Decides the election without waiting for `finalizeWait`, provided that no reachable voter could propose a better
     /// candidate. Returns true if it decided the election. Call this after handling all received messages.
-    pub fn turn_ended(&mut self) -> bool {
+    pub fn try_decide_early(&mut self) -> bool {
         let is_due = self.is_early && self.final_at.is_some();
         if is_due {
             self.decide(self.proposal, &self.supporters(&self.votes, &self.proposal));
@@ -385,7 +388,7 @@ impl Election {
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
-            self.tell_all(now);
+            self.broadcast_vote(now);
         }
         self.vote_if_ready(now);
     }
@@ -430,7 +433,7 @@ impl Election {
     }
 
     /// Replaces the committed configuration and the proposed one (`last_seen`). Returns whether the election has to
-    /// begin again; see [`Self::vote_may_have_changed`].
+    /// begin again; see [`Self::restart_if_voter_changed`].
     #[must_use]
     fn adopt(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> bool {
         let had_vote = self.is_voter();
@@ -442,12 +445,12 @@ impl Election {
             .collect();
         self.text = committed.to_text();
         self.membership = committed;
-        self.vote_may_have_changed(had_vote)
+        self.restart_if_voter_changed(had_vote)
     }
 
     /// Adopts the notification's configuration if it is newer than ours. Returns true if that started a new round, in
     /// which case the caller drops the notification.
-    fn sees_newer_membership(&mut self, now: Instant, notification: &Notification) -> bool {
+    fn adopt_newer_membership(&mut self, now: Instant, notification: &Notification) -> bool {
         let Some(text) = notification.config.as_ref().filter(|text| **text != self.text) else { return false };
         // If the notification's configuration is invalid, ignore that configuration. The caller still processes the
         // vote.
@@ -490,8 +493,8 @@ impl Election {
     /// `getPeerEpoch`.
     fn initial(&self) -> Vote {
         let is_participant = self.peer_type() == PeerType::Participant;
-        if let Some(pledge) = self.pledge {
-            return Vote { election_epoch: self.round, state: ServerState::Looking, version: 0, ..pledge };
+        if let Some(vote_floor) = self.vote_floor {
+            return Vote { election_epoch: self.round, state: ServerState::Looking, version: 0, ..vote_floor };
         }
         let own_zxid = if is_participant { self.own.zxid } else { Zxid(i64::MIN) };
         Vote {
@@ -519,15 +522,15 @@ impl Election {
         self.proposal = Vote { election_epoch: self.round, state, version, ..vote };
         self.final_at = None;
         self.reminded.clear();
-        self.told.clear();
-        self.tell_all(now);
+        self.answered_rounds.clear();
+        self.broadcast_vote(now);
     }
 
     /// Sends this server's vote to all other voters, and counts it locally (Apache's `sendNotifications`).
     ///
     /// If this server may have lost its data, it votes with the special zxid `LOST`. That vote is not counted. Its only
     /// purpose is to make the other voters reply.
-    fn tell_all(&mut self, now: Instant) {
+    fn broadcast_vote(&mut self, now: Instant) {
         let my_id = self.options.my_id;
         for to in self.voters.iter().copied().filter(|to| *to != my_id).collect::<Vec<_>>() {
             self.send(to);
@@ -631,7 +634,7 @@ impl Election {
             self.round = vote.election_epoch;
             self.votes.clear();
             let initial = self.initial();
-            let candidate = self.answer_candidate(vote);
+            let candidate = self.candidate_for(vote);
             let better = self.is_improvement(&candidate, &initial);
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
@@ -639,11 +642,11 @@ impl Election {
             // The sender is in an older round and must learn the current round from our vote. An Apache server ignores
             // a vote that names no candidate, so if we have none yet, adopt the sender's candidate.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
-                self.propose(now, self.answer_candidate(vote));
+                self.propose(now, self.candidate_for(vote));
             }
         } else {
             self.votes.insert(from, vote);
-            let candidate = self.answer_candidate(vote);
+            let candidate = self.candidate_for(vote);
             if self.is_improvement(&candidate, &self.proposal) {
                 self.propose(now, candidate);
             } else {
@@ -678,7 +681,7 @@ impl Election {
     /// Some voters may not know the proposed configuration, and would reject the new voter as a candidate. So the new
     /// voter names itself only in every second election round. In the other rounds it considers the candidate in
     /// `vote`, as usual.
-    fn answer_candidate(&self, vote: Vote) -> Vote {
+    fn candidate_for(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
             && !self.membership.is_participant(my_id);
@@ -700,8 +703,9 @@ impl Election {
         }
         let wait = Duration::from_millis(self.options.finalize_wait_ms);
         self.final_at.get_or_insert(now + wait);
-        let all_heard = self.voters.iter().all(|voter| supporters.contains(voter) || self.unreachable.contains(voter));
-        self.is_early = self.options.decide_early && all_heard && !self.unreachable.contains(&self.proposal.leader);
+        let is_unanimous =
+            self.voters.iter().all(|voter| supporters.contains(voter) || self.unreachable.contains(voter));
+        self.is_early = self.options.decide_early && is_unanimous && !self.unreachable.contains(&self.proposal.leader);
     }
 
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
@@ -712,7 +716,7 @@ impl Election {
             // leader must match.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
-            if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
+            if self.has_quorum_to_join(&supporters) && self.check_leader(&self.votes, &vote) {
                 self.decide(vote, &supporters);
                 return;
             }
@@ -721,13 +725,13 @@ impl Election {
         // follow the same leader can therefore form a quorum even if their rounds differ (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
-        if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
+        if self.has_quorum_to_join(&supporters) && self.check_leader(&self.established, &vote) {
             self.round = vote.election_epoch;
             self.decide(vote, &supporters);
             return;
         }
         // A leader exists or is about to be elected. Resend the vote soon, regardless of the backoff.
-        self.resend_at = self.resend_at.min(now + ASK_AGAIN);
+        self.resend_at = self.resend_at.min(now + RESEND_DELAY_MAX);
         // Count the votes again, because our candidate may have lost a supporter. The sender may have voted for it
         // earlier in this round, before choosing another leader.
         self.evaluate(now);
@@ -738,7 +742,7 @@ impl Election {
     ///
     /// If `vote` names this server as the leader, there is no report to check. In that case, returns whether `vote` is
     /// from this server's current round.
-    fn leads_itself(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
+    fn check_leader(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round;
         }
@@ -761,7 +765,7 @@ impl Election {
     /// During a reconfiguration, a quorum of either the old or the new configuration is enough. Waiting for both
     /// quorums could take forever, because one of them may be incomplete until this server joins. Seed 332 of the
     /// simulator found that case. Joining early is safe, because the leader itself still needs both quorums.
-    fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
+    fn has_quorum_to_join(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
     }
@@ -777,7 +781,7 @@ impl Election {
             supporters.iter().filter(|id| **id != self.options.my_id).filter_map(|id| Some((*id, vote_of(id)?)));
         let reports: BTreeMap<_, _> = votes.filter(|(_, vote)| vote.state != ServerState::Looking).collect();
         let lowest = reports.values().map(|vote| vote.peer_epoch).min().and_then(|epoch| u32::try_from(epoch).ok());
-        let is_quorum = self.is_following(&reports.into_keys().collect());
+        let is_quorum = self.has_quorum_to_join(&reports.into_keys().collect());
         Epoch(lowest.filter(|_| is_quorum).unwrap_or(0))
     }
 
@@ -797,7 +801,7 @@ impl Election {
         self.is_early = false;
         self.votes.clear();
         self.established.clear();
-        (self.is_unproven, self.listening, self.pledge) = (false, None, None);
+        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
         // Send the outcome to all voters, for two reasons. First, voters that are still looking learn who leads.

@@ -149,8 +149,8 @@ mod tests {
             histogram.record_us(us, 1);
         }
         for (quantile, exact) in [(0.5, 500_000_f64), (0.99, 990_000.0), (0.999, 999_000.0), (0.000_1, 100.0)] {
-            let told = histogram.quantile(quantile) as f64;
-            assert!((told / exact - 1.0).abs() <= 0.01, "{quantile}: {told}, not {exact}");
+            let reported = histogram.quantile(quantile) as f64;
+            assert!((reported / exact - 1.0).abs() <= 0.01, "{quantile}: {reported}, not {exact}");
         }
         assert_eq!(histogram.quantile(1.0), 1_000_000);
         let tally = histogram.tally();

@@ -95,8 +95,8 @@ mod tests {
         replica.record_n(Stage::Queue, Duration::from_micros(90), 2);
         shard.merge(&replica);
         let tallies = Stage::ALL.iter().map(|stage| Some(*shard.get(*stage)?.tally()));
-        let told: Vec<_> = tallies.map(|tally| Some((tally?.count, tally?.sum))).collect();
-        assert_eq!(told, [Some((32, 640)), Some((2, 180)), None, None, None, None, None]);
+        let reported: Vec<_> = tallies.map(|tally| Some((tally?.count, tally?.sum))).collect();
+        assert_eq!(reported, [Some((32, 640)), Some((2, 180)), None, None, None, None, None]);
         shard.reset();
         assert_eq!(shard.get(Stage::Decode).map(|histogram| histogram.tally().count), Some(0));
     }

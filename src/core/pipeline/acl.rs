@@ -55,7 +55,7 @@ const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
 /// address as its key. Holding the `Arc` keeps the ACL allocated, so that no other ACL can get the same address.
-type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
+type CachedCheck = (Arc<AclEntry>, Result<(), ErrorCode>);
 
 /// Caches the results of permission checks during one request. A check can be slow, because a client may have a
 /// thousand identities. The cache helps because the operations of one request mostly need the same check.
@@ -63,14 +63,14 @@ type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 /// The cache key is the ACL's memory address together with the wanted permissions. For a client with few identities,
 /// nothing is cached or allocated.
 #[derive(Default)]
-pub(super) struct Verdicts(RefCell<Option<Box<Known>>>);
+pub(super) struct CheckCache(RefCell<Option<Box<CachedChecks>>>);
 
-struct Known {
-    verdicts: BTreeMap<(*const AclEntry, i32), Verdict>,
-    sorted: Sorted,
+struct CachedChecks {
+    check_cache: BTreeMap<(*const AclEntry, i32), CachedCheck>,
+    sorted: IdentityIndex,
 }
 
-impl Verdicts {
+impl CheckCache {
     /// Like [`check`], but cached. All calls must be for the same client.
     #[inline]
     pub(super) fn check(
@@ -98,10 +98,12 @@ impl Verdicts {
             return check(entry, wanted, identities, options);
         }
         let mut known = self.0.borrow_mut();
-        let Known { verdicts, sorted } = known
-            .get_or_insert_with(|| Box::new(Known { verdicts: BTreeMap::new(), sorted: Sorted::new(identities) }))
+        let CachedChecks { check_cache, sorted } = known
+            .get_or_insert_with(|| {
+                Box::new(CachedChecks { check_cache: BTreeMap::new(), sorted: IdentityIndex::new(identities) })
+            })
             .as_mut();
-        let verdict = verdicts
+        let verdict = check_cache
             .entry((Arc::as_ptr(entry), wanted.0))
             .or_insert_with(|| (entry.clone(), sorted.check(entry, wanted, identities, options)));
         verdict.1
@@ -117,12 +119,12 @@ const MUCH_LONGER: usize = 8;
 ///
 /// Both fields hold positions in the client's identity list. `digests` holds the positions of the digest identities,
 /// sorted by id. `others` holds the remaining positions.
-struct Sorted {
+struct IdentityIndex {
     digests: Vec<usize>,
     others: Vec<usize>,
 }
 
-impl Sorted {
+impl IdentityIndex {
     fn new(identities: &[Id<'_>]) -> Self {
         let (mut digests, others): (Vec<_>, _) =
             (0..identities.len()).partition(|&at| identities[at].scheme == "digest");
@@ -302,23 +304,29 @@ mod tests {
         vec![Id::new("ip", "10.0.0.1"), Id::new("digest", "bob:h"), Id::new("digest", "eve:h")]
     }
 
-    fn may(entries: &[(i32, &'static str, &'static str)], wanted: Perms, ids: &[Id<'_>]) -> bool {
+    fn is_allowed(entries: &[(i32, &'static str, &'static str)], wanted: Perms, ids: &[Id<'_>]) -> bool {
         check(&AclEntry::new(list(entries)), wanted, ids, &Options::default()).is_ok()
     }
 
     #[test]
     fn check_acl() {
-        assert!(may(&[(31, "world", "anyone")], Perms::ADMIN, &[]));
-        assert!(!may(&[(1, "world", "anyone")], Perms::WRITE, &ids()));
-        assert!(may(&[(1, "world", "anyone")], Perms(Perms::READ.0 | Perms::ADMIN.0), &ids()), "either is enough");
-        assert!(may(&[(2, "digest", "bob:h")], Perms::WRITE, &ids()));
-        assert!(!may(&[(2, "digest", "bob:x")], Perms::WRITE, &ids()));
-        assert!(!may(&[(1, "digest", "bob:h")], Perms::WRITE, &ids()));
-        assert!(may(&[(2, "ip", "10.0.0.0/24")], Perms::WRITE, &ids()));
-        assert!(!may(&[(2, "ip", "10.0.1.0/24")], Perms::WRITE, &ids()));
-        assert!(!may(&[(31, "sasl", "bob")], Perms::WRITE, &[Id::new("sasl", "bob")]), "no such provider");
-        assert!(may(&[(31, "digest", "x:y")], Perms::WRITE, &[Id::new("super", "")]), "the super user bypasses ACLs");
-        assert!(may(&[], Perms::WRITE, &[]), "an empty ACL allows everything");
+        assert!(is_allowed(&[(31, "world", "anyone")], Perms::ADMIN, &[]));
+        assert!(!is_allowed(&[(1, "world", "anyone")], Perms::WRITE, &ids()));
+        assert!(
+            is_allowed(&[(1, "world", "anyone")], Perms(Perms::READ.0 | Perms::ADMIN.0), &ids()),
+            "either is enough"
+        );
+        assert!(is_allowed(&[(2, "digest", "bob:h")], Perms::WRITE, &ids()));
+        assert!(!is_allowed(&[(2, "digest", "bob:x")], Perms::WRITE, &ids()));
+        assert!(!is_allowed(&[(1, "digest", "bob:h")], Perms::WRITE, &ids()));
+        assert!(is_allowed(&[(2, "ip", "10.0.0.0/24")], Perms::WRITE, &ids()));
+        assert!(!is_allowed(&[(2, "ip", "10.0.1.0/24")], Perms::WRITE, &ids()));
+        assert!(!is_allowed(&[(31, "sasl", "bob")], Perms::WRITE, &[Id::new("sasl", "bob")]), "no such provider");
+        assert!(
+            is_allowed(&[(31, "digest", "x:y")], Perms::WRITE, &[Id::new("super", "")]),
+            "the super user bypasses ACLs"
+        );
+        assert!(is_allowed(&[], Perms::WRITE, &[]), "an empty ACL allows everything");
         let entry = AclEntry::new(list(&[(1, "digest", "x:y")]));
         assert_eq!(check(&entry, Perms::READ, &[], &Options { skip_acl: true, ..Options::default() }), Ok(()));
         assert_eq!(check(&entry, Perms::READ, &[], &Options::default()), Err(ErrorCode::NO_AUTH));
@@ -430,7 +438,7 @@ mod tests {
         entries.push(AclEntry::new(list(&[(1, "ip", "11.0.0.0/8"), (2, "sasl", "u5:h")])));
         let no_digest = Options { digest_enabled: false, ..Options::default() };
         let no_acl = Options { skip_acl: true, ..Options::default() };
-        let sorted = Sorted::new(&identities);
+        let sorted = IdentityIndex::new(&identities);
         let mut allowed = 0;
         for (entry, options) in entries
             .iter()
@@ -447,7 +455,7 @@ mod tests {
 
     #[test]
     fn verdicts_are_cached_by_acl_and_permission() {
-        let (verdicts, options) = (Verdicts::default(), Options::default());
+        let (check_cache, options) = (CheckCache::default(), Options::default());
         let identities: Vec<Id<'_>> = (0..1000).map(|n| Id::new("digest", format!("u{n}:h"))).collect();
         let entries: Vec<_> = (0..20)
             .map(|n| Acl { perms: Perms(1 + n % 2), id: Id::new("digest", format!("u{}:h", 990 + n)) })
@@ -456,14 +464,14 @@ mod tests {
         for _ in 0..3 {
             for entry in &entries {
                 for wanted in [Perms::READ, Perms::WRITE] {
-                    let verdict = verdicts.check(entry, wanted, &identities, &options);
+                    let verdict = check_cache.check(entry, wanted, &identities, &options);
                     assert_eq!(verdict, check(entry, wanted, &identities, &options));
-                    assert_eq!(verdicts.check(entry, wanted, &identities, &options), verdict);
+                    assert_eq!(check_cache.check(entry, wanted, &identities, &options), verdict);
                 }
             }
         }
         assert_eq!(
-            verdicts.0.borrow().as_ref().map(|known| known.verdicts.len()),
+            check_cache.0.borrow().as_ref().map(|known| known.check_cache.len()),
             Some(2 * entries.len()),
             "each was checked once"
         );

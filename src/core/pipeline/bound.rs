@@ -93,9 +93,9 @@ impl Pipeline {
     }
 
     /// An upper bound on the length of the next record for closing a session. That record is either an intermediate
-    /// step ([`continue_end`](Self::continue_end)) or the final record.
-    pub fn end_len_bound(&self, session: SessionId) -> usize {
-        if self.is_long_end(session) { self.record_len_max() } else { self.close_len_bound(session) }
+    /// step ([`close_next_step`](Self::close_next_step)) or the final record.
+    pub fn close_step_len_bound(&self, session: SessionId) -> usize {
+        if self.needs_stepwise_close(session) { self.record_len_max() } else { self.close_len_bound(session) }
     }
 
     /// An upper bound for the length of the record that [`delete_container`](Self::delete_container) creates.

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::acl::{self, FEW_IDENTITIES, Verdicts};
+use super::acl::{self, CheckCache, FEW_IDENTITIES};
 use super::auth;
 use crate::tree::{self, AclEntry, Change};
 use crate::watch::{Tables, WatchTable, Watcher};
 use crate::wire::acl::{Id, Perms};
 
-/// Calls `hear` for each watcher that `change` triggers, and removes the triggered one-shot watches. Returns the number
-/// of watches visited. This function checks no permissions: use [`may_hear`] to decide whether a client is actually
-/// notified.
-pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)) -> usize {
-    watches.fire(change.event, &change.path, tables_of(change), hear)
+/// Calls `notify` for each watcher that `change` triggers, and removes the triggered one-shot watches. Returns the
+/// number of watches visited. This function checks no permissions: use [`may_notify`] to decide whether a client is
+/// actually notified.
+pub fn fire(watches: &mut WatchTable, change: &Change, notify: impl FnMut(Watcher)) -> usize {
+    watches.fire(change.event, &change.path, tables_of(change), notify)
 }
 
 /// The kinds of watches (data, child or both) that a change triggers.
@@ -26,27 +26,27 @@ pub const fn tables_of(change: &Change) -> Tables {
 
 /// Whether a client with these identities may be notified of a change. The client needs READ permission on the znode
 /// (CVE-2024-23944). A one-shot watch is consumed even if the client is not notified.
-pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
-    may_hear_under(&change.acl, identities, options)
+pub fn may_notify(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
+    acl_allows_event(&change.acl, identities, options)
 }
 
-/// Like [`may_hear`], for a caller that has kept only the change's [ACL](Change::acl).
+/// Like [`may_notify`], for a caller that has kept only the change's [ACL](Change::acl).
 #[inline]
-pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Options) -> bool {
+pub fn acl_allows_event(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Options) -> bool {
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
-/// A cache for the results of [`may_hear`], which decides whether a client may be notified of a change. Results are
+/// A cache for the results of [`may_notify`], which decides whether a client may be notified of a change. Results are
 /// cached only for clients with many identities.
 #[derive(Default)]
-pub struct Hearers(BTreeMap<Watcher, Verdicts>);
+pub struct AclCache(BTreeMap<Watcher, CheckCache>);
 
-impl Hearers {
+impl AclCache {
     /// Whether `watcher` may be notified of `change`. Results are cached per watcher, so every call for the same
     /// watcher must pass the same `identities`.
     pub fn check(&mut self, watcher: Watcher, change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
         if identities.len() <= FEW_IDENTITIES {
-            return may_hear(change, identities, options);
+            return may_notify(change, identities, options);
         }
         self.0.entry(watcher).or_default().check(&change.acl, Perms::READ, identities, options).is_ok()
     }

@@ -8,9 +8,9 @@
 
 use thiserror::Error;
 
-use super::{Created, Pipeline, begins_end, multi_results, stat_of};
+use super::{Created, Pipeline, begins_stepwise_close, multi_results, stat_of};
 use crate::ids::{SessionId, Zxid};
-use crate::session::{Duty, Owner};
+use crate::session::{Mode, Owner};
 use crate::time::Instant;
 use crate::tree::{Applied, Change};
 use crate::wire::error_code::ErrorCode;
@@ -76,7 +76,7 @@ pub struct Followed<'r> {
     pub withdraws_key: bool,
     /// The connection that the caller must close, after sending its queued replies. This field is set if the
     /// transaction closed a session whose client is connected to this server. Some sessions are closed [in several
-    /// steps](begins_end). For those, the transaction of the first step already sets this field.
+    /// steps](begins_stepwise_close). For those, the transaction of the first step already sets this field.
     pub closed: Option<Owner>,
 }
 
@@ -151,7 +151,7 @@ impl Pipeline {
         record: &'r [u8],
         changes: &mut Vec<Change>,
     ) -> Result<Followed<'r>, FollowError> {
-        assert_ne!(self.sessions.duty(), Duty::Leader, "a leader must not apply transactions as a follower");
+        assert_ne!(self.sessions.mode(), Mode::Leader, "a leader must not apply transactions as a follower");
         let undecodable = |error| {
             let header = TxnHeader::decode(&mut crate::wire::jute::Reader::new(record));
             FollowError::Undecodable { zxid: header.map_or(self.zxid, |header| header.zxid), error }
@@ -163,9 +163,9 @@ impl Pipeline {
             return Err(FollowError::OutOfOrder { zxid, last: self.zxid });
         }
         let closed = match txn {
-            Txn::CreateSession { .. } if begins_end(&header, &txn) => {
+            Txn::CreateSession { .. } if begins_stepwise_close(&header, &txn) => {
                 let awaited = self.take_awaited_owner(header.session);
-                self.sessions.begin_end(zxid, header.session).or(awaited)
+                self.sessions.begin_stepwise_close(zxid, header.session).or(awaited)
             }
             Txn::CreateSession { timeout_ms } => {
                 let owner = self.take_awaited_owner(header.session);

@@ -13,7 +13,7 @@
 
 use super::{Done, Pipeline, Request, Sink};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::session::{Duty, Owner, SessionError};
+use crate::session::{Mode, Owner, SessionError};
 use crate::time::{Instant, WallTime};
 use crate::tree::{Change, Tree, Version};
 use crate::wire::error_code::ErrorCode;
@@ -56,7 +56,7 @@ impl Pipeline {
 
     /// Whether this server is the leader.
     pub fn is_leading(&self) -> bool {
-        self.sessions.duty() == Duty::Leader
+        self.sessions.mode() == Mode::Leader
     }
 
     /// Starts leading. The next transaction is the first of `epoch`, and all session timeouts restart.

@@ -96,7 +96,7 @@ impl Pipeline {
 
     /// Creates a session on this server only. Nothing is logged, so the reply need not wait.
     pub fn create_local_session(&mut self, mono: Instant, asked_ms: i32, owner: Owner) -> Created {
-        let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
+        let (session, timeout_ms) = (self.allocate_session_id(), self.negotiate(asked_ms));
         self.local.add(session, timeout_ms, Some(owner), mono);
         Created { session, password: self.password_of(session), timeout_ms, zxid: self.zxid }
     }
@@ -104,8 +104,8 @@ impl Pipeline {
     /// On a learner: chooses the id and timeout of a new session. The learner then forwards a createSession request,
     /// which has xid 0 and carries the timeout as its body. Once that request commits,
     /// [`Followed::created`](super::Followed::created) returns the session.
-    pub fn ask_session(&mut self, asked_ms: i32, owner: Owner) -> (SessionId, i32) {
-        let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
+    pub fn prepare_session(&mut self, asked_ms: i32, owner: Owner) -> (SessionId, i32) {
+        let (session, timeout_ms) = (self.allocate_session_id(), self.negotiate(asked_ms));
         self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false });
         (session, timeout_ms)
     }
@@ -140,15 +140,15 @@ impl Pipeline {
         }
     }
 
-    /// Notes that the client on the connection `owner` was active at the time `heard`. The session may be global or
+    /// Notes that the client on the connection `owner` was active at the time `active_at`. The session may be global or
     /// local. It may also be a session whose `createSession` has not been applied here yet.
     ///
     /// # Errors
     /// Fails if the session has ended or has moved to another connection. The caller must then close the connection
     /// that it passed as `owner`.
-    pub fn touch(&mut self, session: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
+    pub fn touch(&mut self, session: SessionId, owner: Owner, active_at: Instant) -> Result<(), SessionError> {
         for sessions in [&mut self.sessions, &mut self.local] {
-            match sessions.touch_by(session, owner, heard) {
+            match sessions.touch_by(session, owner, active_at) {
                 Err(SessionError::Unknown) => {}
                 known => return known,
             }
@@ -175,14 +175,14 @@ impl Pipeline {
 
     /// On a learner: returns the owner of a global session, as far as this server knows. The owner is the client
     /// connection that most recently used the session on this server.
-    pub fn owner_here(&self, session: SessionId) -> Option<Owner> {
+    pub fn local_owner(&self, session: SessionId) -> Option<Owner> {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
 
     /// On a learner: whether a global or local session no longer belongs to `connection`. A global session without an
     /// owner has left all its connections, because they date from before the last change of role.
-    pub fn has_left(&self, session: SessionId, connection: Owner) -> bool {
-        match self.owner_here(session).or_else(|| self.local.owner(session)) {
+    pub fn has_moved_from(&self, session: SessionId, connection: Owner) -> bool {
+        match self.local_owner(session).or_else(|| self.local.owner(session)) {
             Some(owner) => owner != connection,
             None => self.sessions.is_unowned(session),
         }
@@ -234,7 +234,7 @@ impl Pipeline {
     /// # Panics
     /// If `session` is not a local session.
     pub fn upgrade(&mut self, now: WallTime, mono: Instant, session: SessionId, sink: &mut Sink<'_>) -> Done {
-        let (timeout_ms, owner) = self.take_local(session);
+        let (timeout_ms, owner) = self.begin_upgrade(session);
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
         self.sessions.create(header.zxid, session, timeout_ms, Some(owner), mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);
@@ -243,7 +243,7 @@ impl Pipeline {
 
     /// Starts to upgrade a local session to a global one: moves it to `awaited`, where it stays until its
     /// `createSession` transaction is applied. Returns the session's timeout and connection.
-    fn take_local(&mut self, session: SessionId) -> (i32, Owner) {
+    fn begin_upgrade(&mut self, session: SessionId) -> (i32, Owner) {
         let timeout_ms = self.local.timeout_ms(session);
         let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
         let owner = self.local.owner(session).expect("a local session is created by a connection");
@@ -261,7 +261,7 @@ impl Pipeline {
             OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI => {
                 match self.upgrade_for(request.session, request.op, request.body) {
                     Upgrade::NotNeeded => forward(None, None),
-                    Upgrade::Needed => forward(Some(self.take_local(request.session).0), None),
+                    Upgrade::Needed => forward(Some(self.begin_upgrade(request.session).0), None),
                     Upgrade::Refused(err) => forward(None, Some(err)),
                 }
             }
@@ -276,7 +276,7 @@ impl Pipeline {
                 Route::Answered(self.close_local(request, reply))
             }
             OpCode::CLOSE_SESSION => forward(None, None),
-            _ => Route::Answered(self.refuse_unknown(request.xid, reply)),
+            _ => Route::Answered(self.reject_unknown_op(request.xid, reply)),
         }
     }
 
@@ -299,7 +299,7 @@ impl Pipeline {
     ) -> LearnerReopened {
         let timeout_ms = self.negotiate(asked_ms);
         if !self.is_password_of(session, password) {
-            return if self.may_leader_know_better(session) {
+            return if self.may_need_leader_check(session) {
                 LearnerReopened::LetLeaderCheck { timeout_ms }
             } else {
                 LearnerReopened::Here(Reopened::Refused)
@@ -307,7 +307,7 @@ impl Pipeline {
         }
         match self.local.reopen(session, timeout_ms, owner, mono) {
             Ok(previous_owner) => LearnerReopened::Here(Reopened::Ok { timeout_ms, previous_owner }),
-            Err(_) if self.has_to_ask_for(session) => LearnerReopened::LetLeaderCheck { timeout_ms },
+            Err(_) if self.needs_leader_check(session) => LearnerReopened::LetLeaderCheck { timeout_ms },
             Err(_) => LearnerReopened::AskLeader { timeout_ms },
         }
     }
@@ -381,7 +381,7 @@ impl Pipeline {
                 put_header_reply(reply, request.xid, self.zxid, ErrorCode::NOT_READ_ONLY);
                 self.unlogged(ErrorCode::NOT_READ_ONLY)
             }
-            _ => self.refuse_unknown(request.xid, reply),
+            _ => self.reject_unknown_op(request.xid, reply),
         }
     }
 

@@ -24,7 +24,7 @@
 //! | `local` | local sessions and their upgrade, a learner's clients, read-only servers |
 //! | `password` | session passwords and the key they are derived from |
 //! | `bound` | upper bounds for record lengths |
-//! | `ending` | closing a session with very many ephemerals |
+//! | `stepwise_close` | closing a session with very many ephemerals |
 //! | [`read`] | answering reads and setting their watches |
 //! | `prep` | validation of writes |
 //! | `reconfig` | membership changes |
@@ -34,7 +34,6 @@ pub mod acl;
 pub mod auth;
 mod bound;
 mod container;
-mod ending;
 mod event;
 mod follow;
 mod lead;
@@ -45,13 +44,13 @@ mod prep;
 pub mod quota;
 pub mod read;
 mod reconfig;
+mod stepwise_close;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use self::ending::begins_end;
-pub use self::event::{Hearers, fire, may_hear, may_hear_under, tables_of};
+pub use self::event::{AclCache, acl_allows_event, fire, may_notify, tables_of};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
 pub use self::lead::MemberOptions;
 use self::local::Awaited;
@@ -61,6 +60,7 @@ pub use self::path::CONFIG_PATH;
 use self::prep::{FailedMulti, Prep, SessionState};
 use self::quota::Exceeded;
 pub use self::reconfig::QuorumView;
+pub use self::stepwise_close::begins_stepwise_close;
 use crate::ids::{SessionId, Zxid};
 use crate::latency::Namespaces;
 use crate::quorum::Membership;
@@ -98,7 +98,7 @@ pub struct Options {
     /// `closeSessionTxn.enabled`: whether a `closeSession` record lists the deleted ephemerals (ZOOKEEPER-3145).
     pub close_session_txn: bool,
     /// How many ephemerals one transaction deletes when a session ends. A session with more takes several transactions.
-    pub ending_step: usize,
+    pub close_step_ephemerals: usize,
     /// Maximum ACL length in bytes (`jute.maxbuffer`). An ACL always fits this limit when it arrives in a request. It
     /// can exceed the limit once its `auth` entries are replaced with the client's identities.
     pub acl_bytes_max: usize,
@@ -129,7 +129,7 @@ impl Default for Options {
             enforce_quota: false,
             reconfig_enabled: false,
             close_session_txn: true,
-            ending_step: 1000,
+            close_step_ephemerals: 1000,
             acl_bytes_max: 1 << 20,
             txn_bytes_max: (2 << 20) - TXN_OVERHEAD_BYTES,
             session_timeout_min_ms: 4000,
@@ -384,12 +384,12 @@ impl Pipeline {
                 put_header_reply(sink.reply, request.xid, done.zxid, done.err);
                 Done { close: true, ..done }
             }
-            _ => self.refuse_unknown(request.xid, sink.reply),
+            _ => self.reject_unknown_op(request.xid, sink.reply),
         }
     }
 
     /// Answers an unknown operation with UNIMPLEMENTED, and tells the caller to close the connection.
-    fn refuse_unknown(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
+    fn reject_unknown_op(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
         // The reply carries zxid -1, like Apache's. Apache rejects an unknown operation before it assigns a zxid.
         put_header_reply(reply, xid, Zxid(-1), ErrorCode::UNIMPLEMENTED);
         Done { close: true, ..self.unlogged(ErrorCode::UNIMPLEMENTED) }
@@ -405,8 +405,8 @@ impl Pipeline {
         sink: &mut Sink<'_>,
     ) -> Created {
         let timeout_ms = self.negotiate(asked_ms);
-        let first_key = self.take_first_key();
-        let session = self.take_session_id();
+        let first_key = self.activate_first_key();
+        let session = self.allocate_session_id();
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
         self.sessions.create(header.zxid, session, timeout_ms, Some(owner), mono);
         let start = sink.log.len();
@@ -484,7 +484,7 @@ impl Pipeline {
             Ok(txn) => txn,
             Err(NotPrepared::Undecodable) if is_awaited => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
-                return self.commit_refusal(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
+                return self.commit_error_and_reply(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
             }
             Err(NotPrepared::Undecodable) => {
                 put_header_reply(sink.reply, request.xid, self.tree.view().zxid(), ErrorCode::MARSHALLING_ERROR);
@@ -492,7 +492,7 @@ impl Pipeline {
             }
             Err(NotPrepared::Refused(err)) => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
-                return self.commit_refusal(header, err, request.xid, sink);
+                return self.commit_error_and_reply(header, err, request.xid, sink);
             }
         };
         let header = self.next_header(now, request.session, request.xid.0, request.op);
@@ -521,7 +521,7 @@ impl Pipeline {
         });
         let Some((ops, create2s)) = decoded else {
             let header = self.next_header(now, request.session, request.xid.0, OpCode::MULTI);
-            return self.commit_refusal(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
+            return self.commit_error_and_reply(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
         };
         let state = self.session_state(request);
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
@@ -544,7 +544,7 @@ impl Pipeline {
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
         }
         if subs.iter().map(|sub| 8 + sub.txn.encoded_len()).sum::<usize>() > self.options.txn_bytes_max {
-            return self.commit_refusal(header, ErrorCode::BAD_ARGUMENTS, request.xid, sink);
+            return self.commit_error_and_reply(header, ErrorCode::BAD_ARGUMENTS, request.xid, sink);
         }
         let txn = Txn::Multi(subs);
         let applied = if failed.is_none() {
@@ -650,7 +650,7 @@ impl Pipeline {
 
     /// Logs an error transaction and writes the error reply. If the session has moved, there is no reply, and the
     /// caller is asked to close the connection (ZOOKEEPER-710).
-    fn commit_refusal(&mut self, header: TxnHeader, err: ErrorCode, xid: Xid, sink: &mut Sink<'_>) -> Done {
+    fn commit_error_and_reply(&mut self, header: TxnHeader, err: ErrorCode, xid: Xid, sink: &mut Sink<'_>) -> Done {
         let done = self.commit_error(header, err, sink);
         if err == ErrorCode::SESSION_MOVED {
             return Done { close: true, ..done };
@@ -725,8 +725,8 @@ impl Pipeline {
         {
             *count += 1;
         }
-        let room = EXCEEDED_MAX - self.exceeded.len();
-        self.exceeded.extend(exceeded.into_iter().take(room));
+        let space = EXCEEDED_MAX - self.exceeded.len();
+        self.exceeded.extend(exceeded.into_iter().take(space));
     }
 }
 

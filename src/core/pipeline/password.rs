@@ -97,7 +97,7 @@ impl Pipeline {
     /// Whether this learner's check of the session's password might be wrong, so that the leader has to decide.
     /// Passwords are derived from a key, and transactions turn the use of that key on and off. The learner may not have
     /// received the latest of these transactions yet.
-    pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
+    pub(super) fn may_need_leader_check(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
@@ -105,18 +105,18 @@ impl Pipeline {
     /// Whether the leader must also check a password that this learner considers valid. Passwords are derived from a
     /// replicated key, which the learner may not have received yet. Without that key, the learner checks against the
     /// Apache-style password instead. That check proves nothing, because any client can compute such a password.
-    pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
+    pub(super) fn needs_leader_check(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
             key.is_some_and(|key| key.stage == KeyStage::InUse && generation_of(session) == Some(key.generation));
-        !is_known && self.may_leader_know_better(session)
+        !is_known && self.may_need_leader_check(session)
     }
 
     /// An id for a new session.
-    pub(super) fn take_session_id(&mut self) -> SessionId {
+    pub(super) fn allocate_session_id(&mut self) -> SessionId {
         match self.session_key() {
-            Some(SessionKey { stage: KeyStage::InUse, generation, .. }) => self.sessions.take_keyed_id(generation),
-            _ => self.sessions.take_id(),
+            Some(SessionKey { stage: KeyStage::InUse, generation, .. }) => self.sessions.allocate_keyed_id(generation),
+            _ => self.sessions.allocate_id(),
         }
     }
 
@@ -140,7 +140,7 @@ impl Pipeline {
     /// On a standalone server: activates a key for session passwords, and returns it. Returns `None` if keys are
     /// disabled, if a key is already active, or if this server is an ensemble member. Call this before creating a
     /// session, and put the returned key into the `createSession` transaction.
-    pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
+    pub(super) fn activate_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
             return None;
         }
@@ -151,7 +151,7 @@ impl Pipeline {
 
     /// On a leader: creates a transaction that activates the key from which session passwords are derived. If a key is
     /// already active, the transaction announces that key again. Call this only if all members support such keys.
-    pub fn bring_key_into_use(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
+    pub fn activate_key(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         let in_use = self.tree.view().session_key().filter(|key| key.stage == KeyStage::InUse);
         match in_use.or_else(|| self.next_key()) {
             Some(key) => self.commit_key(now, KEY_IN_USE, Some(key), sink),

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::acl::Verdicts;
+use super::acl::CheckCache;
 use super::path::CONFIG_PATH;
 use super::quota::Exceeded;
 use super::{Options, acl, path, quota};
@@ -65,7 +65,7 @@ struct Pending {
 
 /// The state of a znode, as the current operation sees it. It normally comes from the tree. If an earlier operation of
 /// the same multi changed the znode, it comes from that znode's `Pending` instead.
-struct Seen<'a> {
+struct ZnodeState<'a> {
     version: i32,
     cversion: i32,
     kind: OwnerKind,
@@ -74,7 +74,7 @@ struct Seen<'a> {
     acl: &'a Arc<AclEntry>,
 }
 
-impl Seen<'_> {
+impl ZnodeState<'_> {
     fn to_pending(&self) -> Pending {
         Pending {
             version: self.version,
@@ -97,7 +97,7 @@ pub(super) struct Prep<'p> {
     /// validation reaches the step where Apache checks the session. A request with several errors therefore gets the
     /// same error code as in Apache.
     session_state: SessionState,
-    verdicts: Verdicts,
+    check_cache: CheckCache,
     /// How many more bytes of ACLs this request may use.
     acl_bytes_left: usize,
     /// In a multi: the znodes that its earlier operations have changed, by path. A deleted znode maps to `None`.
@@ -124,7 +124,7 @@ impl<'p> Prep<'p> {
             identities,
             session,
             session_state,
-            verdicts: Verdicts::default(),
+            check_cache: CheckCache::default(),
             acl_bytes_left: options.txn_bytes_max,
             pending: None,
             is_path_null: false,
@@ -176,11 +176,11 @@ impl<'p> Prep<'p> {
         } else {
             self.session_state.any?;
         }
-        self.path_is_there()?;
+        self.require_path()?;
         let parent_path = path::parent_for_create(&request.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         let acl = self.fixup_acl(&request.acl)?;
-        let parent = self.look(parent_path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(parent.acl, Perms::CREATE)?;
+        let parent = self.lookup(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        self.check_acl(parent.acl, Perms::CREATE)?;
         let path: Cow<'a, str> = if mode.is_sequential() {
             Cow::Owned(sequential(&request.path, parent.cversion))
         } else {
@@ -189,7 +189,7 @@ impl<'p> Prep<'p> {
         if !is_valid_path(&path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        if self.look(&path).is_some() {
+        if self.lookup(&path).is_some() {
             return Err(ErrorCode::NODE_EXISTS);
         }
         if parent.kind == OwnerKind::Ephemeral {
@@ -203,7 +203,7 @@ impl<'p> Prep<'p> {
             children: parent.children + 1,
             ..parent.to_pending()
         });
-        self.within_quota(&path, 1, request.data.map_or(0, <[u8]>::len), 0)?;
+        self.check_limits(&path, 1, request.data.map_or(0, <[u8]>::len), 0)?;
         let kind = match op {
             OpCode::CREATE_CONTAINER => CreateKind::Container,
             OpCode::CREATE_TTL => CreateKind::Ttl(request.ttl_ms),
@@ -239,19 +239,19 @@ impl<'p> Prep<'p> {
     /// Validates a `delete` request and creates its transaction.
     pub(super) fn delete<'a>(&mut self, request: &PathVersionRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
-        self.path_is_there()?;
+        self.require_path()?;
         let parent_path = path::parent_for_delete(&request.path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-        let parent = self.look(parent_path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(parent.acl, Perms::DELETE)?;
-        let znode = self.look(&request.path).ok_or(ErrorCode::NO_NODE)?;
+        let parent = self.lookup(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        self.check_acl(parent.acl, Perms::DELETE)?;
+        let znode = self.lookup(&request.path).ok_or(ErrorCode::NO_NODE)?;
         next_version(znode.version, request.version)?;
         if znode.children > 0 {
             return Err(ErrorCode::NOT_EMPTY);
         }
         if self.pending.is_some() {
             let parent = Pending { children: parent.children - 1, ..parent.to_pending() };
-            self.leave(parent_path, Some(parent));
-            self.leave(&request.path, None);
+            self.set_pending(parent_path, Some(parent));
+            self.set_pending(&request.path, None);
         }
         Ok(Txn::Delete { path: request.path.clone() })
     }
@@ -262,14 +262,14 @@ impl<'p> Prep<'p> {
     /// Apache, this function does not delete the regular znode.
     pub(super) fn delete_container<'a>(&self, path: &'a str) -> Result<Txn<'a>, ErrorCode> {
         let parent_path = path::parent_for_delete(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
-        let znode = self.look(path).ok_or(ErrorCode::NO_NODE)?;
+        let znode = self.lookup(path).ok_or(ErrorCode::NO_NODE)?;
         if znode.children > 0 {
             return Err(ErrorCode::NOT_EMPTY);
         }
         if !matches!(znode.kind, OwnerKind::Container | OwnerKind::Ttl) {
             return Err(ErrorCode::BAD_VERSION);
         }
-        self.look(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        self.lookup(parent_path).ok_or(ErrorCode::NO_NODE)?;
         Ok(Txn::Delete { path: path.into() })
     }
 
@@ -279,15 +279,15 @@ impl<'p> Prep<'p> {
         if !is_valid_path(&request.path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        let znode = self.look(&request.path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(znode.acl, Perms::WRITE)?;
+        let znode = self.lookup(&request.path).ok_or(ErrorCode::NO_NODE)?;
+        self.check_acl(znode.acl, Perms::WRITE)?;
         let (present, data_len) = (znode.version, request.data.map_or(0, <[u8]>::len));
         let pending = self.pending.is_some().then(|| znode.to_pending());
         let data_len_before = znode.data_len;
-        self.within_quota(&request.path, 0, data_len, data_len_before)?;
+        self.check_limits(&request.path, 0, data_len, data_len_before)?;
         let version = next_version(present, request.version)?;
         if let Some(znode) = pending {
-            self.leave(&request.path, Some(Pending { version, data_len, ..znode }));
+            self.set_pending(&request.path, Some(Pending { version, data_len, ..znode }));
         }
         Ok(Txn::SetData { path: request.path.clone(), data: request.data, version })
     }
@@ -303,7 +303,7 @@ impl<'p> Prep<'p> {
         // operations.
         let znode = self.view.znode(&request.path).ok_or(ErrorCode::NO_NODE)?;
         let present = self.view.acl(znode.acl_id());
-        self.may(present, Perms::ADMIN)?;
+        self.check_acl(present, Perms::ADMIN)?;
         if self.refuses_growth && acl.as_bytes().len() > present.list.as_bytes().len() {
             return Err(ErrorCode::SYSTEM_ERROR);
         }
@@ -317,14 +317,14 @@ impl<'p> Prep<'p> {
         if !is_valid_path(&request.path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
-        let znode = self.look(&request.path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(znode.acl, Perms::READ)?;
+        let znode = self.lookup(&request.path).ok_or(ErrorCode::NO_NODE)?;
+        self.check_acl(znode.acl, Perms::READ)?;
         let version = next_version(znode.version, request.version)?;
         Ok(Txn::Check { path: request.path.clone(), version })
     }
 
     /// The first checks of a `reconfig`: reconfiguration must be enabled, and the client's session must be valid.
-    pub(super) fn may_reconfigure(&self) -> Result<(), ErrorCode> {
+    pub(super) fn check_reconfig_allowed(&self) -> Result<(), ErrorCode> {
         if !self.options.reconfig_enabled {
             return Err(ErrorCode::RECONFIG_DISABLED);
         }
@@ -332,20 +332,20 @@ impl<'p> Prep<'p> {
     }
 
     /// Checks that the client has write permission on the configuration znode.
-    pub(super) fn may_change_config(&self) -> Result<(), ErrorCode> {
+    pub(super) fn check_config_acl(&self) -> Result<(), ErrorCode> {
         let znode = self.view.znode(CONFIG_PATH).ok_or(ErrorCode::NO_NODE)?;
-        self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
+        self.check_acl(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
     /// Fails with MARSHALLING_ERROR if the request's path was null. This imitates Apache, where a null path causes an
     /// exception in create and delete. Do not call this function for other operations: there, Apache treats a null path
     /// like any other invalid path.
-    const fn path_is_there(&self) -> Result<(), ErrorCode> {
+    const fn require_path(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }
 
-    fn may(&self, entry: &Arc<AclEntry>, wanted: Perms) -> Result<(), ErrorCode> {
-        self.verdicts.check(entry, wanted, self.identities, &self.options.auth)
+    fn check_acl(&self, entry: &Arc<AclEntry>, wanted: Perms) -> Result<(), ErrorCode> {
+        self.check_cache.check(entry, wanted, self.identities, &self.options.auth)
     }
 
     /// Validates `list` and returns the ACL that will be stored. All ACLs of a request share one size limit, because
@@ -358,7 +358,7 @@ impl<'p> Prep<'p> {
     }
 
     /// Checks that memory and quotas allow an additional znode or longer data.
-    fn within_quota(&mut self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
+    fn check_limits(&mut self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
         if self.refuses_growth && (count > 0 || len > len_before) {
             return Err(ErrorCode::SYSTEM_ERROR);
         }
@@ -370,11 +370,11 @@ impl<'p> Prep<'p> {
     }
 
     /// Looks up a znode, including the effects of earlier operations in the multi.
-    fn look(&self, path: &str) -> Option<Seen<'_>> {
+    fn lookup(&self, path: &str) -> Option<ZnodeState<'_>> {
         if let Some(pending) = &self.pending
             && let Some(znode) = pending.get(path)
         {
-            return znode.as_ref().map(|znode| Seen {
+            return znode.as_ref().map(|znode| ZnodeState {
                 version: znode.version,
                 cversion: znode.cversion,
                 kind: znode.kind,
@@ -383,7 +383,7 @@ impl<'p> Prep<'p> {
                 acl: &znode.acl,
             });
         }
-        self.view.znode(path).map(|znode| Seen {
+        self.view.znode(path).map(|znode| ZnodeState {
             version: znode.persisted().version,
             cversion: znode.persisted().cversion,
             kind: znode.kind(),
@@ -393,7 +393,7 @@ impl<'p> Prep<'p> {
         })
     }
 
-    fn leave(&mut self, path: &str, znode: Option<Pending>) {
+    fn set_pending(&mut self, path: &str, znode: Option<Pending>) {
         if let Some(pending) = &mut self.pending {
             pending.insert(path.to_owned(), znode);
         }

@@ -10,11 +10,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::acl::{self, Verdicts};
+use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
 use crate::tree::{AclEntry, View, Znode};
-use crate::watch::{OneShot, WatchKind, WatchTable, Watcher, WatcherType, WithheldWatch};
+use crate::watch::{OneShot, UncheckedWatch, WatchKind, WatchTable, Watcher, WatcherType};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
@@ -30,7 +30,7 @@ const NO_ZXID: Zxid = Zxid(-1);
 
 /// The client that sent a read.
 #[derive(Clone, Copy, Debug)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     /// The id under which the watch table knows the client's connection.
     pub watcher: Watcher,
     /// The client's session.
@@ -120,16 +120,16 @@ pub fn answer(
     view: &View,
     options: &auth::Options,
     watches: &mut WatchTable,
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     xid: Xid,
     op: OpCode,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
+    let mut answer = Answer { view, options, watches, requester, check_cache: CheckCache::default() };
     if matches!(op, OpCode::SET_WATCHES | OpCode::SET_WATCHES2) {
         // `set_watches` appends the events that the client missed, so they are sent before the reply.
-        let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, Refused::code);
+        let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, ReadError::code);
         put_frame(out, |out| ReplyHeader { xid, zxid: view.zxid(), err }.encode(out));
         return err;
     }
@@ -139,7 +139,7 @@ pub fn answer(
         ReplyHeader { xid, zxid: view.zxid(), err }.encode(out);
         let body_start = out.len();
         if let Err(refused) = answer.body(op, &mut Reader::new(body), out) {
-            if !matches!(refused, Refused::Midway) {
+            if !matches!(refused, ReadError::Midway) {
                 out.truncate(body_start);
                 if out.capacity() - out.len() > MULTI_READ_BYTES_MAX / 2 {
                     // A huge reply was just discarded. Shrink the buffer, because memory accounting does not count
@@ -157,20 +157,20 @@ pub fn answer(
     err
 }
 
-/// Appends the missed events that `setWatches` withheld, as far as the client may now read their znodes. Call this
-/// after the client has gained an identity.
-pub fn send_withheld(
+/// Appends the missed events that `setWatches` could not check, as far as the client may now read their znodes. Call
+/// this after the client has gained an identity.
+pub fn send_missed_events(
     view: &View,
     options: &auth::Options,
     watches: &mut WatchTable,
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     out: &mut Vec<u8>,
 ) {
-    let withheld = watches.withheld().take(asker.watcher);
-    let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
-    for WithheldWatch { path, list, seen } in withheld {
+    let unchecked = watches.unchecked().take(requester.watcher);
+    let mut answer = Answer { view, options, watches, requester, check_cache: CheckCache::default() };
+    for UncheckedWatch { path, list, seen } in unchecked {
         if let Some(event) = answer.restore(&path, list, seen) {
-            answer.watches.remove(&path, list.watcher_type(), asker.watcher);
+            answer.watches.remove(&path, list.watcher_type(), requester.watcher);
             put_event_frame(out, event, &path, NO_ZXID);
         }
     }
@@ -186,7 +186,7 @@ pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 const CHILD_COST: usize = 64;
 
 /// Why a read failed.
-enum Refused {
+enum ReadError {
     Code(ErrorCode),
     Undecodable,
     /// Decoding the request failed after part of the reply had been written. The client still receives that part, as it
@@ -194,7 +194,7 @@ enum Refused {
     Midway,
 }
 
-impl Refused {
+impl ReadError {
     const fn code(self) -> ErrorCode {
         match self {
             Self::Code(code) => code,
@@ -203,13 +203,13 @@ impl Refused {
     }
 }
 
-impl From<ErrorCode> for Refused {
+impl From<ErrorCode> for ReadError {
     fn from(code: ErrorCode) -> Self {
         Self::Code(code)
     }
 }
 
-impl From<DecodeError> for Refused {
+impl From<DecodeError> for ReadError {
     fn from(_: DecodeError) -> Self {
         Self::Undecodable
     }
@@ -219,12 +219,12 @@ struct Answer<'a> {
     view: &'a View,
     options: &'a auth::Options,
     watches: &'a mut WatchTable,
-    asker: &'a Asker<'a>,
-    verdicts: Verdicts,
+    requester: &'a Requester<'a>,
+    check_cache: CheckCache,
 }
 
 impl<'a> Answer<'a> {
-    fn body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         match op {
             OpCode::GET_DATA => {
                 let request = PathWatchRequest::decode(body)?;
@@ -234,13 +234,13 @@ impl<'a> Answer<'a> {
                 let request = PathWatchRequest::decode(body)?;
                 let znode = self.find(&request.path);
                 match znode {
-                    Some(znode) => self.may(znode, Perms::READ)?,
+                    Some(znode) => self.check_acl(znode, Perms::READ)?,
                     // No znode path can contain NUL, so reject the request instead of setting a watch.
                     None if request.path.contains('\0') => return Err(ErrorCode::BAD_ARGUMENTS.into()),
                     None => {}
                 }
                 // Set the watch even if the znode does not exist: it fires on creation.
-                self.leave(&request, WatchKind::Data)?;
+                self.add_watch_if_requested(&request, WatchKind::Data)?;
                 znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
             }
             _ => self.other_body(op, body, out)?,
@@ -251,7 +251,7 @@ impl<'a> Answer<'a> {
     /// Answers all reads except `getData` and `exists`. This function is not inlined, because its large stack frame
     /// would slow down `getData` and `exists`. [`Self::set_watches`] is not inlined for the same reason.
     #[inline(never)]
-    fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         match op {
             OpCode::GET_CHILDREN => {
                 let request = PathWatchRequest::decode(body)?;
@@ -268,7 +268,7 @@ impl<'a> Answer<'a> {
             OpCode::GET_ALL_CHILDREN_NUMBER => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
                 let znode = self.find(&path).ok_or(ErrorCode::NO_NODE)?;
-                self.may(znode, Perms::READ)?;
+                self.check_acl(znode, Perms::READ)?;
                 // If the path is empty, Apache counts the root itself in addition to its descendants.
                 out.put_len(self.view.all_children_number(znode.path()) + usize::from(path.is_empty()));
             }
@@ -276,20 +276,21 @@ impl<'a> Answer<'a> {
                 let prefix = decode_path(body)?.unwrap_or_default();
                 let trimmed = prefix.trim_matches(|c| c <= ' ');
                 let all = matches!(trimmed, "" | "/");
-                let paths = self.view.ephemerals(self.asker.session).filter(|path| all || path.starts_with(&*prefix));
+                let paths =
+                    self.view.ephemerals(self.requester.session).filter(|path| all || path.starts_with(&*prefix));
                 self.put_list(out, |list| paths.for_each(|path| list.push(path)))?;
             }
             OpCode::MULTI_READ => self.multi_read(body, out)?,
             OpCode::ADD_WATCH => {
                 let request = decode_path_kind(body)?;
-                let kind = WatchKind::from_add_watch_mode(request.kind).ok_or(Refused::Undecodable)?;
+                let kind = WatchKind::from_add_watch_mode(request.kind).ok_or(ReadError::Undecodable)?;
                 self.watch(&request.path, kind)?;
                 out.put_i32(ErrorCode::OK.0);
             }
             OpCode::CHECK_WATCHES | OpCode::REMOVE_WATCHES => {
                 let request = decode_path_kind(body)?;
-                let kind = WatcherType::from_wire(request.kind).ok_or(Refused::Undecodable)?;
-                let (path, watcher) = (&request.path, self.asker.watcher);
+                let kind = WatcherType::from_wire(request.kind).ok_or(ReadError::Undecodable)?;
+                let (path, watcher) = (&request.path, self.requester.watcher);
                 let found = if op == OpCode::CHECK_WATCHES {
                     self.watches.contains(path, kind, watcher)
                 } else {
@@ -303,7 +304,7 @@ impl<'a> Answer<'a> {
                 }
             }
             OpCode::WHO_AM_I => {
-                let infos = client_infos(self.asker.identities, self.options);
+                let infos = client_infos(self.requester.identities, self.options);
                 out.put_len(infos.len());
                 for (scheme, user) in infos {
                     out.put_ustring(scheme);
@@ -318,9 +319,9 @@ impl<'a> Answer<'a> {
 
     fn get_acl(&mut self, path: &str, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
         let znode = self.find(path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(znode, Perms(Perms::READ.0 | Perms::ADMIN.0))?;
+        self.check_acl(znode, Perms(Perms::READ.0 | Perms::ADMIN.0))?;
         let entry = self.acl_of(znode);
-        if self.may(znode, Perms::ADMIN).is_ok() {
+        if self.check_acl(znode, Perms::ADMIN).is_ok() {
             entry.list.encode(out);
         } else {
             acl::masked(entry).encode(out);
@@ -331,8 +332,8 @@ impl<'a> Answer<'a> {
 
     fn get_data(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(znode, Perms::READ)?;
-        self.leave(request, WatchKind::Data)?;
+        self.check_acl(znode, Perms::READ)?;
+        self.add_watch_if_requested(request, WatchKind::Data)?;
         out.put_buffer(znode.data());
         znode.stat().encode(out);
         Ok(())
@@ -340,9 +341,9 @@ impl<'a> Answer<'a> {
 
     fn get_children(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<&'a Znode, ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
-        self.may(znode, Perms::READ)?;
+        self.check_acl(znode, Perms::READ)?;
         self.put_list(out, |list| znode.visit_children(|name| list.push(name)))?;
-        self.leave(request, WatchKind::Child)?;
+        self.add_watch_if_requested(request, WatchKind::Child)?;
         Ok(znode)
     }
 
@@ -350,7 +351,7 @@ impl<'a> Answer<'a> {
     fn put_list(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut List<'_>)) -> Result<(), ErrorCode> {
         let at = out.len();
         out.put_i32(0);
-        let mut list = List { out, count: 0, end: at.saturating_add(self.asker.list_bytes_max) };
+        let mut list = List { out, count: 0, end: at.saturating_add(self.requester.list_bytes_max) };
         fill(&mut list);
         let List { count, end, .. } = list;
         out[at..at + 4].copy_from_slice(&count.to_be_bytes());
@@ -358,12 +359,12 @@ impl<'a> Answer<'a> {
     }
 
     /// Answers a `multiRead`. Each read gets its own result or error. As in Apache, watch flags are ignored.
-    fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         let whole = out.len();
         let ops = match decode_multi(body) {
             Err(DecodeError::NullPath) => {
                 MultiHeader::END.encode(out);
-                return Err(Refused::Midway);
+                return Err(ReadError::Midway);
             }
             ops => ops?,
         };
@@ -382,7 +383,7 @@ impl<'a> Answer<'a> {
                 _ => {
                     out.truncate(start);
                     MultiHeader::END.encode(out);
-                    return Err(Refused::Midway);
+                    return Err(ReadError::Midway);
                 }
             };
             if result == Err(ErrorCode::SYSTEM_ERROR) {
@@ -407,7 +408,7 @@ impl<'a> Answer<'a> {
     /// Firing would not help for a persistent watch, because clients do not set it again after an event. So if a
     /// persistent watch is rejected, the setWatches reply itself reports the error.
     #[inline(never)]
-    fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         let request = SetWatchesRequest::decode(op, body)?;
         let lists =
             [(&request.data, OneShot::Data), (&request.exist, OneShot::Exist), (&request.child, OneShot::Child)];
@@ -428,7 +429,7 @@ impl<'a> Answer<'a> {
     /// Sets a one-shot watch again, or returns the event that the client has missed since the transaction `seen`.
     ///
     /// If the client may not read the znode, nothing that it can observe depends on the znode's state (CVE-2026-59739).
-    /// The watch is set, and the comparison waits for [`send_withheld`].
+    /// The watch is set, and the comparison waits for [`send_missed_events`].
     fn restore(&mut self, path: &str, list: OneShot, seen: Zxid) -> Option<EventType> {
         let (kind, event) = match list {
             OneShot::Data => (WatchKind::Data, EventType::NodeDataChanged),
@@ -439,7 +440,7 @@ impl<'a> Answer<'a> {
         if self.is_hidden(znode) {
             // A rejected watch must not fire here. It fires after the login, if it is rejected again.
             let _ = self.watch(path, kind);
-            self.watches.withheld().add(self.asker.watcher, path, list, seen);
+            self.watches.unchecked().add(self.requester.watcher, path, list, seen);
             return None;
         }
         let is_missed = match (list, znode) {
@@ -453,7 +454,7 @@ impl<'a> Answer<'a> {
 
     /// Whether the znode exists and the client may not read it.
     fn is_hidden(&self, znode: Option<&Znode>) -> bool {
-        znode.is_some_and(|znode| self.may(znode, Perms::READ).is_err())
+        znode.is_some_and(|znode| self.check_acl(znode, Perms::READ).is_err())
     }
 
     /// Looks up a znode. Like Apache, it treats the empty path as the root.
@@ -466,18 +467,18 @@ impl<'a> Answer<'a> {
     }
 
     #[inline]
-    fn may(&self, znode: &Znode, wanted: Perms) -> Result<(), ErrorCode> {
-        self.verdicts.check(self.acl_of(znode), wanted, self.asker.identities, self.options)
+    fn check_acl(&self, znode: &Znode, wanted: Perms) -> Result<(), ErrorCode> {
+        self.check_cache.check(self.acl_of(znode), wanted, self.requester.identities, self.options)
     }
 
-    fn leave(&mut self, request: &PathWatchRequest<'_>, kind: WatchKind) -> Result<(), ErrorCode> {
+    fn add_watch_if_requested(&mut self, request: &PathWatchRequest<'_>, kind: WatchKind) -> Result<(), ErrorCode> {
         if request.watch { self.watch(&request.path, kind) } else { Ok(()) }
     }
 
     /// Sets a watch. The watch table limits watches on long paths and may reject this one. The whole request then fails
     /// with BAD_ARGUMENTS, so that the client does not rely on a watch that was never set.
     fn watch(&mut self, path: &str, kind: WatchKind) -> Result<(), ErrorCode> {
-        if self.watches.add(path, kind, self.asker.watcher) { Ok(()) } else { Err(ErrorCode::BAD_ARGUMENTS) }
+        if self.watches.add(path, kind, self.requester.watcher) { Ok(()) } else { Err(ErrorCode::BAD_ARGUMENTS) }
     }
 }
 

@@ -59,7 +59,7 @@ impl Pipeline {
         let Ok(wish) = ReconfigRequest::decode(&mut Reader::new(request.body)) else {
             if is_awaited {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
-                return self.commit_refusal(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
+                return self.commit_error_and_reply(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
             }
             put_header_reply(sink.reply, request.xid, self.tree.view().zxid(), ErrorCode::MARSHALLING_ERROR);
             return self.unlogged(ErrorCode::MARSHALLING_ERROR);
@@ -68,7 +68,7 @@ impl Pipeline {
         let quorum = self.quorum.take();
         let prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
         let header = (request.session, request.xid.0);
-        let prepared = match (prep.may_reconfigure(), self.ensemble.is_some()) {
+        let prepared = match (prep.check_reconfig_allowed(), self.ensemble.is_some()) {
             (Err(err), _) => Err(err),
             // A standalone server has nothing to reconfigure.
             (Ok(()), false) => Err(ErrorCode::UNIMPLEMENTED),
@@ -76,7 +76,7 @@ impl Pipeline {
                 let quorum = quorum.expect("the leader provides its quorum view before a reconfig is processed");
                 // The new configuration's version is the zxid that this transaction will get.
                 changed(&quorum, &wish, Zxid(self.zxid.0 + 1))
-                    .and_then(|changed| prep.may_change_config().map(|()| changed))
+                    .and_then(|changed| prep.check_config_acl().map(|()| changed))
             }
         };
         let prepared = prepared.map(|membership| (membership.to_text(), membership)).and_then(|(text, membership)| {
@@ -86,7 +86,7 @@ impl Pipeline {
         let header = self.next_header(now, header.0, header.1, OpCode::RECONFIG);
         let (text, membership) = match prepared {
             Ok(prepared) => prepared,
-            Err(err) => return self.commit_refusal(header, err, request.xid, sink),
+            Err(err) => return self.commit_error_and_reply(header, err, request.xid, sink),
         };
         let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(text.as_bytes()), version: -1 };
         let applied = self.commit(header, txn, sink);

@@ -131,9 +131,10 @@ impl Membership {
     /// has a wildcard host, such as `0.0.0.0`. The function then compares the other servers instead, and returns true
     /// only if all of them have moved.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
-        let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
-        moves(&my_id).unwrap_or_else(|| {
-            let others: Vec<bool> = self.members.keys().filter(|id| **id != my_id).filter_map(moves).collect();
+        let address_changed = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
+        address_changed(&my_id).unwrap_or_else(|| {
+            let others: Vec<bool> =
+                self.members.keys().filter(|id| **id != my_id).filter_map(address_changed).collect();
             !others.is_empty() && others.into_iter().all(|has_moved| has_moved)
         })
     }

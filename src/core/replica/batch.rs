@@ -1,7 +1,7 @@
 //! Batches of writes. A batch is first open (accepting writes), then in flight (being logged), then published.
 //!
 //! A batch is one group commit. If a client sends a write, a read and another write, the read must see the state
-//! between the two writes. The batch is split into *segments* at each such point. Each segment has its own tree
+//! between the two writes. The batch is split into sub-batches at each such point. Each sub-batch has its own tree
 //! version, but all share one disk sync.
 //!
 //! A client must receive a watch event before any response that shows the change. Each response therefore records how
@@ -19,8 +19,8 @@ use super::connection_id::ConnectionId;
 
 /// A durable batch, shared by all shards.
 pub struct Published {
-    /// The segments, in order. A shard processes them one at a time.
-    pub segments: Vec<Segment>,
+    /// The sub-batches, in order. A shard processes them one at a time.
+    pub sub_batches: Vec<SubBatch>,
     /// When the batch was released to clients.
     pub decided: Instant,
 }
@@ -28,15 +28,15 @@ pub struct Published {
 impl Published {
     /// Whether the batch has a response for a client of this shard.
     pub fn answers(&self, shard: usize) -> bool {
-        self.segments.iter().any(|segment| !segment.replies[shard].is_empty())
+        self.sub_batches.iter().any(|sub_batch| !sub_batch.replies[shard].is_empty())
     }
 }
 
 /// Consecutive writes and the resulting tree version.
-pub struct Segment {
-    /// The tree after all writes of this segment.
+pub struct SubBatch {
+    /// The tree after all writes of this sub-batch.
     pub version: Version,
-    /// The changes that the segment's writes made, in order.
+    /// The changes that the sub-batch's writes made, in order.
     pub changes: Vec<Change>,
     /// The responses to the writes, in one list per shard. Each list is in the order of the writes.
     pub replies: Vec<Vec<Reply>>,
@@ -49,8 +49,8 @@ pub struct Segment {
 pub struct Reply {
     /// The connection that receives the response.
     pub connection: ConnectionId,
-    /// How many of the segment's znode changes precede this response. The shard fires their watches before it sends the
-    /// response.
+    /// How many of the sub-batch's znode changes precede this response. The shard fires their watches before it sends
+    /// the response.
     pub changes_before: usize,
     /// The content.
     pub kind: ReplyKind,
@@ -59,7 +59,7 @@ pub struct Reply {
 /// The content of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
-    /// A response frame to send, given as its byte range in the segment's `frames`.
+    /// A response frame to send, given as its byte range in the sub-batch's `frames`.
     Answer(Range<usize>),
     /// The last frame to send on this connection, because the session is closed.
     Last(Range<usize>),

@@ -84,8 +84,8 @@ pub enum Event {
     LinkBytes(LinkId, Vec<u8>),
     /// Another piece of a snapshot was sent to the learner. [`Action::SnapshotToLink`] started this transfer.
     LinkProgress(LinkId),
-    /// The answer to [`Action::TellWhenSent`]. The kernel has accepted all data that was queued for the learner at the
-    /// time of that action.
+    /// The answer to [`Action::ReportWhenSent`]. The kernel has accepted all data that was queued for the learner at
+    /// the time of that action.
     LinkSent(LinkId),
     /// A learner's connection was closed.
     LinkClosed(LinkId),
@@ -170,7 +170,7 @@ pub enum Action {
         through: Zxid,
     },
     /// Report [`Event::LinkSent`] when the kernel has accepted all data queued for this learner so far.
-    TellWhenSent(LinkId),
+    ReportWhenSent(LinkId),
     /// Close a learner's connection after sending its queued data.
     CloseLink(LinkId),
     /// Resolve the configured addresses of the given member. Answer promptly with [`Event::MemberAddresses`], even if
@@ -190,7 +190,7 @@ impl Event {
         Self::Log(Report::Durable { through, took: crate::storage::disk::Took::default() })
     }
 
-    pub(super) fn room(admit_through: u64, full: bool) -> Self {
-        Self::Log(Report::Room { admit_through, full })
+    pub(super) fn space(admit_through: u64, full: bool) -> Self {
+        Self::Log(Report::Space { admit_through, full })
     }
 }

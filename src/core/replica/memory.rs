@@ -5,89 +5,89 @@
 //! closes and reads.
 //!
 //! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
-//! every [`LOOK_AFTER_BYTES`] bytes written to the log.
+//! every [`CHECK_AFTER_BYTES`] bytes written to the log.
 //!
 //! When znodes are deleted, the process usually keeps their memory and reuses it for new znodes. The measured memory
 //! use then does not fall, but the server counts the kept memory as free. It estimates the amount from how much the
 //! tree has shrunk since it was largest.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
-//! used up ([`LEAVE_PART`]). The other members continue without it.
+//! used up ([`STEP_DOWN_DIVISOR`]). The other members continue without it.
 
-use super::core::Core;
+use super::common::Common;
 
 /// The *reserve* is memory that is kept free for responses, batches and snapshots. Its size is the memory limit divided
 /// by this number, but at most `RESERVE_BYTES_MAX`.
-const RESERVE_PART: u64 = 4;
+const RESERVE_DIVISOR: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// Writes resume when the free memory is at least `reserve + reserve / RESUME_PART`.
-const RESUME_PART: u64 = 4;
-/// A learner leaves the ensemble when the free memory falls below `reserve / LEAVE_PART`.
-const LEAVE_PART: u64 = 8;
+/// Writes resume when the free memory is at least `reserve + reserve / RESUME_DIVISOR`.
+const RESUME_DIVISOR: u64 = 4;
+/// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`.
+const STEP_DOWN_DIVISOR: u64 = 8;
 /// Approximate memory per znode, excluding path and data.
 const ZNODE_BYTES: u64 = 160;
 /// Memory use is measured again as soon as this many bytes have been written to the log.
-const LOOK_AFTER_BYTES: u64 = 16 << 20;
+const CHECK_AFTER_BYTES: u64 = 16 << 20;
 
 /// Tracks the process's memory use.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    is_short: bool,
+    is_low: bool,
     /// The peak memory use of the process and the peak size of the tree, in bytes.
     peak: (u64, u64),
     /// The total number of bytes that had been passed to the log when memory use was last measured.
-    log_given: u64,
+    log_consumed: u64,
 }
 
 impl Memory {
-    /// Returns the number of bytes available for new data. `used` is the process's memory use, `most` is its limit, and
-    /// `data` is the size of the tree, all in bytes.
-    fn free(&mut self, used: u64, most: u64, data: u64) -> u64 {
+    /// Returns the number of bytes available for new data. `used` is the process's memory use, and `data` is the size
+    /// of the tree, all in bytes.
+    fn free(&mut self, used: u64, limit: u64, data: u64) -> u64 {
         self.peak = (self.peak.0.max(used), self.peak.1.max(data));
         let (peak_used, peak_data) = self.peak;
         let kept = peak_data.saturating_sub(data).saturating_sub(peak_used - used);
-        most.saturating_sub(used) + kept
+        limit.saturating_sub(used) + kept
     }
 
     /// Whether writes that add data are refused.
-    pub(super) const fn is_short(&self) -> bool {
-        self.is_short
+    pub(super) const fn is_low(&self) -> bool {
+        self.is_low
     }
 
-    /// Whether to check the memory now instead of at the next tick. This is the case once `LOOK_AFTER_BYTES` were
+    /// Whether to check the memory now instead of at the next tick. This is the case once `CHECK_AFTER_BYTES` were
     /// written to the log since the last check.
-    pub(super) const fn is_due(&self, core: &Core) -> bool {
-        core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES
+    pub(super) const fn is_due(&self, common: &Common) -> bool {
+        common.space().consumed().abs_diff(self.log_consumed) >= CHECK_AFTER_BYTES
     }
 
-    /// Handles a memory measurement: the process uses `used` bytes, and its limit is `most` bytes. Tells the pipeline
+    /// Handles a memory measurement: the process uses `used` bytes, and its limit is `limit` bytes. Tells the pipeline
     /// to refuse writes that add data while free memory is low. Returns true if memory is almost exhausted, in which
     /// case a learner must leave the ensemble.
-    pub(super) fn update(&mut self, core: &mut Core, used: u64, most: u64) -> bool {
-        let view = core.pipeline().view();
+    pub(super) fn update(&mut self, common: &mut Common, used: u64, limit: u64) -> bool {
+        let view = common.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
-        self.log_given = core.room().given();
-        let free = self.free(used, most, data);
-        let reserve = (most / RESERVE_PART).min(RESERVE_BYTES_MAX);
-        let wanted = if self.is_short { reserve + reserve / RESUME_PART } else { reserve };
-        let is_short = free < wanted;
-        if is_short != self.is_short {
-            if is_short {
+        self.log_consumed = common.space().consumed();
+        let free = self.free(used, limit, data);
+        let reserve = (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX);
+        let wanted = if self.is_low { reserve + reserve / RESUME_DIVISOR } else { reserve };
+        let is_low = free < wanted;
+        if is_low != self.is_low {
+            if is_low {
                 tracing::error!(
                     target: "storage",
-                    used_bytes = used, limit_bytes = most,
+                    used_bytes = used, limit_bytes = limit,
                     "memory is nearly full: writes that add data are refused, reads continue"
                 );
             } else {
                 tracing::warn!(
                     target: "storage",
-                    used_bytes = used, limit_bytes = most, "memory is available again: writes are accepted"
+                    used_bytes = used, limit_bytes = limit, "memory is available again: writes are accepted"
                 );
             }
-            self.is_short = is_short;
-            core.pipeline_mut().refuse_growth(is_short);
+            self.is_low = is_low;
+            common.pipeline_mut().refuse_growth(is_low);
         }
-        free < reserve / LEAVE_PART
+        free < reserve / STEP_DOWN_DIVISOR
     }
 }
 

@@ -44,7 +44,7 @@ pub enum ShardItem {
     /// A write request or a `sync`.
     Write(Write),
     /// The shard heard from a client. This keeps the client's session alive.
-    Heard {
+    Heartbeat {
         /// The client's connection.
         connection: ConnectionId,
         /// The client's session.
@@ -65,9 +65,9 @@ pub enum ShardItem {
         since: Instant,
     },
     /// A query that needs data from every shard and the replica, for a four-letter command.
-    Ask(Ask),
-    /// The data that this shard reports in reply to an `Ask` query.
-    Told(Ask, Part),
+    Query(Query),
+    /// The data that this shard reports in reply to a `Query`.
+    QueryPart(Query, Part),
 }
 
 /// The handshake of a connection.
@@ -84,7 +84,7 @@ pub struct Connect {
     /// The newest zxid that the client has seen.
     pub last_zxid_seen: Zxid,
     /// When the shard passed this handshake to the replica.
-    pub handed: Instant,
+    pub enqueued_at: Instant,
 }
 
 impl Connect {
@@ -96,7 +96,7 @@ impl Connect {
             password: None,
             timeout_ms,
             last_zxid_seen: Zxid::ZERO,
-            handed: Instant::default(),
+            enqueued_at: Instant::default(),
         }
     }
 }
@@ -120,13 +120,13 @@ pub struct Write {
     /// between the two writes, so that state needs its own tree version.
     pub after_read: bool,
     /// When the shard passed the request to the replica.
-    pub handed: Instant,
+    pub enqueued_at: Instant,
 }
 
 #[cfg(test)]
 impl Write {
     /// Builds a write that is the only request of its batch. Its client has no authenticated identities.
-    pub(super) fn alone(connection: ConnectionId, session: SessionId, xid: i32, op: OpCode, body: &[u8]) -> Self {
+    pub(super) fn single(connection: ConnectionId, session: SessionId, xid: i32, op: OpCode, body: &[u8]) -> Self {
         Self {
             connection,
             session,
@@ -135,25 +135,25 @@ impl Write {
             identities: Vec::new().into(),
             body: 0..body.len(),
             after_read: false,
-            handed: Instant::default(),
+            enqueued_at: Instant::default(),
         }
     }
 }
 
 /// A query to the replica and all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct Query {
     /// The shard that asks.
     pub shard: u8,
     /// The shard's id for this query, used to route the answer.
     pub ticket: u32,
     /// The kind of query.
-    pub question: Question,
+    pub kind: QueryKind,
 }
 
 /// The kinds of queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum QueryKind {
     /// The server's statistics: counters, latencies and totals.
     Stats,
     /// The details of each connection.
@@ -176,25 +176,25 @@ pub enum ToShard {
     /// The tree versions, watch events and responses of a batch that has become durable.
     Published(Arc<Published>),
     /// Close this connection: its session has moved, or the server no longer accepts its requests.
-    Displaced(ConnectionId),
+    Disconnect(ConnectionId),
     /// The session of this connection has moved to another server. The shard waits for one tick and then closes the
     /// connection. It closes the connection earlier if the client sends a request other than `closeSession`. Apache's
     /// leader also closes the connection on such a request.
-    Left(ConnectionId),
-    /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::Told`].
-    Tell(Ask),
+    SessionMoved(ConnectionId),
+    /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::QueryPart`].
+    Query(Query),
     /// The complete answer to this shard's query.
-    Answer(Ask, Arc<Gathered>),
+    QueryResult(Query, Arc<QueryResult>),
     /// The server's role has changed. The shard must serve clients according to the new role, starting from this tree
     /// version.
-    Standing(Standing, Version),
+    ServingState(ServingState, Version),
     /// Shut down. This is the last message.
     Stop,
 }
 
 /// The server's role, which determines which clients it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ServingState {
     /// Not part of an ensemble. Serves clients.
     Standalone,
     /// The server has no leader. It closes its client connections and refuses new ones.
@@ -221,7 +221,7 @@ impl fmt::Debug for Part {
 
 /// The complete answer to a query, collected from the replica and all shards.
 #[derive(Clone, Debug)]
-pub struct Gathered {
+pub struct QueryResult {
     /// The statistics that the replica itself contributes to the answer.
     pub replica: ReplicaReport,
     /// The data that each shard contributed to the answer, in no particular order.
@@ -231,7 +231,7 @@ pub struct Gathered {
 /// The replica's statistics, for four-letter commands.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaReport {
-    /// All sessions. Filled in only for `Question::Sessions`.
+    /// All sessions. Filled in only for `QueryKind::Sessions`.
     pub sessions: Vec<SessionReport>,
     /// Number of sessions.
     pub session_count: u64,
@@ -288,8 +288,8 @@ pub struct Condition {
 
 impl Condition {
     /// The server's role.
-    pub fn standing(&self) -> Standing {
-        self.ensemble.as_ref().map_or(Standing::Standalone, |ensemble| ensemble.standing)
+    pub fn serving_state(&self) -> ServingState {
+        self.ensemble.as_ref().map_or(ServingState::Standalone, |ensemble| ensemble.serving_state)
     }
 }
 
@@ -326,7 +326,7 @@ pub struct WorkDone {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnsembleReport {
     /// This server's role.
-    pub standing: Standing,
+    pub serving_state: ServingState,
     /// The number of members that vote.
     pub voters: u64,
     /// The leader, if known.

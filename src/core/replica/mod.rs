@@ -16,7 +16,7 @@
 //!
 //! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next batch. It hands
 //! the next batch to the log when the first is durable. It waits slightly longer if the clients that it just answered
-//! are likely to write again (`standalone/gather.rs`). A leader has several batches in flight, because reaching a
+//! are likely to write again (`standalone/commit_delay.rs`). A leader has several batches in flight, because reaching a
 //! quorum takes longer than a local disk sync.
 //!
 //! # Structure
@@ -27,7 +27,7 @@
 //! | `standalone` | A server without an ensemble. It commits what its own log has synced. |
 //! | `member` | An ensemble member and its roles: looking, leading and following. |
 //! | `primary` | Turns requests into transactions. A standalone server and a leader share this code. |
-//! | `core` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
+//! | `common` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
 //!
 //! Each module uses only those listed below it, except that `standalone` and `member` are independent of each other.
 //!
@@ -36,8 +36,8 @@
 //! the only internal struct with such fields.
 
 pub mod batch;
+mod common;
 mod connection_id;
-mod core;
 pub mod event;
 mod member;
 mod memory;
@@ -47,7 +47,7 @@ mod primary;
 mod queries;
 mod standalone;
 
-pub use self::core::LOG_ROOM_BESIDES_BYTES;
+pub use self::common::LOG_SPACE_EXTRA_BYTES;
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::core::{ClientRequest, Core};
+use super::common::{ClientRequest, Common};
 use super::event::{Action, Event, LearnerRank, LinkId, Now, Options};
 use super::member::{EnsembleOptions, Member};
 use super::memory::Memory;
 use super::message::{
-    Ask, Condition, Gathered, Part, Question, ReplicaReport, ShardBatch, ShardItem, Standing, ToShard, WorkDone,
+    Condition, Part, Query, QueryKind, QueryResult, ReplicaReport, ServingState, ShardBatch, ShardItem, ToShard,
+    WorkDone,
 };
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
@@ -21,7 +22,7 @@ use crate::zab::{History, LearnerStatus};
 
 /// The state machine of one server. See the `replica` module documentation.
 pub struct Replica {
-    core: Core,
+    common: Common,
     mode: Mode,
     memory: Memory,
     queries: Queries,
@@ -37,7 +38,7 @@ impl Replica {
     /// Creates a standalone server from the recovered `pipeline`. The shards get their initial version from
     /// [`Replica::published_version`].
     pub fn new(options: Options, pipeline: Pipeline, now: Now) -> Self {
-        Self::with(Core::new(&options, pipeline, now), Mode::Standalone(Box::default()))
+        Self::with(Common::new(&options, pipeline, now), Mode::Standalone(Box::default()))
     }
 
     /// Creates an ensemble member from the recovered `pipeline`, with the last log records in `history`. It serves no
@@ -50,13 +51,13 @@ impl Replica {
         history: History,
         now: Now,
     ) -> Self {
-        let mut core = Core::new(&options, pipeline, now);
-        let member = Member::join(&mut core, ensemble, options.seed, epochs, history);
-        Self::with(core, Mode::Member(Box::new(member)))
+        let mut common = Common::new(&options, pipeline, now);
+        let member = Member::join(&mut common, ensemble, options.seed, epochs, history);
+        Self::with(common, Mode::Member(Box::new(member)))
     }
 
-    fn with(core: Core, mode: Mode) -> Self {
-        Self { core, mode, memory: Memory::default(), queries: Queries::default() }
+    fn with(common: Common, mode: Mode) -> Self {
+        Self { common, mode, memory: Memory::default(), queries: Queries::default() }
     }
 
     /// Handles one event. The caller must then poll the actions.
@@ -64,28 +65,28 @@ impl Replica {
         self.begin(now);
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
-            Event::Log(Report::SnapshotDone(done)) => self.core.handle_snapshot_ended(Some(done.len)),
-            Event::Log(Report::SnapshotFailed { .. }) => self.core.handle_snapshot_ended(None),
+            Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done.len)),
+            Event::Log(Report::SnapshotFailed { .. }) => self.common.handle_snapshot_ended(None),
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
             Event::Tick => self.tick(),
             event => match &mut self.mode {
-                Mode::Standalone(standalone) => standalone.handle(&mut self.core, event),
-                Mode::Member(member) => member.handle(&mut self.core, event),
+                Mode::Standalone(standalone) => standalone.handle(&mut self.common, event),
+                Mode::Member(member) => member.handle(&mut self.common, event),
             },
         }
         if let Mode::Member(member) = &mut self.mode {
-            member.drive(&mut self.core);
+            member.drive(&mut self.common);
         }
     }
 
     /// Hands the collected writes to the log as one batch. The batch may be held back, for example while the previous
     /// batch is still being written. Call this after handling all available events, so that writes that arrived
     /// together are committed together.
-    pub fn settle(&mut self, now: Now) {
+    pub fn end_turn(&mut self, now: Now) {
         self.begin(now);
         match &mut self.mode {
-            Mode::Standalone(standalone) => standalone.settle(&mut self.core),
-            Mode::Member(member) => member.settle(&mut self.core),
+            Mode::Standalone(standalone) => standalone.end_turn(&mut self.common),
+            Mode::Member(member) => member.end_turn(&mut self.common),
         }
     }
 
@@ -94,24 +95,24 @@ impl Replica {
     pub fn offer_snapshot(&mut self, now: Now) {
         self.begin(now);
         match &mut self.mode {
-            Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.core),
-            Mode::Member(member) => member.offer_snapshot(&mut self.core),
+            Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.common),
+            Mode::Member(member) => member.offer_snapshot(&mut self.common),
         }
     }
 
     fn begin(&mut self, now: Now) {
-        self.core.set_now(now);
+        self.common.set_now(now);
         if let Mode::Member(member) = &mut self.mode {
             member.note_time(now.instant);
         }
     }
 
     fn tick(&mut self) {
-        let (now, tick) = (self.core.now().instant, self.core.pipeline().sessions().tick());
-        self.core.schedule_mut().note_tick(now, tick);
+        let (now, tick) = (self.common.now().instant, self.common.pipeline().sessions().tick());
+        self.common.schedule_mut().note_tick(now, tick);
         match &mut self.mode {
-            Mode::Standalone(standalone) => standalone.tick(&mut self.core),
-            Mode::Member(member) => member.tick(&mut self.core),
+            Mode::Standalone(standalone) => standalone.tick(&mut self.common),
+            Mode::Member(member) => member.tick(&mut self.common),
         }
     }
 
@@ -123,57 +124,57 @@ impl Replica {
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
                 // Unlike the requests above, queries and reports of client activity never wait for the log. A slow disk
                 // therefore cannot make sessions expire.
-                ShardItem::Heard { connection, session, at } => match &self.mode {
-                    Mode::Standalone(standalone) => standalone.touch(&mut self.core, connection, session, at),
-                    Mode::Member(member) => member.touch(&mut self.core, connection, session, at),
+                ShardItem::Heartbeat { connection, session, at } => match &self.mode {
+                    Mode::Standalone(standalone) => standalone.touch(&mut self.common, connection, session, at),
+                    Mode::Member(member) => member.touch(&mut self.common, connection, session, at),
                 },
                 ShardItem::Resuming { session, password, timeout_ms, since } => {
-                    let now = self.core.now().instant;
-                    self.core.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);
+                    let now = self.common.now().instant;
+                    self.common.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);
                 }
-                ShardItem::Ask(ask) => self.queries.start(&mut self.core, ask),
-                ShardItem::Told(ask, part) => self.handle_told(ask, part),
+                ShardItem::Query(query) => self.queries.start(&mut self.common, query),
+                ShardItem::QueryPart(query, part) => self.handle_query_part(query, part),
             }
         }
     }
 
     fn handle_request(&mut self, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
         match &mut self.mode {
-            Mode::Standalone(standalone) => standalone.handle_request(&mut self.core, bodies, request),
-            Mode::Member(member) => member.handle_request(&mut self.core, bodies, request),
+            Mode::Standalone(standalone) => standalone.handle_request(&mut self.common, bodies, request),
+            Mode::Member(member) => member.handle_request(&mut self.common, bodies, request),
         }
     }
 
-    fn handle_told(&mut self, ask: Ask, part: Part) {
-        if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
-            let gathered = Gathered { replica: self.report(ask.question), parts };
+    fn handle_query_part(&mut self, query: Query, part: Part) {
+        if let Some(parts) = self.queries.add_part(query, part, self.common.shards()) {
+            let query_result = QueryResult { replica: self.report(query.kind), parts };
             // Reset only after all shards have answered. Queries complete in order, so no query sees a partial reset.
-            if ask.question == Question::ResetStats {
-                queries::reset(&mut self.core);
+            if query.kind == QueryKind::ResetStats {
+                queries::reset(&mut self.common);
             }
-            self.core.tell_shard(ask.shard, ToShard::Answer(ask, Arc::new(gathered)));
+            self.common.send_to_shard(query.shard, ToShard::QueryResult(query, Arc::new(query_result)));
         }
     }
 
-    pub(super) fn report(&self, question: Question) -> ReplicaReport {
-        let ensemble = self.member().map(|member| member.report(&self.core));
-        ReplicaReport { ensemble, ..queries::report(&self.core, question) }
+    pub(super) fn report(&self, kind: QueryKind) -> ReplicaReport {
+        let ensemble = self.member().map(|member| member.report(&self.common));
+        ReplicaReport { ensemble, ..queries::report(&self.common, kind) }
     }
 
     /// The state that health checks need.
     pub fn condition(&self) -> Condition {
         Condition {
-            ensemble: self.member().map(|member| member.report(&self.core)),
+            ensemble: self.member().map(|member| member.report(&self.common)),
             synced_voters: self.member().and_then(Member::synced_voters),
             has_refused: self.has_refused(),
-            is_disk_full: self.core.room().is_disk_full(),
-            is_memory_low: self.memory.is_short(),
+            is_disk_full: self.common.space().is_disk_full(),
+            is_memory_low: self.memory.is_low(),
         }
     }
 
     /// Takes the next action for the caller to perform, if there is one.
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.core.poll_action()
+        self.common.poll_action()
     }
 
     /// When the replica needs an extra tick event, in addition to the periodic ones. `None` if it needs none.
@@ -186,42 +187,42 @@ impl Replica {
 
     /// The published version of the tree. Shards start with this version.
     pub fn published_version(&self) -> &Version {
-        self.core.published()
+        self.common.published()
     }
 
     /// Whether everything that was accepted is durable and published.
     pub fn is_drained(&self) -> bool {
-        self.core.is_drained()
+        self.common.is_drained()
             && match &self.mode {
-                Mode::Standalone(standalone) => standalone.is_drained(&self.core),
-                Mode::Member(member) => member.is_drained(&self.core),
+                Mode::Standalone(standalone) => standalone.is_drained(&self.common),
+                Mode::Member(member) => member.is_drained(&self.common),
             }
     }
 
     /// Records the size of the last snapshot in bytes. The larger it is, the more the log may grow before the next
     /// snapshot.
     pub fn note_snapshot_len(&mut self, len: u64) {
-        self.core.snapshots_mut().note_len(len);
+        self.common.snapshots_mut().note_len(len);
     }
 
     /// Whether the caller should measure memory use now, instead of at the next tick. This is the case after many
-    /// writes to the log. The caller reports the result with [`Self::measured_memory`].
-    pub fn wants_memory_measured(&self) -> bool {
-        self.memory.is_due(&self.core)
+    /// writes to the log. The caller reports the result with [`Self::report_memory`].
+    pub fn is_memory_check_due(&self) -> bool {
+        self.memory.is_due(&self.common)
     }
 
-    /// Reports a memory measurement: the process uses `used` bytes, and may use at most `most`.
-    pub fn measured_memory(&mut self, now: Now, used: u64, most: u64) {
-        self.core.set_now(now);
-        let is_exhausted = self.memory.update(&mut self.core, used, most);
+    /// Reports a memory measurement: the process uses `used` bytes, and may use at most `limit`.
+    pub fn report_memory(&mut self, now: Now, used: u64, limit: u64) {
+        self.common.set_now(now);
+        let is_exhausted = self.memory.update(&mut self.common, used, limit);
         if is_exhausted && let Mode::Member(member) = &mut self.mode {
-            member.handle_memory_exhausted(&mut self.core);
+            member.handle_memory_exhausted(&mut self.common);
         }
     }
 
     /// Running totals of the replica's work. They are cheap enough to read in every turn.
     pub fn work_done(&self) -> WorkDone {
-        self.core.meter().work_done(self.member().map_or(0, Member::commits))
+        self.common.meter().work_done(self.member().map_or(0, Member::commits))
     }
 
     pub(super) fn member(&self) -> Option<&Member> {
@@ -232,8 +233,8 @@ impl Replica {
     }
 
     /// The server's role as clients see it.
-    pub fn standing(&self) -> Standing {
-        self.member().map_or(Standing::Standalone, Member::standing)
+    pub fn serving_state(&self) -> ServingState {
+        self.member().map_or(ServingState::Standalone, Member::serving_state)
     }
 
     /// The end of this server's *lease*. Until then, the server may answer reads and pings without hearing from its
@@ -263,7 +264,7 @@ impl Replica {
     /// Whether this member is in doubt: it may have lost acknowledged writes. It must not vote until it has received a
     /// leader's history.
     pub fn is_in_doubt(&self) -> bool {
-        self.member().is_some_and(|member| member.is_in_doubt(&self.core))
+        self.member().is_some_and(|member| member.is_in_doubt(&self.common))
     }
 
     /// Whether this member refuses to join its ensemble. It refuses if it has data that the leader lacks, because
@@ -275,18 +276,18 @@ impl Replica {
 
 #[cfg(test)]
 impl Replica {
-    pub(super) const fn core(&self) -> &Core {
-        &self.core
+    pub(super) const fn common(&self) -> &Common {
+        &self.common
     }
 
-    pub(super) const fn core_mut(&mut self) -> &mut Core {
-        &mut self.core
+    pub(super) const fn common_mut(&mut self) -> &mut Common {
+        &mut self.common
     }
 
-    pub(super) fn member_mut(&mut self) -> Option<(&mut Member, &mut Core)> {
+    pub(super) fn member_mut(&mut self) -> Option<(&mut Member, &mut Common)> {
         match &mut self.mode {
             Mode::Standalone(_) => None,
-            Mode::Member(member) => Some((member, &mut self.core)),
+            Mode::Member(member) => Some((member, &mut self.common)),
         }
     }
 }

@@ -5,8 +5,8 @@
 //! session. The session moves later, when its old bucket is due.
 //!
 //! If the new deadline falls in an earlier bucket, the move cannot wait, so the session joins that bucket at once. Its
-//! entry in the old bucket is not removed. The session's `filed` field names its current bucket, so the stale entry can
-//! be recognized and skipped later.
+//! entry in the old bucket is not removed. The session's `queued_bucket` field names its current bucket, so the stale
+//! entry can be recognized and skipped later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -47,11 +47,11 @@ impl ExpiryQueue {
     }
 
     /// Sets a session's deadline (`expires`) to `bucket`. If the new deadline is earlier than the bucket that holds the
-    /// session (`filed`), the session moves at once. Otherwise it moves only when its old bucket is due.
-    pub(super) fn reschedule(&mut self, id: SessionId, expires: &mut u64, filed: &mut u64, bucket: u64) {
+    /// session (`queued_bucket`), the session moves at once. Otherwise it moves only when its old bucket is due.
+    pub(super) fn reschedule(&mut self, id: SessionId, expires: &mut u64, queued_bucket: &mut u64, bucket: u64) {
         *expires = bucket;
-        if bucket < *filed {
-            *filed = bucket;
+        if bucket < *queued_bucket {
+            *queued_bucket = bucket;
             self.file(id, bucket);
         }
     }

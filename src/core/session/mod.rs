@@ -13,8 +13,8 @@
 //! changes. A [journal](Sessions::committed) can undo them when the leader steps down.
 //!
 //! Closing a session with very many ephemerals takes several transactions. The first one marks the session as partly
-//! closed, by setting its timeout to [`ENDING_MS`]. The log and snapshots store this mark, so the session can never
-//! become live again. If a restart or a leader change interrupts the close, the session then expires at once.
+//! closed, by setting its timeout to [`PARTLY_CLOSED_MS`]. The log and snapshots store this mark, so the session can
+//! never become live again. If a restart or a leader change interrupts the close, the session then expires at once.
 
 mod expiry;
 mod journal;
@@ -87,18 +87,18 @@ struct Session {
     expires: u64,
     /// The expiry bucket that currently holds the session. When the deadline is extended, the session stays in its old
     /// bucket for a while. So this value can be earlier than `expires`, but never later. On a learner the session is in
-    /// no bucket, and the value is [`UNFILED`].
-    filed: u64,
+    /// no bucket, and the value is [`NO_BUCKET`].
+    queued_bucket: u64,
 }
 
 /// The maximum number of sessions that a learner lists as active in one report to its leader. The report must fit in
 /// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. A new deadline
-/// puts a session into a bucket only if that bucket is earlier than `filed`. No bucket is earlier than 0, so the
-/// session stays out of the expiry queue.
-const UNFILED: u64 = 0;
+/// The value of `queued_bucket` for a session that is in no expiry bucket, such as any session on a learner. A new
+/// deadline puts a session into a bucket only if that bucket is earlier than `queued_bucket`. No bucket is earlier than
+/// 0, so the session stays out of the expiry queue.
+const NO_BUCKET: u64 = 0;
 
 /// One session in the output of `dump`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,7 +118,7 @@ pub struct SessionInfo {
 
 /// The timeout value that marks a partly closed session. It cannot be mistaken for a real timeout, because a session
 /// with a timeout of 0 would expire at once.
-pub const ENDING_MS: i32 = 0;
+pub const PARTLY_CLOSED_MS: i32 = 0;
 
 /// All sessions that this server knows.
 #[derive(Clone, Debug)]
@@ -127,9 +127,9 @@ pub struct Sessions {
     queue: ExpiryQueue,
     next_id: SessionId,
     /// Allocates ids for sessions whose password is derived from the session key. Each id contains the key's generation
-    /// number (see [`Sessions::take_keyed_id`]).
+    /// number (see [`Sessions::allocate_keyed_id`]).
     next_keyed: KeyedIds,
-    duty: Duty,
+    mode: Mode,
     /// On a learner: the sessions touched since the last report.
     touched: Vec<SessionId>,
     /// On a leader: undo information for uncommitted changes.
@@ -138,9 +138,9 @@ pub struct Sessions {
 
 /// The table's mode, which depends on the server's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Duty {
+pub enum Mode {
     /// On a standalone server: the table expires sessions.
-    Alone,
+    Standalone,
     /// On a leader: the table expires sessions. It also records uncommitted changes, so that they can be undone.
     Leader,
     /// On a server that is following, observing or looking: the table expires no sessions. It only records which
@@ -177,25 +177,25 @@ impl Sessions {
             queue: ExpiryQueue::new(tick_ms),
             next_id: first,
             next_keyed: KeyedIds::new(first),
-            duty: Duty::Alone,
+            mode: Mode::Standalone,
             touched: Vec::new(),
             journal: Journal::default(),
         }
     }
 
     /// The table's current mode, which depends on the server's role.
-    pub const fn duty(&self) -> Duty {
-        self.duty
+    pub const fn mode(&self) -> Mode {
+        self.mode
     }
 
     /// Switches to leader mode. The timeout of every session restarts, because the new leader does not know which
     /// clients were active during the election. Apache does the same: it builds a new session tracker from the
     /// committed sessions. A session has no owner until its client reconnects.
     pub fn lead(&mut self, now: Instant) {
-        self.rest(Duty::Leader);
+        self.reset(Mode::Leader);
         for (id, session) in &mut self.by_id {
             session.expires = self.queue.bucket(now, session.timeout_ms);
-            session.filed = session.expires;
+            session.queued_bucket = session.expires;
             self.queue.file(*id, session.expires);
         }
     }
@@ -206,29 +206,29 @@ impl Sessions {
     /// If the journal is not empty.
     pub fn learn(&mut self) {
         assert!(self.journal.is_empty(), "the sessions of transactions that were never committed must be undone first");
-        self.rest(Duty::Learner);
+        self.reset(Mode::Learner);
     }
 
-    /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
+    /// Switches to `mode`, and resets all state of the previous mode, such as the expiry queue and the owners.
     ///
     /// A session that was only marked as closing becomes live again. However, a close can take several transactions. If
     /// the first has already been applied, the session stays in the closing state.
-    fn rest(&mut self, duty: Duty) {
-        self.duty = duty;
+    fn reset(&mut self, mode: Mode) {
+        self.mode = mode;
         self.queue.clear();
         self.touched.clear();
         for session in self.by_id.values_mut() {
-            let closing = session.timeout_ms == ENDING_MS;
-            let (granted_ms, owner, touched, filed) = (session.timeout_ms, None, false, UNFILED);
-            *session = Session { granted_ms, owner, closing, touched, filed, ..*session };
+            let closing = session.timeout_ms == PARTLY_CLOSED_MS;
+            let (granted_ms, owner, touched, queued_bucket) = (session.timeout_ms, None, false, NO_BUCKET);
+            *session = Session { granted_ms, owner, closing, touched, queued_bucket, ..*session };
         }
     }
 
-    /// Replaces all sessions with those of a snapshot. The table's mode (`Duty`) does not change.
+    /// Replaces all sessions with those of a snapshot. The table's mode does not change.
     pub fn replace(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>, now: Instant) {
         self.by_id.clear();
         self.journal.clear();
-        self.rest(self.duty);
+        self.reset(self.mode);
         for (id, timeout_ms) in sessions {
             self.add(id, timeout_ms, None, now);
         }
@@ -241,8 +241,8 @@ impl Sessions {
         let is_new = self.add(id, timeout_ms, owner, now);
         let session = self.by_id.get_mut(&id).expect("the session was just added");
         session.timeout_ms = timeout_ms;
-        session.closing |= timeout_ms == ENDING_MS;
-        if self.duty == Duty::Learner {
+        session.closing |= timeout_ms == PARTLY_CLOSED_MS;
+        if self.mode == Mode::Learner {
             self.touch(id, now);
         }
         is_new
@@ -251,17 +251,17 @@ impl Sessions {
     /// Starts to close a session in several transactions, and returns the session's owner. `zxid` is the first
     /// transaction, and the caller must create the remaining ones. From now on, the session [expires](Self::expire)
     /// only if a restart or a leader change interrupts the close. It then expires at once.
-    pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
+    pub fn begin_stepwise_close(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
-        (session.timeout_ms, session.granted_ms, session.closing) = (ENDING_MS, ENDING_MS, true);
-        session.filed = UNFILED;
+        (session.timeout_ms, session.granted_ms, session.closing) = (PARTLY_CLOSED_MS, PARTLY_CLOSED_MS, true);
+        session.queued_bucket = NO_BUCKET;
         session.owner
     }
 
     /// Whether the session is being closed in steps, with several transactions.
-    pub fn is_ending(&self, id: SessionId) -> bool {
-        self.timeout_ms(id) == Some(ENDING_MS)
+    pub fn is_partly_closed(&self, id: SessionId) -> bool {
+        self.timeout_ms(id) == Some(PARTLY_CLOSED_MS)
     }
 
     /// Removes a session as part of transaction `zxid`. Returns the session's owner, if any.
@@ -300,7 +300,7 @@ impl Sessions {
     }
 
     fn journal(&mut self, zxid: Zxid, id: SessionId) {
-        if self.duty == Duty::Leader {
+        if self.mode == Mode::Leader {
             self.journal.push(zxid, id, self.by_id.get(&id).copied());
         }
     }
@@ -314,8 +314,8 @@ impl Sessions {
             let session = by_id.get_mut(&id)?;
             std::mem::take(&mut session.touched).then_some((id, session.granted_ms))
         };
-        let rest = self.touched.split_off(self.touched.len().min(TOUCHED_MAX));
-        std::mem::replace(&mut self.touched, rest).into_iter().filter_map(still_there).collect()
+        let reset = self.touched.split_off(self.touched.len().min(TOUCHED_MAX));
+        std::mem::replace(&mut self.touched, reset).into_iter().filter_map(still_there).collect()
     }
 
     /// On a leader: extends a session's deadline, because the learner on `link` reported activity of its client.
@@ -329,10 +329,10 @@ impl Sessions {
         id: SessionId,
         timeout_ms: i32,
         link: Owner,
-        heard: Instant,
+        active_at: Instant,
     ) -> Result<(), SessionError> {
-        let session = live_on(&mut self.by_id, id, link)?;
-        session.expires = session.expires.max(self.queue.bucket(heard, timeout_ms));
+        let session = live_session(&mut self.by_id, id, link)?;
+        session.expires = session.expires.max(self.queue.bucket(active_at, timeout_ms));
         Ok(())
     }
 
@@ -347,7 +347,7 @@ impl Sessions {
     }
 
     /// Allocates an unused id. No later call returns it again.
-    pub fn take_id(&mut self) -> SessionId {
+    pub fn allocate_id(&mut self) -> SessionId {
         loop {
             let id = self.next_id;
             self.next_id = SessionId(id.0.wrapping_add(1));
@@ -359,7 +359,7 @@ impl Sessions {
 
     /// Allocates an unused id for a session whose password is derived from the session key. The id contains
     /// `generation`, the number that identifies this key.
-    pub fn take_keyed_id(&mut self, generation: u8) -> SessionId {
+    pub fn allocate_keyed_id(&mut self, generation: u8) -> SessionId {
         loop {
             let id = self.next_keyed.next(generation);
             if !self.by_id.contains_key(&id) {
@@ -376,13 +376,13 @@ impl Sessions {
             if owner.is_some() {
                 session.owner = owner;
             }
-            self.queue.reschedule(id, &mut session.expires, &mut session.filed, expires);
+            self.queue.reschedule(id, &mut session.expires, &mut session.queued_bucket, expires);
             return false;
         }
-        let is_filed = self.duty != Duty::Learner;
-        let (granted_ms, closing, touched) = (timeout_ms, timeout_ms == ENDING_MS, false);
-        let filed = if is_filed { expires } else { UNFILED };
-        self.by_id.insert(id, Session { timeout_ms, granted_ms, owner, closing, touched, expires, filed });
+        let is_filed = self.mode != Mode::Learner;
+        let (granted_ms, closing, touched) = (timeout_ms, timeout_ms == PARTLY_CLOSED_MS, false);
+        let queued_bucket = if is_filed { expires } else { NO_BUCKET };
+        self.by_id.insert(id, Session { timeout_ms, granted_ms, owner, closing, touched, expires, queued_bucket });
         if is_filed {
             self.queue.file(id, expires);
         }
@@ -394,16 +394,16 @@ impl Sessions {
         self.by_id.remove(&id).is_some()
     }
 
-    /// Records that the client was active at the time `heard`. Returns false if the session is unknown or closing.
+    /// Records that the client was active at the time `active_at`. Returns false if the session is unknown or closing.
     ///
     /// Touches are batched, so they may arrive late and out of order. A touch never makes the deadline earlier.
-    pub fn touch(&mut self, id: SessionId, heard: Instant) -> bool {
+    pub fn touch(&mut self, id: SessionId, active_at: Instant) -> bool {
         let Some(session) = self.by_id.get_mut(&id).filter(|session| !session.closing) else { return false };
-        let expires = self.queue.bucket(heard, session.granted_ms);
+        let expires = self.queue.bucket(active_at, session.granted_ms);
         // Store the new deadline, but leave the session in its current expiry bucket. The session moves to a later
         // bucket only when the current one is due. This costs one move per timeout instead of one per touch.
         session.expires = session.expires.max(expires);
-        if self.duty == Duty::Learner && !std::mem::replace(&mut session.touched, true) {
+        if self.mode == Mode::Learner && !std::mem::replace(&mut session.touched, true) {
             self.touched.push(id);
         }
         true
@@ -424,9 +424,9 @@ impl Sessions {
     ///
     /// # Errors
     /// If the session is unknown, closing or has another owner.
-    pub fn touch_by(&mut self, id: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
-        live_on(&mut self.by_id, id, owner)?;
-        self.touch(id, heard);
+    pub fn touch_by(&mut self, id: SessionId, owner: Owner, active_at: Instant) -> Result<(), SessionError> {
+        live_session(&mut self.by_id, id, owner)?;
+        self.touch(id, active_at);
         Ok(())
     }
 
@@ -445,7 +445,7 @@ impl Sessions {
         }
         session.granted_ms = granted_ms;
         let expires = self.queue.bucket(now, granted_ms);
-        self.queue.reschedule(id, &mut session.expires, &mut session.filed, expires);
+        self.queue.reschedule(id, &mut session.expires, &mut session.queued_bucket, expires);
         Ok(session.owner.replace(owner).filter(|before| *before != owner))
     }
 
@@ -518,14 +518,14 @@ impl Sessions {
             // Skip the entry if its session has moved to another bucket.
             //
             // Also skip a session that is already being closed. The exception is a partly closed session, which has the
-            // timeout `ENDING_MS`. Such a session is in a bucket only if a restart or leader change interrupted its
-            // close. It must expire now, so that the close is completed.
-            let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
-            if ends_anyway || session.filed != bucket {
+            // timeout `PARTLY_CLOSED_MS`. Such a session is in a bucket only if a restart or leader change interrupted
+            // its close. It must expire now, so that the close is completed.
+            let ends_anyway = session.closing && session.timeout_ms != PARTLY_CLOSED_MS;
+            if ends_anyway || session.queued_bucket != bucket {
                 continue;
             }
             if session.expires > bucket {
-                session.filed = session.expires;
+                session.queued_bucket = session.expires;
                 self.queue.file(id, session.expires);
             } else {
                 session.closing = true;
@@ -571,7 +571,7 @@ impl Sessions {
 }
 
 /// Returns the session, unless it is unknown, is closing, or has an owner other than `owner`.
-fn live_on(
+fn live_session(
     by_id: &mut HashMap<SessionId, Session, FixedState>,
     id: SessionId,
     owner: Owner,

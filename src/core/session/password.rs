@@ -198,11 +198,11 @@ mod tests {
     #[test]
     fn only_servers_can_derive_the_password_while_its_key_is_in_use() {
         let (session, passwords) = (keyed(5), Passwords(Some(KEY)));
-        let told = passwords.of(session);
-        assert!(passwords.accept(session, &told));
+        let issued = passwords.of(session);
+        assert!(passwords.accept(session, &issued));
         assert!(!passwords.accept(session, &password(session)));
-        assert!(!passwords.accept(SessionId(session.0 + 1), &told));
-        assert_ne!(told, Passwords(Some(SessionKey { secret: [8; 16], ..KEY })).of(session));
+        assert!(!passwords.accept(SessionId(session.0 + 1), &issued));
+        assert_ne!(issued, Passwords(Some(SessionKey { secret: [8; 16], ..KEY })).of(session));
         // Sessions that were created before the key existed use Apache's password.
         let older = first_id(ServerId(3), WallTime(1_798_000_000_000));
         assert_eq!(passwords.of(older), password(older));
@@ -213,15 +213,15 @@ mod tests {
     #[test]
     fn sessions_of_a_withdrawn_key_accept_both_passwords() {
         let session = keyed(5);
-        let told = Passwords(Some(KEY)).of(session);
+        let issued = Passwords(Some(KEY)).of(session);
         for key in [KEY.withdrawn(), SessionKey { generation: 6, ..KEY }] {
             let passwords = Passwords(Some(key));
             assert_eq!(passwords.of(session), password(session));
-            assert!(passwords.accept(session, &told) && passwords.accept(session, &password(session)));
+            assert!(passwords.accept(session, &issued) && passwords.accept(session, &password(session)));
             assert!(!passwords.accept(session, &[0; 16]));
         }
         let unknown = Passwords(None);
-        assert!(unknown.accept(session, &password(session)) && !unknown.accept(session, &told));
+        assert!(unknown.accept(session, &password(session)) && !unknown.accept(session, &issued));
     }
 
     #[test]

@@ -23,7 +23,7 @@ fn sessions() -> Sessions {
 fn initialize_next_session_id() {
     let id = first_id(ServerId(3), WallTime(1_700_000_000_123));
     assert_eq!(id.0 >> 56, 3);
-    assert_eq!(id.0 & 0xffff, 0, "room for 65,536 sessions a millisecond");
+    assert_eq!(id.0 & 0xffff, 0, "space for 65,536 sessions a millisecond");
     let time = ((1_700_000_000_123_i64 << 24).cast_unsigned() >> 8).cast_signed();
     assert_eq!(id.0 & ((1 << 56) - 1), time);
     // ZOOKEEPER-1622: a timestamp with its top bit set must not overwrite the server id in the session id.
@@ -37,11 +37,11 @@ fn initialize_next_session_id() {
 fn ids_are_never_given_twice() {
     let mut sessions = Sessions::new(TICK_MS, SessionId(-1));
     sessions.add(SessionId(1), 4000, None, at_ms(0));
-    assert_eq!(sessions.take_id(), SessionId(-1));
-    assert_eq!(sessions.take_id(), SessionId(2), "0 is not a valid id and 1 is taken");
+    assert_eq!(sessions.allocate_id(), SessionId(-1));
+    assert_eq!(sessions.allocate_id(), SessionId(2), "0 is not a valid id and 1 is taken");
     let mut sessions = Sessions::new(TICK_MS, SessionId(i64::MAX));
-    assert_eq!(sessions.take_id(), SessionId(i64::MAX));
-    assert_eq!(sessions.take_id(), SessionId(i64::MIN + 1));
+    assert_eq!(sessions.allocate_id(), SessionId(i64::MAX));
+    assert_eq!(sessions.allocate_id(), SessionId(i64::MIN + 1));
 }
 
 #[test]
@@ -164,11 +164,11 @@ fn expiry_agrees_with_a_plain_model() {
         now_ms += next(400);
         let id = SessionId(i64::try_from(next(40)).expect("small") + 1);
         let timeout_ms = 1000 * (1 + i32::try_from(next(20)).expect("small"));
-        let round = |timeout_ms: i32| (now_ms.saturating_add_signed(i64::from(timeout_ms)) / 2000 + 1) * 2000;
+        let round_up = |timeout_ms: i32| (now_ms.saturating_add_signed(i64::from(timeout_ms)) / 2000 + 1) * 2000;
         match next(10) {
             0 | 1 => {
                 if let std::collections::btree_map::Entry::Vacant(vacant) = model.entry(id) {
-                    vacant.insert((round(timeout_ms), timeout_ms));
+                    vacant.insert((round_up(timeout_ms), timeout_ms));
                     assert!(sessions.add(id, timeout_ms, None, at_ms(now_ms)));
                 }
             }
@@ -176,11 +176,13 @@ fn expiry_agrees_with_a_plain_model() {
             3 => {
                 let reopened = sessions.reopen(id, timeout_ms, ONE, at_ms(now_ms));
                 assert_eq!(reopened.is_ok(), model.contains_key(&id));
-                model.entry(id).and_modify(|(expires, timeout)| (*expires, *timeout) = (round(timeout_ms), timeout_ms));
+                model
+                    .entry(id)
+                    .and_modify(|(expires, timeout)| (*expires, *timeout) = (round_up(timeout_ms), timeout_ms));
             }
             4..8 => {
                 assert_eq!(sessions.touch(id, at_ms(now_ms)), model.contains_key(&id));
-                model.entry(id).and_modify(|(expires, timeout)| *expires = round(*timeout));
+                model.entry(id).and_modify(|(expires, timeout)| *expires = round_up(*timeout));
             }
             _ => {
                 let mut expired = sessions.expire(at_ms(now_ms));
@@ -206,7 +208,7 @@ fn leader_session_tracker_begins_with_full_timeouts() {
     sessions.reopen(A, 20_000, TWO, at_ms(0)).expect("the session is live");
     sessions.set_closing(A);
     sessions.learn();
-    assert_eq!((sessions.duty(), sessions.next_expiry()), (Duty::Learner, None));
+    assert_eq!((sessions.mode(), sessions.next_expiry()), (Mode::Learner, None));
     assert!(sessions.is_live(A), "the session's close was never committed");
     assert_eq!(sessions.owner(A), None);
     assert_eq!(sessions.reopen(A, 1000, ONE, at_ms(0)), Ok(None));

@@ -337,7 +337,7 @@ impl DurableTree {
         let batch = batch.finish().expect("one record was pushed");
         self.admitted += batch.cost();
         self.core.handle(Command::Append(batch));
-        self.drive(|storage| storage.durable >= zxid || storage.core.waits_for_room())?;
+        self.drive(|storage| storage.durable >= zxid || storage.core.waits_for_space())?;
         if self.durable < zxid {
             // The write ran out of space, and the record may or may not be on disk. Only recovery can tell.
             let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
@@ -409,7 +409,7 @@ impl DurableTree {
     fn take_report(&mut self, report: Report) {
         match report {
             Report::Durable { through, .. } => self.durable = through,
-            Report::Room { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
+            Report::Space { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
             // No ticks come here, so a failed restore would never be retried.
             Report::Failed(error) | Report::Files(FileEvent::RestoreFailed { error }) => self.failed = Some(error),
             Report::SnapshotNeeded => self.offer_snapshot(),
@@ -459,26 +459,26 @@ mod tests {
         let mut disk = SimDisk::new(5);
         let mut version = 1;
         open(&disk).create("/a", b"0", version).expect("a new znode");
-        for round in 0..12 {
+        for iteration in 0..12 {
             let mut storage = open(&disk);
             for step in 0..9 {
                 version += 1;
-                let data = format!("{round}.{step}");
+                let data = format!("{iteration}.{step}");
                 storage.set("/a", data.as_bytes(), version).expect("the next version");
-                storage.create(&format!("/a/{round}-{step}"), b"child", 0).expect("a new child");
+                storage.create(&format!("/a/{iteration}-{step}"), b"child", 0).expect("a new child");
             }
-            storage.delete(&format!("/a/{round}-0")).expect("no children");
-            if round % 3 == 0 {
+            storage.delete(&format!("/a/{iteration}-0")).expect("no children");
+            if iteration % 3 == 0 {
                 storage.close().expect("no fault");
                 disk = disk.restart();
             } else {
                 drop(storage);
-                disk = disk.crash_image(round);
+                disk = disk.crash_image(iteration);
             }
             let storage = open(&disk);
             let (data, stat) = storage.get("/a").expect("it was created");
-            assert_eq!((data, stat.version), (format!("{round}.8").as_bytes(), version));
-            assert_eq!(storage.children("/a").expect("it exists").len(), 8 * (round as usize + 1));
+            assert_eq!((data, stat.version), (format!("{iteration}.8").as_bytes(), version));
+            assert_eq!(storage.children("/a").expect("it exists").len(), 8 * (iteration as usize + 1));
         }
         assert!(disk.files().keys().any(|name| name.starts_with("snapshot.")), "snapshots were taken");
     }

@@ -485,7 +485,7 @@ mod tests {
         SimDisk::with_files(files.iter().map(|(name, text)| ((*name).to_owned(), text.as_bytes().to_vec())))
     }
 
-    fn said(files: &[(&str, &str)], epoch_of_history: u32) -> Result<(u32, u32), StorageError> {
+    fn read_apache(files: &[(&str, &str)], epoch_of_history: u32) -> Result<(u32, u32), StorageError> {
         let found = read(&mut disk(files), Zxid::new(Epoch(epoch_of_history), 9))?;
         Ok((found.epochs.accepted.0, found.epochs.current.0))
     }
@@ -519,10 +519,10 @@ mod tests {
                     let mut cut = start.crash_image(0);
                     let before = read(&mut cut, Zxid::ZERO).expect("valid").epochs;
                     cut.cut_power_after(step);
-                    let is_told = mark(&mut cut, goal).is_ok();
+                    let is_saved = mark(&mut cut, goal).is_ok();
                     let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("valid").epochs;
                     assert_eq!((found.accepted, found.current), (before.accepted, before.current));
-                    assert!(!is_told || found.in_doubt == goal, "step {step}, seed {seed}");
+                    assert!(!is_saved || found.in_doubt == goal, "step {step}, seed {seed}");
                 }
             }
         }
@@ -559,9 +559,9 @@ mod tests {
             for seed in 0..8 {
                 let mut cut = disk.crash_image(0);
                 cut.cut_power_after(step);
-                let is_told = super::save(&mut cut, change(8)).is_ok();
+                let is_saved = super::save(&mut cut, change(8)).is_ok();
                 let found = history(&mut cut.crash_image(seed));
-                assert!(found == 8 || found == 7 && !is_told, "step {step}, seed {seed}: {found}");
+                assert!(found == 8 || found == 7 && !is_saved, "step {step}, seed {seed}: {found}");
             }
         }
         disk.damage(HISTORY_NAME, |bytes| bytes[9] ^= 1);
@@ -584,10 +584,10 @@ mod tests {
 
     #[test]
     fn missing_epoch_files_default_to_the_epoch_of_the_last_zxid() {
-        assert_eq!(said(&[], 4), Ok((4, 4)));
-        assert_eq!(said(&[(ACCEPTED_NAME, "6")], 4), Ok((6, 4)));
-        assert_eq!(said(&[(CURRENT_NAME, "4")], 4), Ok((4, 4)));
-        assert_eq!(said(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "trailing newlines");
+        assert_eq!(read_apache(&[], 4), Ok((4, 4)));
+        assert_eq!(read_apache(&[(ACCEPTED_NAME, "6")], 4), Ok((6, 4)));
+        assert_eq!(read_apache(&[(CURRENT_NAME, "4")], 4), Ok((4, 4)));
+        assert_eq!(read_apache(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "trailing newlines");
     }
 
     /// After a power failure during a save, the server starts with either the old or the new epoch (ZOOKEEPER-2307,
@@ -609,9 +609,9 @@ mod tests {
                 for seed in 0..8 {
                     let mut cut = start.crash_image(0);
                     cut.cut_power_after(step);
-                    let is_told = save(&mut cut, Some(Epoch(5)), Some(Epoch(4))).is_ok();
+                    let is_saved = save(&mut cut, Some(Epoch(5)), Some(Epoch(4))).is_ok();
                     let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("valid").epochs;
-                    let wanted = if is_told { &[epochs(5, 4)][..] } else { &[epochs(3, 2), epochs(5, 4)][..] };
+                    let wanted = if is_saved { &[epochs(5, 4)][..] } else { &[epochs(3, 2), epochs(5, 4)][..] };
                     assert!(wanted.contains(&found), "{what}, step {step} of {steps}, seed {seed}: {found:?}");
                     seen[usize::from(found == epochs(5, 4))] = true;
                 }
@@ -679,13 +679,13 @@ mod tests {
     /// could leave the learner reporting an epoch whose history it lacks.
     #[test]
     fn only_the_servers_own_log_may_be_ahead_of_the_accepted_epoch() {
-        assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));
-        let error = said(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("epoch 5 is not accepted");
+        assert_eq!(read_apache(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));
+        let error = read_apache(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("epoch 5 is not accepted");
         assert_eq!(error.file(), CURRENT_NAME);
         assert!(error.to_string().contains("the current epoch, 4, is older than that of the last zxid"), "{error}");
-        let error = said(&[(ACCEPTED_NAME, "3"), (CURRENT_NAME, "4")], 2).expect_err("current exceeds accepted");
+        let error = read_apache(&[(ACCEPTED_NAME, "3"), (CURRENT_NAME, "4")], 2).expect_err("current exceeds accepted");
         assert!(error.to_string().contains("the accepted epoch, 3, is less than the current epoch, 4"), "{error}");
-        let error = said(&[(CURRENT_NAME, "4")], 2).expect_err("the accepted epoch was lost");
+        let error = read_apache(&[(CURRENT_NAME, "4")], 2).expect_err("the accepted epoch was lost");
         assert_eq!(error.file(), CURRENT_NAME);
         let mut disk = SimDisk::new(1);
         save(&mut disk, Some(Epoch(4)), Some(Epoch(4))).expect("disk space");
@@ -699,11 +699,11 @@ mod tests {
     fn a_malformed_epoch_file_is_rejected() {
         for text in ["", " ", "-1", "1 2", "0x5", "2147483648", "99999999999999999999999", "5\n\n", "5\0"] {
             for name in [ACCEPTED_NAME, CURRENT_NAME] {
-                let error = said(&[(name, text)], 0).expect_err("no epoch");
+                let error = read_apache(&[(name, text)], 0).expect_err("no epoch");
                 assert!(matches!(&error, StorageError::Damaged { file, .. } if file == name), "{text:?}: {error}");
             }
         }
-        assert_eq!(said(&[(ACCEPTED_NAME, "2147483647")], 0), Ok((EPOCH_MAX, 0)));
+        assert_eq!(read_apache(&[(ACCEPTED_NAME, "2147483647")], 0), Ok((EPOCH_MAX, 0)));
     }
 
     #[test]

@@ -43,10 +43,10 @@ impl Drop for SimDisk {
     fn drop(&mut self) {
         // A poisoned lock means that the test has already failed.
         let Ok(mut device) = self.device.lock() else { return };
-        let (own, others) = mem::take(&mut device.under_way).into_iter().partition(|under| under.handle == self.handle);
-        device.under_way = others;
-        let own: Vec<UnderWay> = own;
-        for UnderWay { mut work, .. } in own {
+        let (own, others) = mem::take(&mut device.in_flight).into_iter().partition(|under| under.handle == self.handle);
+        device.in_flight = others;
+        let own: Vec<InFlight> = own;
+        for InFlight { mut work, .. } in own {
             if device.random.one_in(2) {
                 // Ignore the result: the handle that submitted the operation is being dropped.
                 let _ = device.perform(&mut work);
@@ -57,7 +57,7 @@ impl Drop for SimDisk {
 
 /// An operation that was submitted.
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     handle: u64,
     work: Work,
     token: u64,
@@ -89,7 +89,7 @@ struct Device {
     next_inode: u64,
     next_file: u32,
     handles: u64,
-    under_way: Vec<UnderWay>,
+    in_flight: Vec<InFlight>,
     /// The number of directory changes and the names at the last call of [`Disk::has_directory_changed`].
     names_seen: (u64, BTreeMap<String, u64>),
     /// Whether durable writes complete within `submit`.
@@ -165,7 +165,7 @@ impl Inode {
     }
 
     /// Whether the range was written, not just preallocated.
-    fn holds(&self, offset: usize, len: usize) -> bool {
+    fn is_written(&self, offset: usize, len: usize) -> bool {
         offset < self.written || self.bytes.has_data(offset, len)
     }
 
@@ -261,7 +261,7 @@ impl SimDisk {
             }
         }
         // Writes that are still in flight may also have reached the medium.
-        for UnderWay { work, .. } in &device.under_way {
+        for InFlight { work, .. } in &device.in_flight {
             if let Work::File(file, Operation::Write { offset, block, .. }) = work
                 && let Some((inode, _)) = device.open.get(&file.0)
                 && let Some(inode) = inodes.get_mut(inode)
@@ -489,7 +489,7 @@ impl Device {
                 }
                 let len = self.inodes[&inode].bytes.len() as u64;
                 let growth = (*offset + block.len() as u64).saturating_sub(len);
-                let copied = self.copies_on_write && self.inodes[&inode].holds(*offset as usize, block.len());
+                let copied = self.copies_on_write && self.inodes[&inode].is_written(*offset as usize, block.len());
                 let needed = if copied { block.len() as u64 } else { growth };
                 if needed > 0 && self.capacity.is_some_and(|capacity| self.used() + needed > capacity) {
                     if growth == 0 {
@@ -601,8 +601,8 @@ impl Disk for SimDisk {
 
     fn close(&mut self, file: FileId) {
         let mut device = self.device();
-        let is_meant = |under: &UnderWay| matches!(under.work, Work::File(of, _) if of == file);
-        assert!(!device.under_way.iter().any(is_meant), "file closed with an operation in flight");
+        let is_meant = |under: &InFlight| matches!(under.work, Work::File(of, _) if of == file);
+        assert!(!device.in_flight.iter().any(is_meant), "file closed with an operation in flight");
         device.open.remove(&file.0);
     }
 
@@ -638,7 +638,7 @@ impl Disk for SimDisk {
 
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError> {
         let mut device = self.device();
-        assert!(device.under_way.len() < UNDER_WAY_MAX, "too many operations in flight");
+        assert!(device.in_flight.len() < UNDER_WAY_MAX, "too many operations in flight");
         let (_, name) = device.file(file);
         if device.is_cut() {
             return Err(failed("submit", &name, 0, "the power is off"));
@@ -653,14 +653,14 @@ impl Disk for SimDisk {
             let completion = device.carry_out(work, token);
             device.finished.push((self.handle, completion));
         } else {
-            device.under_way.push(UnderWay { handle: self.handle, work, token });
+            device.in_flight.push(InFlight { handle: self.handle, work, token });
         }
         Ok(())
     }
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
         let mut device = self.device();
-        assert!(device.under_way.len() < UNDER_WAY_MAX, "too many operations in flight");
+        assert!(device.in_flight.len() < UNDER_WAY_MAX, "too many operations in flight");
         if device.is_cut() {
             return Err(failed("submit", "", 0, "the power is off"));
         }
@@ -668,7 +668,7 @@ impl Disk for SimDisk {
             NameOperation::Remove(name) => Work::Remove(name),
             NameOperation::Sync => Work::SyncNames(device.name_changes_made()),
         };
-        device.under_way.push(UnderWay { handle: self.handle, work, token });
+        device.in_flight.push(InFlight { handle: self.handle, work, token });
         Ok(())
     }
 
@@ -681,15 +681,15 @@ impl Disk for SimDisk {
         if done.len() > before {
             return Ok(());
         }
-        let own = device.under_way.iter().filter(|under| under.handle == self.handle).count() as u64;
+        let own = device.in_flight.iter().filter(|under| under.handle == self.handle).count() as u64;
         if !block || own == 0 {
             return Ok(());
         }
         // Complete one operation at a time, in random order.
         let nth = device.random.below(own) as usize;
-        let index = device.under_way.iter().enumerate().filter(|(_, under)| under.handle == self.handle).nth(nth);
+        let index = device.in_flight.iter().enumerate().filter(|(_, under)| under.handle == self.handle).nth(nth);
         let index = index.map_or(0, |(index, _)| index);
-        let UnderWay { work, token, .. } = device.under_way.remove(index);
+        let InFlight { work, token, .. } = device.in_flight.remove(index);
         done.push(device.carry_out(work, token));
         Ok(())
     }

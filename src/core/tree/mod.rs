@@ -29,12 +29,12 @@
 mod acl_index;
 mod acl_table;
 pub mod digest;
-mod ending;
 pub mod ephemeral_type;
 mod ip_range;
 mod load;
 pub mod map;
 pub mod quota;
+mod session_close;
 mod sort;
 mod stat;
 mod subtrees;

@@ -68,7 +68,7 @@ fn check(view: &View) {
     assert_eq!(znodes.len() + 1, view.node_count());
     // Prefetching must accept any znode and must have no visible effect.
     let paths: Vec<&[u8]> = znodes.keys().map(|path| path.as_bytes()).collect();
-    paths.chunks(AHEAD_MAX).for_each(|paths| view.look_ahead(paths));
+    paths.chunks(AHEAD_MAX).for_each(|paths| view.prefetch(paths));
     let mut children: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut owners: BTreeMap<SessionId, BTreeSet<&str>> = BTreeMap::new();
     let (mut digest, mut data_size) = (0_u64, 0);

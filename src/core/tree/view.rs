@@ -98,12 +98,12 @@ impl View {
 
     /// Prefetches memory to speed up later calls to [`View::znode`] for the first [`AHEAD_MAX`] of `paths`. The paths
     /// need not exist or be valid.
-    pub fn look_ahead(&self, paths: &[&[u8]]) {
+    pub fn prefetch(&self, paths: &[&[u8]]) {
         let mut hashes = [0; AHEAD_MAX];
         for (hash, path) in hashes.iter_mut().zip(paths) {
             *hash = hash_bytes(self.seed, path);
         }
-        self.nodes.look_ahead(&hashes[..paths.len().min(AHEAD_MAX)]);
+        self.nodes.prefetch(&hashes[..paths.len().min(AHEAD_MAX)]);
     }
 
     /// All znodes, in no particular order.

@@ -147,7 +147,7 @@ type Outcome = Result<Option<Stat>, ErrorCode>;
 ///
 /// A step is a `delete` transaction without a session id. The deletion of an expired container has no session id
 /// either, but its operation is `deleteContainer`.
-fn is_ending_step(header: &TxnHeader) -> bool {
+fn is_close_step(header: &TxnHeader) -> bool {
     header.session == SessionId::NONE && header.op == OpCode::DELETE
 }
 
@@ -347,7 +347,7 @@ impl Tree {
                 }
                 stat.map(Some)
             }
-            Txn::Delete { path } if is_ending_step(header) => self.delete_in_step(path, zxid, changes).map(|()| None),
+            Txn::Delete { path } if is_close_step(header) => self.delete_in_step(path, zxid, changes).map(|()| None),
             Txn::Delete { path } => self.delete(path, zxid, changes).map(|()| None),
             Txn::SetData { path, data, version } => self.set_data(path, *data, *version, zxid, time, changes).map(Some),
             Txn::SetAcl { path, acl, version } => self.set_acl(path, acl, *version).map(Some),

@@ -41,7 +41,7 @@ impl Marks {
     const KIND_SHIFT: u32 = 29;
     const IS_DIGESTED: u32 = 1 << 31;
     const ACL: u32 = (1 << Self::KIND_SHIFT) - 1;
-    const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
+    const _SPACE: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
         // `AclId::OPEN` needs no special case here. It is `u32::MAX`, so the mask turns it into the highest 29-bit
@@ -181,8 +181,8 @@ impl Znode {
     }
 
     /// Prefetches the entries for these names in the child map, so that removing the children afterwards is faster.
-    pub(super) fn look_ahead(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
-        self.children.look_ahead(&names.map(|name| ChildName::hash(name, seed)));
+    pub(super) fn prefetch(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
+        self.children.prefetch(&names.map(|name| ChildName::hash(name, seed)));
     }
 
     /// The number of this znode's children.

@@ -51,7 +51,7 @@ pub struct Burst {
     early: HashMap<Watcher, (Events, usize), FixedState>,
     /// Scratch space in which the events of each watcher are collected while the burst fires. At other times, all
     /// entries are zero.
-    heard: Vec<Events>,
+    received: Vec<Events>,
 }
 
 /// A watched path, and the events that concern it.
@@ -87,7 +87,7 @@ impl ByMode {
     }
 
     /// The events that a watcher with these watch modes receives.
-    fn heard_by(&self, modes: Modes) -> Events {
+    fn received_by(&self, modes: Modes) -> Events {
         self.0.iter().enumerate().fold(0, |all, (bit, events)| if modes >> bit & 1 == 1 { all | events } else { all })
     }
 }
@@ -127,12 +127,12 @@ impl Fired {
     }
 
     /// Looks up in `by_mode` which events each of the `watchers` must receive. Adds those events to the watcher's entry
-    /// in `heard`. Returns all watch modes that any of these watchers uses.
+    /// in `received`. Returns all watch modes that any of these watchers uses.
     #[inline(never)]
-    fn collect(&mut self, watchers: &Watchers, by_mode: &ByMode, heard: &mut [Events]) -> Modes {
+    fn collect(&mut self, watchers: &Watchers, by_mode: &ByMode, received: &mut [Events]) -> Modes {
         self.steps += watchers.words().len();
         if let Some(modes) = watchers.common_modes() {
-            self.give(by_mode.heard_by(modes), watchers.words(), heard);
+            self.give(by_mode.received_by(modes), watchers.words(), received);
             return modes;
         }
         // Consecutive watchers often have the same modes. The loop therefore looks up the events only when the modes
@@ -140,24 +140,24 @@ impl Fired {
         let (mut modes, mut events, mut all_modes) = (0, 0, 0);
         for word in watchers.words() {
             if word & ALL != modes {
-                (modes, events) = (word & ALL, by_mode.heard_by(word));
+                (modes, events) = (word & ALL, by_mode.received_by(word));
                 all_modes |= modes;
             }
-            self.give(events, iter::once(word), heard);
+            self.give(events, iter::once(word), received);
         }
         all_modes
     }
 
     /// Records that the watchers in `words` must receive `events`. Each word encodes one watcher and its watch modes.
-    /// The function adds `events` to each watcher's entry in `heard`, which is indexed by watcher. If that entry was
+    /// The function adds `events` to each watcher's entry in `received`, which is indexed by watcher. If that entry was
     /// empty, it also adds the watcher to `self.watchers`.
-    fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, heard: &mut [Events]) {
+    fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, received: &mut [Events]) {
         if events == 0 {
             return;
         }
         for word in words {
-            let heard = &mut heard[(word >> MODE_BITS) as usize];
-            if mem::replace(heard, *heard | events) == 0 {
+            let received = &mut received[(word >> MODE_BITS) as usize];
+            if mem::replace(received, *received | events) == 0 {
                 self.list(Watcher(word >> MODE_BITS));
             }
         }
@@ -254,29 +254,31 @@ impl Burst {
     /// Returns the events that this burst has collected so far for `watcher`, without visiting other watchers. Later
     /// calls do not return these events again.
     pub fn take(&mut self, table: &WatchTable, watcher: Watcher) -> Events {
-        let Some(left) = table.left.get(watcher.0 as usize).filter(|left| left.live > 0) else { return 0 };
+        let Some(watched) = table.watcher_paths.get(watcher.0 as usize).filter(|watched| watched.live > 0) else {
+            return 0;
+        };
         let (taken, logged) = self.early.insert(watcher, (self.events, self.log.len())).unwrap_or_default();
         let add = |all: Events, at: &usize| {
             let touched = &self.touched[*at];
-            all | ByMode::default().with(touched).heard_by(table.paths.watchers(touched.slot).modes(watcher))
+            all | ByMode::default().with(touched).received_by(table.paths.watchers(touched.slot).modes(watcher))
         };
         // The events can be found through either of two lists. `own` holds the paths that this watcher watches. `new`
         // holds the paths that got events since the last `take` for this watcher. Either list can be long, so search
         // the shorter one.
-        let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
-        let heard = if own.len() < new.len() {
+        let (own, new) = (watched.slots.as_slice(), &self.log[logged..]);
+        let received = if own.len() < new.len() {
             own.iter().filter_map(|slot| self.by_slot.get(&PathSlot(*slot))).fold(0, add)
         } else {
             new.iter().fold(0, add)
         };
-        heard & !taken
+        received & !taken
     }
 
     /// Finds the watchers of all events, removes the triggered one-shot watches, and empties the burst.
     pub fn fire(&mut self, table: &mut WatchTable) -> Fired {
         let mut fired = Fired::default();
-        if self.heard.len() < table.left.len() {
-            self.heard.resize(table.left.len(), 0);
+        if self.received.len() < table.watcher_paths.len() {
+            self.received.resize(table.watcher_paths.len(), 0);
         }
         let mut rest = self.touched.as_slice();
         while let [first, ..] = rest {
@@ -290,7 +292,7 @@ impl Burst {
             // about an eighth as much as visiting it.
             fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
-            if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {
+            if fired.collect(watchers, &by_mode, &mut self.received) & first.spent() != 0 {
                 let slots: SmallVec<[PathSlot; 8]> = run.iter().map(|touched| touched.slot).collect();
                 table.spend(&slots, first.spent());
                 slots.iter().for_each(|slot| table.paths.release_if_unwatched(*slot));
@@ -298,9 +300,9 @@ impl Burst {
         }
         let mut watchers = mem::take(&mut fired.watchers);
         watchers.retain_mut(|(watcher, events)| {
-            let heard = mem::take(&mut self.heard[watcher.0 as usize]);
-            fired.increment(heard);
-            *events = heard & !self.early.get(watcher).map_or(0, |(taken, _)| *taken);
+            let received = mem::take(&mut self.received[watcher.0 as usize]);
+            fired.increment(received);
+            *events = received & !self.early.get(watcher).map_or(0, |(taken, _)| *taken);
             *events != 0
         });
         self.events = 0;

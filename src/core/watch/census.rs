@@ -45,7 +45,7 @@ impl WatchCounts {
 impl WatchTable {
     /// The number of paths that `watcher` watches.
     pub fn path_count_of(&self, watcher: Watcher) -> u32 {
-        self.left.get(watcher.0 as usize).map_or(0, |left| left.live)
+        self.watcher_paths.get(watcher.0 as usize).map_or(0, |watched| watched.live)
     }
 
     /// Returns the path in slot `index` of the path table, and the counts of its watches. Returns `None` if `index` is
@@ -61,7 +61,7 @@ impl WatchTable {
     /// Like [`WatchTable::census`], but counts only the watches of `watcher`. Here `index` is a position in that
     /// watcher's own list of slots. The list can contain duplicates, so several indexes may return the same path.
     pub fn census_of(&self, watcher: Watcher, index: u32) -> Option<(&str, WatchCounts)> {
-        let slot = PathSlot(*self.left.get(watcher.0 as usize)?.slots.as_slice().get(index as usize)?);
+        let slot = PathSlot(*self.watcher_paths.get(watcher.0 as usize)?.slots.as_slice().get(index as usize)?);
         Some((self.paths.get(slot).unwrap_or_default(), WatchCounts::of(self.paths.watchers(slot).modes(watcher))))
     }
 }

@@ -29,8 +29,8 @@ mod paths;
 mod prefixes;
 mod slot;
 mod small_vec;
+mod unchecked;
 mod watchers;
-mod withheld;
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -40,8 +40,8 @@ pub use self::census::WatchCounts;
 use self::paths::{IndexEntry, Paths};
 use self::slot::PathSlot;
 use self::small_vec::SmallVec32;
+pub use self::unchecked::{OneShot, UncheckedWatch, UncheckedWatches};
 use self::watchers::Watchers;
-pub use self::withheld::{OneShot, Withheld, WithheldWatch};
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -193,7 +193,7 @@ const fn long_bytes(path: &str) -> usize {
 pub struct WatchTable {
     paths: Paths,
     /// One entry per watcher, at the watcher's index. Each entry records which paths that watcher watches.
-    left: Vec<Left>,
+    watcher_paths: Vec<WatcherPaths>,
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
@@ -203,13 +203,13 @@ pub struct WatchTable {
     /// Each watcher's share of `long_bytes`. Only the few watchers with long paths have an entry.
     long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
-    hearing: Vec<u32>,
-    withheld: Withheld,
+    to_notify: Vec<u32>,
+    unchecked: UncheckedWatches,
 }
 
 /// The paths that one watcher watches.
 #[derive(Clone, Debug, Default)]
-struct Left {
+struct WatcherPaths {
     /// The slot of every path that the watcher watches. The list may also contain duplicates and stale slots. A slot is
     /// stale if the watcher no longer watches its path.
     slots: SmallVec32,
@@ -251,20 +251,20 @@ impl WatchTable {
     pub fn new(hash_seed: u64) -> Self {
         Self {
             paths: Paths::new(hash_seed),
-            left: Vec::new(),
+            watcher_paths: Vec::new(),
             data_watches: 0,
             child_watches: 0,
             recursive_watches: 0,
             long_bytes: 0,
             long_bytes_of: BTreeMap::new(),
-            hearing: Vec::new(),
-            withheld: Withheld::default(),
+            to_notify: Vec::new(),
+            unchecked: UncheckedWatches::default(),
         }
     }
 
     /// The restored watches whose missed events wait for a login.
-    pub const fn withheld(&mut self) -> &mut Withheld {
-        &mut self.withheld
+    pub const fn unchecked(&mut self) -> &mut UncheckedWatches {
+        &mut self.unchecked
     }
 
     /// Sets a watch. Setting it again has no effect. Returns false and sets nothing if the watch would exceed a memory
@@ -274,7 +274,7 @@ impl WatchTable {
     /// If the watcher is [`Watcher::MAX`] or above. The server's connection limit is far lower.
     pub fn add(&mut self, path: &str, kind: WatchKind, watcher: Watcher) -> bool {
         assert!(watcher.0 < Watcher::MAX, "watcher {} is beyond the {} slots of a table", watcher.0, Watcher::MAX);
-        if path.len() > SHORT_PATH_BYTES && !self.has_room_for(path, watcher) {
+        if path.len() > SHORT_PATH_BYTES && !self.has_space_for(path, watcher) {
             return false;
         }
         let slot = self.paths.get_or_insert(path);
@@ -282,13 +282,13 @@ impl WatchTable {
         self.count(1, before, before | kind.modes());
         if before == 0 {
             let index = watcher.0 as usize;
-            if self.left.len() <= index {
-                self.left.resize_with(index + 1, Left::default);
+            if self.watcher_paths.len() <= index {
+                self.watcher_paths.resize_with(index + 1, WatcherPaths::default);
             }
-            let left = &mut self.left[index];
-            left.live += 1;
-            left.path_units = left.path_units.wrapping_add(path_units(path));
-            left.slots.push(slot.0);
+            let watched = &mut self.watcher_paths[index];
+            watched.live += 1;
+            watched.path_units = watched.path_units.wrapping_add(path_units(path));
+            watched.slots.push(slot.0);
             if path.len() > SHORT_PATH_BYTES {
                 *self.long_bytes_of.entry(watcher).or_default() += long_bytes(path);
                 self.long_bytes += long_bytes(path);
@@ -300,22 +300,22 @@ impl WatchTable {
 
     /// Whether `watcher` may add a watch on `path`, which is longer than `SHORT_PATH_BYTES`. True if the path fits
     /// within the memory limits for long paths, or if `watcher` already watches it.
-    fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
-        let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
-        let has_room =
-            held + long_bytes(path) <= LONG_BYTES_MAX && self.long_bytes + long_bytes(path) <= ALL_LONG_BYTES_MAX;
-        has_room || self.contains(path, WatcherType::Any, watcher)
+    fn has_space_for(&self, path: &str, watcher: Watcher) -> bool {
+        let bytes_used = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
+        let has_space =
+            bytes_used + long_bytes(path) <= LONG_BYTES_MAX && self.long_bytes + long_bytes(path) <= ALL_LONG_BYTES_MAX;
+        has_space || self.contains(path, WatcherType::Any, watcher)
     }
 
-    /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns the
-    /// number of watches visited. To fire many events, use a [`Burst`], which needs fewer visits.
+    /// Calls `notify` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns
+    /// the number of watches visited. To fire many events, use a [`Burst`], which needs fewer visits.
     ///
     /// As in Apache, this method searches the ancestors of `path` for recursive watches only if the table has at least
     /// one recursive watch. It skips that search if `event` is `NodeChildrenChanged`.
     ///
     /// The caller checks whether the watcher may read the znode. A one-shot watch is removed even if that check fails,
     /// as in Apache's `WatchManager`.
-    pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
+    pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut notify: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
                 (event, tables),
@@ -333,7 +333,7 @@ impl WatchTable {
             Tables::Child => (IN_CHILD, CHILD_ONCE),
             Tables::DataThenChild => (ALL, DATA_ONCE | CHILD_ONCE),
         };
-        let mut hearing = std::mem::take(&mut self.hearing);
+        let mut to_notify = std::mem::take(&mut self.to_notify);
         let mut steps = 0;
         if let Some(place) = self.paths.find(path) {
             let mut modes = 0;
@@ -342,7 +342,7 @@ impl WatchTable {
             for word in words {
                 modes |= word;
                 if word & concerned != 0 {
-                    hearing.push(word >> MODE_BITS);
+                    to_notify.push(word >> MODE_BITS);
                 }
             }
             if modes & spent != 0 {
@@ -353,23 +353,23 @@ impl WatchTable {
             }
         }
         if self.recursive_watches > 0 && tables != Tables::Child {
-            let own = hearing.len();
+            let own = to_notify.len();
             for slot in self.paths.above(path) {
                 let words = self.paths.watchers(slot).words();
                 steps += words.len();
                 for word in words {
                     if word & DATA_RECURSIVE != 0 {
-                        hearing.push(word >> MODE_BITS);
+                        to_notify.push(word >> MODE_BITS);
                     }
                 }
             }
-            if hearing.len() > own {
-                hearing.sort_unstable();
-                hearing.dedup();
+            if to_notify.len() > own {
+                to_notify.sort_unstable();
+                to_notify.dedup();
             }
         }
-        hearing.drain(..).for_each(|watcher| hear(Watcher(watcher)));
-        self.hearing = hearing;
+        to_notify.drain(..).for_each(|watcher| notify(Watcher(watcher)));
+        self.to_notify = to_notify;
         steps
     }
 
@@ -384,7 +384,7 @@ impl WatchTable {
 
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
     pub fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        self.withheld.remove(path, kind, watcher);
+        self.unchecked.remove(path, kind, watcher);
         let Some(IndexEntry { slot, .. }) = self.paths.find(path) else { return false };
         let before = self.paths.watchers(slot).modes(watcher);
         let removed = before & kind.modes();
@@ -410,21 +410,21 @@ impl WatchTable {
     /// Removes about `max` watches of a closed connection. A connection may have hundreds of thousands, so the caller
     /// spreads their removal over several calls. Returns true when none remain.
     pub fn drop_some(&mut self, watcher: Watcher, max: usize) -> bool {
-        self.withheld.take(watcher);
-        let Some(left) = self.left.get_mut(watcher.0 as usize) else { return true };
-        let kept = left.slots.as_slice().len().saturating_sub(max);
-        for slot in left.slots.take_behind(kept).as_slice().iter().copied().map(PathSlot) {
+        self.unchecked.take(watcher);
+        let Some(watched) = self.watcher_paths.get_mut(watcher.0 as usize) else { return true };
+        let kept = watched.slots.as_slice().len().saturating_sub(max);
+        for slot in watched.slots.take_behind(kept).as_slice().iter().copied().map(PathSlot) {
             let modes = self.paths.watchers(slot).modes(watcher);
             if modes != 0 {
                 self.remove_modes(slot, watcher, modes);
             }
         }
-        if self.left[watcher.0 as usize].live > 0 {
+        if self.watcher_paths[watcher.0 as usize].live > 0 {
             return false;
         }
         // Drop unused trailing entries, so that the list shrinks again after a connection peak.
-        while self.left.last().is_some_and(|left| left.live == 0) {
-            self.left.pop();
+        while self.watcher_paths.last().is_some_and(|watched| watched.live == 0) {
+            self.watcher_paths.pop();
         }
         true
     }
@@ -440,15 +440,15 @@ impl WatchTable {
         self.paths.text_bytes()
             + self.paths.len() * PATH_OVERHEAD_BYTES
             + self.len() * WATCH_BYTES
-            + self.withheld.bytes()
+            + self.unchecked.bytes()
     }
 
     /// Estimates the memory that one watcher's watches use. Each watched path counts in full, even if other watchers
     /// share it.
     pub fn bytes_of(&self, watcher: Watcher) -> usize {
-        let left = self.left.get(watcher.0 as usize);
-        left.map_or(0, |left| {
-            left.path_units as usize * PATH_UNIT_BYTES + left.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES)
+        let watched = self.watcher_paths.get(watcher.0 as usize);
+        watched.map_or(0, |watched| {
+            watched.path_units as usize * PATH_UNIT_BYTES + watched.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES)
         })
     }
 
@@ -460,7 +460,7 @@ impl WatchTable {
     /// The counts for `wchs`. Scans all watches.
     pub fn summary(&self) -> WatchSummary {
         let mut summary = WatchSummary { watches: self.data_watches, ..WatchSummary::default() };
-        let mut seen = vec![false; self.left.len()];
+        let mut seen = vec![false; self.watcher_paths.len()];
         for (_, watchers) in self.paths.iter() {
             let mut any = false;
             for word in watchers.words().filter(|word| word & IN_DATA != 0) {
@@ -508,9 +508,9 @@ impl WatchTable {
 
     /// The paths of the data watches, grouped by watcher, as `wchc` shows them.
     pub fn by_watcher(&self) -> impl Iterator<Item = (Watcher, Vec<&str>)> {
-        self.left.iter().zip(0..).filter_map(|(left, index)| {
+        self.watcher_paths.iter().zip(0..).filter_map(|(watched, index)| {
             let watcher = Watcher(index);
-            let mut slots: Vec<PathSlot> = left
+            let mut slots: Vec<PathSlot> = watched
                 .slots
                 .as_slice()
                 .iter()
@@ -575,22 +575,22 @@ impl WatchTable {
         if weight.long_bytes > 0 {
             watchers.clone().for_each(|watcher| self.release_long_bytes(weight.long_bytes, watcher));
         }
-        let all = self.left.as_mut_slice();
+        let all = self.watcher_paths.as_mut_slice();
         for watcher in watchers {
-            let left = &mut all[watcher.0 as usize];
-            left.live -= weight.paths;
-            left.path_units = left.path_units.wrapping_sub(weight.path_units);
-            if left.live == 0 {
-                left.slots = SmallVec32::NONE;
+            let watched = &mut all[watcher.0 as usize];
+            watched.live -= weight.paths;
+            watched.path_units = watched.path_units.wrapping_sub(weight.path_units);
+            if watched.live == 0 {
+                watched.slots = SmallVec32::NONE;
             }
         }
     }
 
     #[cold]
     fn release_long_bytes(&mut self, bytes: usize, watcher: Watcher) {
-        let held = self.long_bytes_of.get_mut(&watcher).expect("the watcher has a watch on a long path");
-        *held -= bytes;
-        if *held == 0 {
+        let bytes_used = self.long_bytes_of.get_mut(&watcher).expect("the watcher has a watch on a long path");
+        *bytes_used -= bytes;
+        if *bytes_used == 0 {
             self.long_bytes_of.remove(&watcher);
         }
         self.long_bytes -= bytes;
@@ -600,16 +600,16 @@ impl WatchTable {
     /// when its watch fires, because firing does not update the list. This sweep keeps the list's length proportional
     /// to the number of live watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
-        let left = &mut self.left[watcher.0 as usize];
-        if left.slots.as_slice().len() > 2 * left.live as usize + STALE_SLACK {
-            left.slots.as_mut_slice().sort_unstable();
+        let watched = &mut self.watcher_paths[watcher.0 as usize];
+        if watched.slots.as_slice().len() > 2 * watched.live as usize + STALE_SLACK {
+            watched.slots.as_mut_slice().sort_unstable();
             let mut last = None;
-            left.slots.retain(|slot| {
+            watched.slots.retain(|slot| {
                 let is_new = last.replace(slot) != Some(slot);
                 is_new && self.paths.watchers(PathSlot(slot)).modes(watcher) != 0
             });
-            let kept = left.slots.as_slice().len();
-            assert_eq!(kept, left.live as usize, "watcher {} lost a watch from its own list", watcher.0);
+            let kept = watched.slots.as_slice().len();
+            assert_eq!(kept, watched.live as usize, "watcher {} lost a watch from its own list", watcher.0);
         }
     }
 

@@ -13,16 +13,16 @@ fn table() -> WatchTable {
     WatchTable::new(42)
 }
 
-fn heard(table: &mut WatchTable, event: EventType, path: &str) -> Vec<Watcher> {
+fn received(table: &mut WatchTable, event: EventType, path: &str) -> Vec<Watcher> {
     let tables = match event {
         EventType::NodeChildrenChanged => Tables::Child,
         EventType::NodeDeleted => Tables::DataThenChild,
         _ => Tables::Data,
     };
-    let mut heard = Vec::new();
-    table.fire(event, path, tables, |watcher| heard.push(watcher));
-    heard.sort_unstable();
-    heard
+    let mut received = Vec::new();
+    table.fire(event, path, tables, |watcher| received.push(watcher));
+    received.sort_unstable();
+    received
 }
 
 #[test]
@@ -32,11 +32,11 @@ fn one_shot_watches_fire_only_once() {
     table.add("/a", WatchKind::Data, A);
     table.add("/a", WatchKind::Child, B);
     assert_eq!(table.len(), 2);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/b"), []);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), [A]);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), []);
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), [B]);
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/b"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), [A]);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), [B]);
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), []);
     assert!(table.is_empty());
     assert!(table.paths.is_empty());
 }
@@ -47,7 +47,7 @@ fn a_deletion_notifies_a_watcher_with_data_and_child_watches_once() {
     table.add("/a", WatchKind::Data, A);
     table.add("/a", WatchKind::Child, A);
     table.add("/a", WatchKind::Child, B);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
     assert!(table.is_empty(), "the deletion removes both watches");
 }
 
@@ -55,11 +55,11 @@ fn a_deletion_notifies_a_watcher_with_data_and_child_watches_once() {
 fn data_and_child_watches_do_not_mix() {
     let mut table = table();
     table.add("/a", WatchKind::Child, A);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), []);
-    assert_eq!(heard(&mut table, EventType::NodeCreated, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeCreated, "/a"), []);
     table.add("/a", WatchKind::Data, A);
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), [A]);
-    assert_eq!(heard(&mut table, EventType::NodeCreated, "/a"), [A]);
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), [A]);
+    assert_eq!(received(&mut table, EventType::NodeCreated, "/a"), [A]);
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn persistent_watches_remain_and_fire_once_per_event() {
     table.add("/a", WatchKind::Data, A);
     assert_eq!(table.len(), 2, "one in each table; the one-shot shares the first");
     for _ in 0..2 {
-        assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), [A]);
-        assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), [A]);
-        assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
-        assert_eq!(heard(&mut table, EventType::NodeCreated, "/a"), [A]);
-        assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [], "no events for descendants");
+        assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), [A]);
+        assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), [A]);
+        assert_eq!(received(&mut table, EventType::NodeDeleted, "/a"), [A]);
+        assert_eq!(received(&mut table, EventType::NodeCreated, "/a"), [A]);
+        assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a/b"), [], "no events for descendants");
     }
     assert!(!table.contains("/a", WatcherType::Data, A), "the one-shot watch is removed");
     assert!(table.contains("/a", WatcherType::Persistent, A));
@@ -85,15 +85,15 @@ fn recursive_watches_fire_for_descendants_but_not_for_children_changed() {
     table.add("/a", WatchKind::PersistentRecursive, A);
     table.add("/", WatchKind::PersistentRecursive, B);
     table.add("/a/b", WatchKind::Data, A);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [A, B], "A is notified only once");
-    assert_eq!(heard(&mut table, EventType::NodeCreated, "/a/b/c/d"), [A, B]);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/ab"), [B], "/ab is not a descendant of /a");
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), []);
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a/b"), []);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/"), [B]);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a/b"), [A, B], "A is notified only once");
+    assert_eq!(received(&mut table, EventType::NodeCreated, "/a/b/c/d"), [A, B]);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/ab"), [B], "/ab is not a descendant of /a");
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a/b"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/"), [B]);
     assert!(table.remove("/", WatcherType::PersistentRecursive, B));
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/x"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/x"), []);
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn recursive_and_persistent_on_one_path_are_two_watches() {
     let mut table = table();
     table.add("/a", WatchKind::Persistent, A);
     table.add("/a", WatchKind::PersistentRecursive, A);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), [A]);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), [A]);
     assert!(table.remove("/a", WatcherType::Persistent, A));
-    assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), []);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [A], "the recursive one is still there");
+    assert_eq!(received(&mut table, EventType::NodeChildrenChanged, "/a"), []);
+    assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a/b"), [A], "the recursive one is still there");
 }
 
 #[test]
@@ -184,10 +184,10 @@ fn dropping_a_watcher_removes_its_watches() {
     }
     table.drop_watcher(A);
     assert_eq!(table.len(), 1000);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/5"), [B]);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/5"), [B]);
     table.drop_watcher(B);
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
 }
 
 #[test]
@@ -195,12 +195,12 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     let mut table = table();
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/a"), [A]);
     // The watch on /a has fired, so its slot in the table is free, but A's list still contains that slot. The watch on
     // /c reuses the slot, which then appears in A's list twice.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
-    assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
 }
 
 #[test]
@@ -209,9 +209,9 @@ fn a_watcher_that_watches_again_and_again_needs_no_more_memory() {
     table.add("/stays", WatchKind::Data, A);
     for _ in 0..10_000 {
         table.add("/a", WatchKind::Data, A);
-        assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a"), [A]);
+        assert_eq!(received(&mut table, EventType::NodeDataChanged, "/a"), [A]);
     }
-    assert!(table.left[A.0 as usize].slots.as_slice().len() < 32);
+    assert!(table.watcher_paths[A.0 as usize].slots.as_slice().len() < 32);
     assert!(table.paths.len() == 1);
 }
 
@@ -221,7 +221,7 @@ fn ten_thousand_watchers_of_one_path_are_notified_in_linear_time() {
     for watcher in (0..10_000).rev() {
         table.add("/a", WatchKind::Data, Watcher(watcher));
     }
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a").len(), 10_000);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, "/a").len(), 10_000);
     assert!(table.is_empty());
 }
 
@@ -326,7 +326,7 @@ fn the_table_agrees_with_a_model_of_apaches_two_watch_tables() {
                 }
                 events += expected.len();
                 assert_eq!(
-                    heard(&mut table, event, path),
+                    received(&mut table, event, path),
                     expected.into_iter().collect::<Vec<_>>(),
                     "{event:?} {path}"
                 );
@@ -343,7 +343,7 @@ fn the_table_agrees_with_a_model_of_apaches_two_watch_tables() {
 
 #[test]
 fn a_watch_is_small() {
-    assert_eq!(size_of::<Left>(), 32, "bytes per connection, including its first four watched paths");
+    assert_eq!(size_of::<WatcherPaths>(), 32, "bytes per connection, including its first four watched paths");
     let mut table = table();
     for watcher in 0..1000 {
         table.add("/one", WatchKind::Data, Watcher(watcher));
@@ -373,8 +373,8 @@ fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
 fn long_paths_are_bounded_for_each_watcher_and_for_all() {
     let mut table = table();
     let long = |number: usize| format!("/{number:09}{}", "x".repeat((1 << 20) + SHORT_PATH_BYTES - 10));
-    let left = (0..300).filter(|number| table.add(&long(*number), WatchKind::Data, A)).count();
-    assert_eq!(left, LONG_BYTES_MAX >> 20);
+    let watched = (0..300).filter(|number| table.add(&long(*number), WatchKind::Data, A)).count();
+    assert_eq!(watched, LONG_BYTES_MAX >> 20);
     assert!(table.add(&long(0), WatchKind::Child, A), "the path is already watched");
     for number in 0..1000 {
         let path = format!("/{number:0len$}", len = SHORT_PATH_BYTES - 1);
@@ -382,11 +382,11 @@ fn long_paths_are_bounded_for_each_watcher_and_for_all() {
     }
     let watchers =
         (8..).map(Watcher).take_while(|watcher| table.add(&long(0), WatchKind::Persistent, *watcher)).count();
-    assert_eq!(watchers + left, ALL_LONG_BYTES_MAX >> 20, "a long path counts once per watcher");
+    assert_eq!(watchers + watched, ALL_LONG_BYTES_MAX >> 20, "a long path counts once per watcher");
 
     // Every way of removing a watch frees its share of the limit.
     assert!(!table.add(&long(8), WatchKind::Data, A));
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, &long(0)).len(), watchers + 1);
+    assert_eq!(received(&mut table, EventType::NodeDeleted, &long(0)).len(), watchers + 1);
     assert!(table.add(&long(8), WatchKind::Data, A));
     assert!(!table.add(&long(9), WatchKind::Data, A));
     assert!(table.remove(&long(8), WatcherType::Any, A));
@@ -407,11 +407,11 @@ fn a_watcher_can_be_dropped_incrementally() {
     for rest in (0..10).rev() {
         assert_eq!(table.drop_some(A, 100), rest == 0);
         assert_eq!(table.by_watcher().next().map(|(first, paths)| (first, paths.len())), expected(rest));
-        assert_eq!(heard(&mut table, EventType::NodeCreated, &format!("/{}", rest * 100)), [B], "only B fires");
+        assert_eq!(received(&mut table, EventType::NodeCreated, &format!("/{}", rest * 100)), [B], "only B fires");
     }
     assert!(table.drop_some(A, 100));
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
 }
 
 /// A recursive watch fires for a change to a descendant, as in Apache, even if the descendant's path is very long.
@@ -428,8 +428,8 @@ fn recursive_watches_on_ancestors_of_long_paths_fire() {
     }
     table.add("/", WatchKind::PersistentRecursive, Watcher(0));
     for depth in 1..=200 {
-        let hearing = heard(&mut table, EventType::NodeDataChanged, &path[..depth * name.len()]);
-        assert_eq!(hearing, (0..=depth as u32).map(Watcher).collect::<Vec<_>>());
+        let to_notify = received(&mut table, EventType::NodeDataChanged, &path[..depth * name.len()]);
+        assert_eq!(to_notify, (0..=depth as u32).map(Watcher).collect::<Vec<_>>());
     }
 }
 
@@ -441,7 +441,7 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
     table.add(&path, WatchKind::Data, B);
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (one + WATCH_BYTES, one, one));
     table.add("/", WatchKind::Data, B);
-    heard(&mut table, EventType::NodeCreated, &path);
+    received(&mut table, EventType::NodeCreated, &path);
     let root = PATH_OVERHEAD_BYTES + WATCH_BYTES;
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (root + 1, 0, root));
 }
@@ -460,7 +460,7 @@ fn a_burst_agrees_with_single_events() {
         (EventType::NodeChildrenChanged, Tables::Child),
         (EventType::NodeDeleted, Tables::DataThenChild),
     ];
-    let (mut table, mut burst, mut told) = (table(), Burst::default(), 0);
+    let (mut table, mut burst, mut event_count) = (table(), Burst::default(), 0);
     for _ in 0..400 {
         table.drop_watcher(Watcher(next(12) as u32));
         for _ in 0..next(20) {
@@ -477,7 +477,7 @@ fn a_burst_agrees_with_single_events() {
         let (mut single, mut expected, mut counts) = (table.clone(), [Events::MIN; 12], Vec::new());
         for _ in 0..next(200) {
             let (path, (event, tables)) = (paths[next(paths.len())], events[next(3)]);
-            let watchers = heard(&mut single, event, path);
+            let watchers = received(&mut single, event, path);
             if burst.add(&table, path, tables) {
                 watchers.iter().for_each(|watcher| expected[watcher.0 as usize] |= 1 << counts.len());
                 counts.push(watchers.len() as u64);
@@ -501,9 +501,9 @@ fn a_burst_agrees_with_single_events() {
         assert!(table.by_watcher().eq(single.by_watcher()));
         assert!((0..12).map(Watcher).all(|watcher| table.bytes_of(watcher) == single.bytes_of(watcher)));
         assert_eq!((table.long_bytes, &table.long_bytes_of), (single.long_bytes, &single.long_bytes_of));
-        told += counts.iter().sum::<u64>();
+        event_count += counts.iter().sum::<u64>();
     }
-    assert!(told > 10_000, "the test must let watches fire: {told}");
+    assert!(event_count > 10_000, "the test must let watches fire: {event_count}");
 }
 
 #[test]

@@ -74,8 +74,8 @@ impl ReplyHeader {
     pub fn raise_zxid(frame: &mut [u8], zxid: Zxid) {
         const ZXID: usize = 4 + 4;
         if let Some(field) = frame.get_mut(ZXID..).and_then(|rest| rest.first_chunk_mut::<8>()) {
-            let said = i64::from_be_bytes(*field);
-            if said > 0 && said < zxid.0 {
+            let encoded = i64::from_be_bytes(*field);
+            if encoded > 0 && encoded < zxid.0 {
                 *field = zxid.0.to_be_bytes();
             }
         }

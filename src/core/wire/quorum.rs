@@ -420,7 +420,7 @@ pub struct PacketReader {
     data_max: usize,
     /// How far the reader has scanned the client identities (`authinfo`) of the first packet in `unread`. It is `None`
     /// until the packet's data has fully arrived, because the identities come after the data.
-    skim: Option<Skim>,
+    scan: Option<IdentityScan>,
     /// Set while the reader skips a packet's client identities because they exceed `IDENTITIES_BYTES_MAX`. The reader
     /// discards those identities as they arrive. Meanwhile, this field holds the packet's header and data, which are no
     /// longer in `unread`.
@@ -434,7 +434,7 @@ impl PacketReader {
     /// Creates a reader that rejects packets with more than `data_max` bytes of data. For comparison, Apache's limit is
     /// `jute.maxbuffer` plus `zookeeper.jute.maxbuffer.extrasize`, 2 MiB in total by default.
     pub fn new(data_max: usize) -> Self {
-        Self { unread: BytesMut::new(), needed: HEAD + 4, data_max, skim: None, oversized: None }
+        Self { unread: BytesMut::new(), needed: HEAD + 4, data_max, scan: None, oversized: None }
     }
 
     /// Buffers bytes from the peer. To bound memory, the caller must take all complete packets before pushing more.
@@ -484,22 +484,22 @@ impl PacketReader {
             // Java reads a negative count as an empty vector.
             count => {
                 let texts = 2 * u64::try_from(count).unwrap_or(0);
-                let skim = self.skim.get_or_insert(Skim { texts, next: data_end + 4 });
-                let is_whole = skim.go_on(&self.unread)?;
-                if skim.next - data_end > IDENTITIES_BYTES_MAX {
-                    let skim = Skim { next: skim.next - data_end, ..*skim };
-                    self.skim = None;
+                let scan = self.scan.get_or_insert(IdentityScan { texts, next: data_end + 4 });
+                let is_whole = scan.advance(&self.unread)?;
+                if scan.next - data_end > IDENTITIES_BYTES_MAX {
+                    let scan = IdentityScan { next: scan.next - data_end, ..*scan };
+                    self.scan = None;
                     let head = self.unread.split_to(data_end);
                     self.oversized =
-                        Some(Oversized { head: finish(head, kind, zxid, data_len, Some(Vec::new())), skim });
+                        Some(Oversized { head: finish(head, kind, zxid, data_len, Some(Vec::new())), scan });
                     return self.skip_identities();
                 }
                 if !is_whole {
-                    self.needed = skim.next.max(self.unread.len() + 1);
+                    self.needed = scan.next.max(self.unread.len() + 1);
                     return Ok(None);
                 }
-                let total = skim.next;
-                self.skim = None;
+                let total = scan.next;
+                self.scan = None;
                 (Some(Self::identities(count, &self.unread[data_end + 4..total])?), total)
             }
         };
@@ -513,10 +513,10 @@ impl PacketReader {
     /// empty list.
     fn skip_identities(&mut self) -> Result<Option<QuorumPacket>, DecodeError> {
         let Some(oversized) = &mut self.oversized else { return Ok(None) };
-        let is_whole = oversized.skim.go_on(&self.unread)?;
-        let passed = oversized.skim.next.min(self.unread.len());
+        let is_whole = oversized.scan.advance(&self.unread)?;
+        let passed = oversized.scan.next.min(self.unread.len());
         self.unread.advance(passed);
-        oversized.skim.next -= passed;
+        oversized.scan.next -= passed;
         self.needed = if is_whole { HEAD + 4 } else { 1 };
         Ok(self.oversized.take_if(|_| is_whole).map(|oversized| oversized.head))
     }
@@ -547,7 +547,7 @@ fn finish(
 /// Remembers how far the reader has scanned the list of identities at the end of a packet. If the packet arrives in
 /// many pieces, the scan resumes here instead of starting over.
 #[derive(Clone, Copy, Debug)]
-struct Skim {
+struct IdentityScan {
     /// The number of strings that remain to be scanned. Each identity has two: its scheme and its id.
     texts: u64,
     /// The offset of the next string to scan. After the last string, this is the offset of the packet's end. The bytes
@@ -555,9 +555,9 @@ struct Skim {
     next: usize,
 }
 
-impl Skim {
+impl IdentityScan {
     /// Scans the received bytes. Returns whether the packet is complete.
-    fn go_on(&mut self, unread: &[u8]) -> Result<bool, DecodeError> {
+    fn advance(&mut self, unread: &[u8]) -> Result<bool, DecodeError> {
         while self.texts > 0
             && let Some(len) = unread.get(self.next..).and_then(<[u8]>::first_chunk)
         {
@@ -575,9 +575,9 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// Tracks the reader's progress through the identities that it skips. `skim.next` is an offset into
+    /// Tracks the reader's progress through the identities that it skips. `scan.next` is an offset into
     /// `PacketReader::unread`, which no longer contains the packet's header and data.
-    skim: Skim,
+    scan: IdentityScan,
 }
 
 #[cfg(test)]

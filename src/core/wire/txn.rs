@@ -348,7 +348,7 @@ impl<'a> TxnRecord<'a> {
 mod tests {
     use super::*;
 
-    fn round(op: OpCode, txn: Txn<'_>) {
+    fn round_trip(op: OpCode, txn: Txn<'_>) {
         let header = TxnHeader { session: SessionId(1), cxid: 2, zxid: Zxid(3), time: WallTime(4), op };
         for digest in [None, Some(TxnDigest { version: TxnDigest::VERSION, tree: u64::MAX - 5 })] {
             if digest.is_some() && txn == (Txn::CloseSession { paths: None }) {
@@ -375,19 +375,19 @@ mod tests {
 
     #[test]
     fn every_transaction_round_trips() {
-        round(OpCode::CREATE_SESSION, Txn::CreateSession { timeout_ms: 4000 });
-        round(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: None });
-        round(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: Some(vec!["/a".into(), "/b".into()]) });
-        round(OpCode::CREATE, create(CreateKind::Persistent));
-        round(OpCode::CREATE2, create(CreateKind::Ephemeral));
-        round(OpCode::CREATE_CONTAINER, create(CreateKind::Container));
-        round(OpCode::CREATE_TTL, create(CreateKind::Ttl(500)));
-        round(OpCode::DELETE, Txn::Delete { path: "/a".into() });
-        round(OpCode::DELETE_CONTAINER, Txn::Delete { path: "/a".into() });
-        round(OpCode::SET_DATA, Txn::SetData { path: "/a".into(), data: None, version: 1 });
-        round(OpCode::SET_ACL, Txn::SetAcl { path: "/a".into(), acl: AclList::READ_ONLY, version: 1 });
-        round(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE });
-        round(
+        round_trip(OpCode::CREATE_SESSION, Txn::CreateSession { timeout_ms: 4000 });
+        round_trip(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: None });
+        round_trip(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: Some(vec!["/a".into(), "/b".into()]) });
+        round_trip(OpCode::CREATE, create(CreateKind::Persistent));
+        round_trip(OpCode::CREATE2, create(CreateKind::Ephemeral));
+        round_trip(OpCode::CREATE_CONTAINER, create(CreateKind::Container));
+        round_trip(OpCode::CREATE_TTL, create(CreateKind::Ttl(500)));
+        round_trip(OpCode::DELETE, Txn::Delete { path: "/a".into() });
+        round_trip(OpCode::DELETE_CONTAINER, Txn::Delete { path: "/a".into() });
+        round_trip(OpCode::SET_DATA, Txn::SetData { path: "/a".into(), data: None, version: 1 });
+        round_trip(OpCode::SET_ACL, Txn::SetAcl { path: "/a".into(), acl: AclList::READ_ONLY, version: 1 });
+        round_trip(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE });
+        round_trip(
             OpCode::MULTI,
             Txn::Multi(vec![
                 SubTxn { op: OpCode::CHECK, txn: Txn::Check { path: "/a".into(), version: 1 } },

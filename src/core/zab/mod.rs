@@ -111,7 +111,7 @@ pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 const INSTALLING: Zxid = Zxid(-1);
 
 /// Maximum number of unanswered lease requests on one link. A learner sends two per tick.
-const QUESTIONS_MAX: usize = 64;
+const LEASE_REQUESTS_MAX: usize = 64;
 
 /// Maximum capacity that an empty action queue keeps. Synchronization can queue hundreds of thousands of actions at
 /// once.
@@ -144,7 +144,7 @@ pub struct Options {
     /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
     /// connect, their votes were stale, and they may have another leader by now.
-    pub epoch_patience_ms: u64,
+    pub epoch_timeout_ms: u64,
     /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
     /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a
     /// snapshot.
@@ -166,10 +166,10 @@ pub struct Options {
     pub is_newly_restored: bool,
     /// For a leader: whether it already had a history id before this term. If so, other servers may know that id. If
     /// not, `history` holds an id that the leader has just generated.
-    pub is_named: bool,
+    pub has_history_id: bool,
     /// Whether this server's history is certain to contain every write that the server has acknowledged. If not, a
     /// leader must not count this server towards the quorum that establishes the leader's epoch.
-    pub is_counted: bool,
+    pub counts_in_quorum: bool,
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
@@ -184,20 +184,20 @@ impl Options {
             membership,
             last_seen: None,
             reconfig_enabled: false,
-            epoch_patience_ms: u64::MAX,
+            epoch_timeout_ms: u64::MAX,
             want_snapshot: false,
             record_bytes_max: usize::MAX,
             reported_epoch: Epoch(0),
             history: HistoryId::UNKNOWN,
             is_newly_restored: false,
-            is_named: true,
-            is_counted: true,
+            has_history_id: true,
+            counts_in_quorum: true,
             key: KeyUse::Unable,
         }
     }
 
-    fn epoch_patience(&self) -> Duration {
-        Duration::from_millis(self.epoch_patience_ms).min(self.settings.init_timeout())
+    fn epoch_timeout(&self) -> Duration {
+        Duration::from_millis(self.epoch_timeout_ms).min(self.settings.init_timeout())
     }
 
     /// The length of the read lease, one and a half ticks. A member answers reads for this long after its state was
@@ -227,7 +227,7 @@ impl Options {
     /// history as durably as a follower does.
     ///
     /// The observer does not count if the committed configuration lists it as a voter.
-    fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
+    fn counts_for_epoch(&self, server: ServerId, is_observer: bool) -> bool {
         self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
     }
 

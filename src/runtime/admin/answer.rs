@@ -15,9 +15,9 @@ use zoo_core::wire::op::OpCode;
 
 use super::catalog::{self, Metric, Value};
 use super::command::NOT_SERVING;
-use super::figures::Tally;
 use super::four_letter::FourLetterCommand;
 use super::java;
+use super::metrics::Tally;
 use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
 use super::version::full_version;
 
@@ -379,11 +379,11 @@ pub(super) fn average_ms(tally: &Tally) -> String {
 
 fn mntr(out: &mut String, status: &Status) {
     let (server, monitor) = (&status.server, &status.monitor);
-    let mut tell = |name: &str, value: &dyn Display| put(out, format_args!("zk_{name}\t{value}\n"));
-    tell("version", &full_version());
-    tell("server_state", &server.mode.name());
+    let mut print = |name: &str, value: &dyn Display| put(out, format_args!("zk_{name}\t{value}\n"));
+    print("version", &full_version());
+    print("server_state", &server.mode.name());
     if let Some(ensemble) = &status.ensemble {
-        mntr_ensemble(&mut tell, &server.mode, ensemble);
+        mntr_ensemble(&mut print, &server.mode, ensemble);
     }
     for Metric { name, values, .. } in catalog::of_role(status).into_iter().chain(catalog::of_process(status)) {
         for (key, value) in values {
@@ -400,17 +400,17 @@ fn mntr(out: &mut String, status: &Status) {
 
 /// Prints the ensemble metrics that appear in `mntr` but not in `/metrics`. The metrics that appear in both outputs
 /// come from `catalog`.
-fn mntr_ensemble(tell: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
+fn mntr_ensemble(print: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
     if let Some(doing) = mode.peer_state() {
-        tell("peer_state", &doing);
+        print("peer_state", &doing);
     }
     if let Some(master) = ensemble.observer_master {
-        tell("observer_master_id", &master);
+        print("observer_master_id", &master);
     }
     if ensemble.leader.is_some() {
         // This metric is specific to zoo-server. Apache reports only the length of each learner's queue, not its lag.
         for (learner, lag) in &ensemble.lags {
-            tell(&format!("{learner}_learner_lag"), lag);
+            print(&format!("{learner}_learner_lag"), lag);
         }
     }
 }

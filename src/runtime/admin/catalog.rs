@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use zoo_core::latency::{Distribution, Histogram, Namespaces};
 
 use super::absent;
-use super::figures::{Counter, Figures, Latency, Measure};
 use super::keyed::{Keyed, QuotaSums};
+use super::metrics::{Counter, Latency, Measure, Metrics};
 use super::status::{LeaderStatus, ResponseBytes, Status};
 
 /// Microseconds per millisecond. Times are recorded in microseconds and reported in milliseconds.
@@ -136,7 +136,7 @@ pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
         Metric::counter("looking_count", ensemble.map_or(0, |ensemble| ensemble.elections)),
         Metric::counter("commit_count", leading.map_or(0, |ensemble| ensemble.commits)),
     ];
-    metrics.extend(of_figures(&status.monitor.figures));
+    metrics.extend(of_metrics(&status.monitor.metrics));
     metrics.extend(of_keys(&status.monitor.keyed));
     let summary = |name, value| Metric::single(name, Kind::Summary, value);
     metrics.extend(absent::COUNTERS.iter().map(|name| Metric::counter(name, 0)));
@@ -145,17 +145,17 @@ pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
     metrics
 }
 
-fn of_figures(figures: &Figures) -> impl Iterator<Item = Metric<'_>> {
+fn of_metrics(metrics: &Metrics) -> impl Iterator<Item = Metric<'_>> {
     let counters = Counter::ALL.iter().filter_map(|&counter| {
         let kind = if counter == Counter::TlsHandshakes { Kind::Gauge } else { Kind::Counter };
-        Some(Metric::single(counter.name(), kind, Value::Integer(figures.counter(counter)?.into())))
+        Some(Metric::single(counter.name(), kind, Value::Integer(metrics.counter(counter)?.into())))
     });
     let measures = Measure::ALL.iter().filter_map(|&measure| {
-        let value = Value::Summary(figures.distribution(measure)?, if measure.is_time() { MS } else { 1 });
+        let value = Value::Summary(metrics.distribution(measure)?, if measure.is_time() { MS } else { 1 });
         Some(Metric::single(measure.name(), Kind::Summary, value))
     });
     let latencies = Latency::ALL.iter().filter_map(|&latency| {
-        Some(Metric::single(latency.name(), Kind::Summary, Value::Latency(figures.latency(latency)?)))
+        Some(Metric::single(latency.name(), Kind::Summary, Value::Latency(metrics.latency(latency)?)))
     });
     counters.chain(measures).chain(latencies)
 }

@@ -20,7 +20,7 @@ pub struct Keyed {
     /// The quota limits and usage of each namespace, as read by [`quotas`].
     pub quotas: Namespaces<QuotaSums>,
     /// On a leader: the measurements of each learner.
-    pub learners: BTreeMap<ServerId, LearnerFigures>,
+    pub learners: BTreeMap<ServerId, LearnerMetrics>,
 }
 
 impl Keyed {
@@ -43,7 +43,7 @@ impl Keyed {
 
 /// A leader's measurements of one learner.
 #[derive(Clone, Debug, Default)]
-pub struct LearnerFigures {
+pub struct LearnerMetrics {
     /// The number of entries in the leader's send queue for this learner.
     pub queue_size: Distribution,
     /// The time that entries spend in the leader's send queue for this learner.

@@ -2,14 +2,14 @@
 
 use zoo_core::latency::{Operations, Stages};
 
-use super::figures::Figures;
 use super::keyed::Keyed;
+use super::metrics::Metrics;
 
 /// The measurements of all threads during some period.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
     /// Counters, summaries and latencies.
-    pub figures: Figures,
+    pub metrics: Metrics,
     /// Metrics per namespace and per learner. The `quotas` field is left empty here.
     pub keyed: Keyed,
     /// Latencies by operation.
@@ -21,7 +21,7 @@ pub struct Recorded {
 impl Recorded {
     /// Adds the measurements of an earlier period.
     pub fn add_earlier(&mut self, earlier: &Self) {
-        self.figures.merge(&earlier.figures);
+        self.metrics.merge(&earlier.metrics);
         self.keyed.add_earlier(&earlier.keyed);
         self.operations.merge(&earlier.operations);
         self.stages.merge(&earlier.stages);

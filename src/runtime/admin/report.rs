@@ -11,10 +11,10 @@ use zoo_core::time::WallTime;
 use zoo_core::wire::txn::TxnDigest;
 
 use super::answer::{answer, average_ms, by_path, operation_name};
-use super::figures::Counter;
 use super::four_letter::FourLetterCommand;
 use super::java;
 use super::json::{Fields, Json};
+use super::metrics::Counter;
 use super::status::{ConnectionStatus, Mode, ObserverStatus, Status};
 use super::version::full_version;
 use crate::fields;
@@ -173,7 +173,7 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
     let stats = fields![
         "packets_sent" => server.packets_sent,
         "packets_received" => server.packets_received,
-        "fsync_threshold_exceed_count" => monitor.figures.counter(Counter::SlowSyncs).unwrap_or(0),
+        "fsync_threshold_exceed_count" => monitor.metrics.counter(Counter::SlowSyncs).unwrap_or(0),
         "client_response_stats" => responses.clone(),
         "data_dir_size" => status.data_dir_bytes,
         "log_dir_size" => status.log_dir_bytes,

@@ -11,8 +11,8 @@ use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
-use super::figures::{Figures, Tally};
 use super::keyed::Keyed;
+use super::metrics::{Metrics, Tally};
 use super::recorded::Recorded;
 
 /// The data that the commands report. [`super::needs`] lists the fields that each command uses. The other fields may
@@ -335,14 +335,14 @@ pub struct SessionStatus {
 #[derive(Clone, Debug, Default)]
 pub struct MonitorStatus {
     /// Counters, summaries and latencies, merged across threads.
-    pub figures: Figures,
+    pub metrics: Metrics,
     /// Metrics per namespace and per learner.
     pub keyed: Keyed,
     /// Latencies by operation, merged across threads.
     pub operations: Operations,
     /// Latencies by stage, merged across threads.
     pub stages: Stages,
-    /// The measurements that `srst` has cleared from `figures`, `keyed`, `operations` and `stages`. `None` if `srst`
+    /// The measurements that `srst` has cleared from `metrics`, `keyed`, `operations` and `stages`. `None` if `srst`
     /// has never run.
     pub before_reset: Option<Arc<Recorded>>,
     /// The number of ephemeral znodes.
@@ -369,8 +369,8 @@ pub struct MonitorStatus {
 
 impl MonitorStatus {
     /// Replaces the counters, summaries and latencies.
-    pub fn set_recorded(&mut self, Recorded { figures, keyed, operations, stages }: Recorded) {
-        (self.figures, self.keyed, self.operations, self.stages) = (figures, keyed, operations, stages);
+    pub fn set_recorded(&mut self, Recorded { metrics, keyed, operations, stages }: Recorded) {
+        (self.metrics, self.keyed, self.operations, self.stages) = (metrics, keyed, operations, stages);
     }
 
     /// Adds back the values that `srst` has reset. The counters, summaries and latencies then cover the whole time
@@ -378,7 +378,7 @@ impl MonitorStatus {
     pub fn undo_resets(&mut self) {
         let Some(earlier) = self.before_reset.take() else { return };
         let mut recorded = Recorded {
-            figures: take(&mut self.figures),
+            metrics: take(&mut self.metrics),
             keyed: take(&mut self.keyed),
             operations: take(&mut self.operations),
             stages: take(&mut self.stages),

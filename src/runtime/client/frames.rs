@@ -112,13 +112,13 @@ mod tests {
         for step in [1, 3, 1000, usize::MAX] {
             let mut stream = Dripping { bytes: &bytes, step };
             let mut frames = FrameReader::default();
-            let mut came = Vec::new();
+            let mut received = Vec::new();
             while frames.fill(&mut stream).expect("a slice does not fail") > 0 {
                 while let Some(frame) = frames.next_frame().expect("good lengths") {
-                    came.push(frame.to_vec());
+                    received.push(frame.to_vec());
                 }
             }
-            assert_eq!(came, payloads, "step {step}");
+            assert_eq!(received, payloads, "step {step}");
         }
     }
 

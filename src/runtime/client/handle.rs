@@ -161,7 +161,7 @@ impl Client {
         let (caller, receiver) = mpsc::channel();
         let is_full = |state: &State| state.pending.len() >= PENDING_MAX;
         let (mut writer, mut state) = loop {
-            // Wait until the queue has room. Do not hold the writer lock: the background thread needs it to reconnect.
+            // Wait until the queue has space. Do not hold the writer lock: the background thread needs it to reconnect.
             drop(self.shared.wait_while(None, is_full));
             let writer = self.shared.writer();
             let state = self.shared.state();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use zoo_core::quorum::HostPort;
 
 use crate::rt::resolver;
-use crate::tls::session::Taken;
+use crate::tls::session::ReadStatus;
 use crate::tls::{Connector, Session};
 
 /// Buffer size for reading TLS records.
@@ -23,8 +23,8 @@ const READ_LEN: usize = 32 << 10;
 pub(super) struct Stream {
     socket: Arc<TcpStream>,
     tls: Option<Arc<Mutex<Session>>>,
-    /// Decrypted bytes. The caller has already consumed `opened[..read]`.
-    opened: Vec<u8>,
+    /// Decrypted bytes. The caller has already consumed `plaintext[..read]`.
+    plaintext: Vec<u8>,
     read: usize,
 }
 
@@ -36,15 +36,15 @@ impl Stream {
         socket.set_nodelay(true)?;
         socket.set_write_timeout(Some(wait))?;
         socket.set_read_timeout(Some(wait))?;
-        let mut stream = Self { socket: Arc::new(socket), tls: None, opened: Vec::new(), read: 0 };
+        let mut stream = Self { socket: Arc::new(socket), tls: None, plaintext: Vec::new(), read: 0 };
         if let Some(connector) = tls {
             let session = Session::connect(connector, &host.host).map_err(invalid_data)?;
-            stream.shake_hands(session)?;
+            stream.run_handshake(session)?;
         }
         Ok(stream)
     }
 
-    fn shake_hands(&mut self, mut session: Session) -> io::Result<()> {
+    fn run_handshake(&mut self, mut session: Session) -> io::Result<()> {
         let mut records = Vec::new();
         let mut received = vec![0; READ_LEN];
         loop {
@@ -62,7 +62,7 @@ impl Stream {
                     "the server ended the TLS handshake: it may expect no TLS on this port",
                 ));
             }
-            if let Err(problem) = session.take(&received[..len], &mut self.opened) {
+            if let Err(problem) = session.decrypt(&received[..len], &mut self.plaintext) {
                 self.send_alert(&mut session);
                 return Err(invalid_data(problem));
             }
@@ -78,7 +78,7 @@ impl Stream {
 
     /// Returns a second handle to this connection, so that another thread can write while this thread reads.
     pub(super) fn writing_half(&self) -> Self {
-        Self { socket: Arc::clone(&self.socket), tls: self.tls.clone(), opened: Vec::new(), read: 0 }
+        Self { socket: Arc::clone(&self.socket), tls: self.tls.clone(), plaintext: Vec::new(), read: 0 }
     }
 
     /// The underlying socket, for setting options and for shutdown.
@@ -90,8 +90,8 @@ impl Stream {
 impl Read for Stream {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = self.tls.clone() else { return self.socket.as_ref().read(out) };
-        while self.read == self.opened.len() {
-            self.opened.clear();
+        while self.read == self.plaintext.len() {
+            self.plaintext.clear();
             self.read = 0;
             let mut received = [0; READ_LEN];
             let len = self.socket.as_ref().read(&mut received)?;
@@ -99,17 +99,17 @@ impl Read for Stream {
                 return Ok(0);
             }
             let mut session = lock(&tls);
-            match session.take(&received[..len], &mut self.opened) {
-                Ok(Taken::Ended) if self.opened.is_empty() => return Ok(0),
-                Ok(Taken::Open | Taken::Ended) => {}
+            match session.decrypt(&received[..len], &mut self.plaintext) {
+                Ok(ReadStatus::Ended) if self.plaintext.is_empty() => return Ok(0),
+                Ok(ReadStatus::Open | ReadStatus::Ended) => {}
                 Err(problem) => {
                     self.send_alert(&mut session);
                     return Err(invalid_data(problem));
                 }
             }
         }
-        let len = out.len().min(self.opened.len() - self.read);
-        out[..len].copy_from_slice(&self.opened[self.read..self.read + len]);
+        let len = out.len().min(self.plaintext.len() - self.read);
+        out[..len].copy_from_slice(&self.plaintext[self.read..self.read + len]);
         self.read += len;
         Ok(len)
     }
@@ -121,7 +121,7 @@ impl Write for Stream {
         let mut records = Vec::new();
         {
             let mut session = lock(tls);
-            session.seal(bytes);
+            session.encrypt(bytes);
             session.unsent(&mut records);
         }
         self.socket.as_ref().write_all(&records)?;

@@ -30,7 +30,7 @@ const PRIVATE_EXPEDITED: u32 = 1 << 3;
 /// # Errors
 /// If a container or an old kernel forbids seccomp filters. The barrier then stays active, which costs time but is
 /// otherwise harmless.
-pub(super) fn spare_others() -> io::Result<()> {
+pub(super) fn disable_membarrier() -> io::Result<()> {
     // The seccomp filter skips the `membarrier` call. An errno of 0 makes the call report success anyway.
     seccomp::install(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), libc::SECCOMP_RET_ERRNO)
 }
@@ -55,7 +55,7 @@ mod tests {
         assert_ne!(known & i64::from(PRIVATE_EXPEDITED), 0);
         thread::spawn(move || {
             assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Err(libc::EINVAL));
-            spare_others().expect("a filter is allowed");
+            disable_membarrier().expect("a filter is allowed");
             assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Ok(0));
             assert_eq!(membarrier(0, 0), Ok(known), "other commands reach the kernel");
             assert_eq!(membarrier(1 << 1, wrong_flags), Err(libc::EINVAL));

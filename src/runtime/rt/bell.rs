@@ -33,11 +33,11 @@ pub(crate) const SLOTS_MAX: u32 = u64::BITS;
 pub(crate) struct Bell {
     bits: AtomicU64,
     armed: AtomicBool,
-    button: Button,
+    wake_fd: WakeFd,
 }
 
 /// The file descriptor that wakes the bell's owner when that thread sleeps.
-enum Button {
+enum WakeFd {
     /// One end of a socket pair. The executor reads the other end like any socket.
     Socket(Socket),
     /// An eventfd, polled by the thread that owns a data folder.
@@ -47,19 +47,19 @@ enum Button {
 impl Bell {
     /// Creates a bell for an executor. Also returns the socket that the executor reads.
     pub(crate) fn for_executor() -> io::Result<(Arc<Self>, Socket)> {
-        let (button, ear) = Socket::pair(Domain::UNIX, Type::STREAM, None)?;
-        button.set_nonblocking(true)?;
-        Ok((Arc::new(Self::new(Button::Socket(button))), ear))
+        let (wake_fd, wake_socket) = Socket::pair(Domain::UNIX, Type::STREAM, None)?;
+        wake_fd.set_nonblocking(true)?;
+        Ok((Arc::new(Self::new(WakeFd::Socket(wake_fd))), wake_socket))
     }
 
     /// Creates a bell for a thread that owns a data folder.
     pub(crate) fn for_ring() -> io::Result<Arc<Self>> {
-        let button = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        Ok(Arc::new(Self::new(Button::Event(button))))
+        let wake_fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        Ok(Arc::new(Self::new(WakeFd::Event(wake_fd))))
     }
 
-    fn new(button: Button) -> Self {
-        Self { bits: AtomicU64::new(0), armed: AtomicBool::new(false), button }
+    fn new(wake_fd: WakeFd) -> Self {
+        Self { bits: AtomicU64::new(0), armed: AtomicBool::new(false), wake_fd }
     }
 
     /// Sets the bit for `slot`, and wakes the bell's owner if it is sleeping.
@@ -67,7 +67,7 @@ impl Bell {
         assert!(slot < SLOTS_MAX, "slot {slot} of a bell");
         self.bits.fetch_or(1 << slot, Ordering::SeqCst);
         if self.armed.load(Ordering::SeqCst) && self.armed.swap(false, Ordering::SeqCst) {
-            self.press();
+            self.write_wake_fd();
         }
     }
 
@@ -100,14 +100,14 @@ impl Bell {
 
     /// The eventfd that the owner polls. Panics for an executor's bell, which uses a socket pair.
     pub(crate) fn event_fd(&self) -> BorrowedFd<'_> {
-        match &self.button {
-            Button::Event(fd) => fd.as_fd(),
-            Button::Socket(_) => panic!("an executor's bell has no eventfd"),
+        match &self.wake_fd {
+            WakeFd::Event(fd) => fd.as_fd(),
+            WakeFd::Socket(_) => panic!("an executor's bell has no eventfd"),
         }
     }
 
     /// Resets the eventfd. Only the owner calls this.
-    pub(crate) fn silence(&self) {
+    pub(crate) fn reset_event_fd(&self) {
         // A failure is harmless: EAGAIN means that the eventfd was already reset.
         let _ = rustix::io::read(self.event_fd(), &mut [0; 8]);
     }
@@ -115,12 +115,12 @@ impl Bell {
     /// Writes to the wake-up descriptor. A write can fail for only two reasons, and both are harmless. If the buffer is
     /// full, the descriptor is already readable and will wake the owner. If the owner has exited, there is no thread to
     /// wake.
-    fn press(&self) {
-        match &self.button {
-            Button::Socket(socket) => {
+    fn write_wake_fd(&self) {
+        match &self.wake_fd {
+            WakeFd::Socket(socket) => {
                 let _ = socket.send_with_flags(&[1], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT);
             }
-            Button::Event(fd) => {
+            WakeFd::Event(fd) => {
                 // An eventfd expects a 64-bit integer in native byte order.
                 let _ = rustix::io::write(fd, bytemuck::bytes_of(&1_u64));
             }
@@ -136,18 +136,18 @@ mod tests {
 
     #[test]
     fn a_wake_before_arming_prevents_sleep_and_a_later_wake_rings_the_bell() {
-        let (bell, ear) = Bell::for_executor().expect("a socket pair");
-        ear.set_nonblocking(true).expect("non-blocking");
+        let (bell, wake_socket) = Bell::for_executor().expect("a socket pair");
+        wake_socket.set_nonblocking(true).expect("non-blocking");
         bell.wake(3);
         assert!(!bell.arm(), "a wake is pending");
         assert_eq!(bell.take(), 1 << 3);
         let mut bytes = [std::mem::MaybeUninit::uninit(); 8];
-        assert!(ear.recv(&mut bytes).is_err(), "an owner that is awake is not rung");
+        assert!(wake_socket.recv(&mut bytes).is_err(), "an owner that is awake is not rung");
 
         assert!(bell.arm());
         bell.wake(0);
         bell.wake(63);
-        assert_eq!(ear.recv(&mut bytes).expect("rung"), 1, "rung once for two wakes");
+        assert_eq!(wake_socket.recv(&mut bytes).expect("rung"), 1, "rung once for two wakes");
         assert_eq!(bell.take(), 1 | 1 << 63);
         assert_eq!(bell.take(), 0);
     }
@@ -159,7 +159,7 @@ mod tests {
         bell.wake(0);
         let mut awaited = [PollFd::from_borrowed_fd(bell.event_fd(), PollFlags::IN)];
         assert_eq!(poll(&mut awaited, Some(&Timespec::default())), Ok(1));
-        bell.silence();
+        bell.reset_event_fd();
         assert_eq!(poll(&mut awaited, Some(&Timespec::default())), Ok(0));
     }
 }

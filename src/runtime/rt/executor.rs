@@ -71,9 +71,9 @@ pub struct Options {
     /// The size of glommio's I/O buffers in bytes. glommio uses three times this amount of locked memory. Sockets do
     /// not use these buffers, so the default is the minimum.
     pub io_memory: usize,
-    /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::take_short_turns`]).
+    /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::request_time_slice`]).
     /// On a contended core, a thread with a shorter slice runs sooner after a wake-up.
-    pub turn: Duration,
+    pub time_slice: Duration,
     /// A callback that runs if the executor's thread panics.
     pub alarm: Option<Alarm>,
     /// Whether the executor is reused. If set, [`JoinHandle::join`] leaves the executor and its thread idle in a pool.
@@ -144,7 +144,7 @@ impl Default for Options {
             io_memory: 64 * 1024,
             alarm: None,
             is_pooled: false,
-            turn: Duration::from_micros(300),
+            time_slice: Duration::from_micros(300),
         }
     }
 }
@@ -196,15 +196,15 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let Options { io, spin, preempt, tick, ring_depth, io_memory, turn, alarm, is_pooled } = options;
-    let ((bell, ear), (worker, jobs)) = io.start(|backend| {
+    let Options { io, spin, preempt, tick, ring_depth, io_memory, time_slice, alarm, is_pooled } = options;
+    let ((bell, wake_socket), (worker, jobs)) = io.start(|backend| {
         let name = name.to_owned();
-        let settings = Settings { backend, name, core, spin, preempt, tick, ring_depth, io_memory, turn };
+        let settings = Settings { backend, name, core, spin, preempt, tick, ring_depth, io_memory, time_slice };
         let bell = Bell::for_executor()?;
         let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
         Ok((bell, idle.map_or_else(|| Worker::start(settings), Ok)?))
     })?;
-    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, ear, make))) };
+    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, wake_socket, make))) };
     // Ignore a failed send. If the executor's thread has panicked, `join` reports the panic.
     let _ = jobs.send(job);
     Ok(JoinHandle { worker, jobs: is_pooled.then_some(jobs) })
@@ -221,7 +221,7 @@ struct Settings {
     tick: Duration,
     ring_depth: usize,
     io_memory: usize,
-    turn: Duration,
+    time_slice: Duration,
 }
 
 /// The job that one call to [`spawn`] sends to a worker thread.
@@ -286,13 +286,13 @@ fn work(
     // The guard and the channels must stay outside the `async` block below, so that they are dropped after a panic. If
     // any task panics, that block is leaked, and the values in it are never dropped.
     let guard = PanicGuard::default();
-    IS_ON_TRIAL.set(settings.backend == Backend::Uring);
+    IS_PROBING.set(settings.backend == Backend::Uring);
     let is_pinned = settings.core.is_some_and(limits::pin);
-    limits::take_short_turns(settings.turn);
+    limits::request_time_slice(settings.time_slice);
     let serve = async {
         sleep(Duration::from_millis(1)).await;
-        let tick = (settings.backend == Backend::Uring).then(|| spawn_raw(keep_ticking(settings.tick)));
-        IS_ON_TRIAL.set(false);
+        let tick = (settings.backend == Backend::Uring).then(|| spawn_raw(tick_loop(settings.tick)));
+        IS_PROBING.set(false);
         let _ = started.send(Ok(()));
         // `recv` blocks the thread. That is harmless, because no task has work to do between two jobs.
         while let Ok(job) = jobs.recv() {
@@ -317,16 +317,16 @@ fn work(
 
 /// Whether this thread is starting glommio, which reports some failures with a panic. [`spawn`] handles such a panic
 /// like an error, so a panic hook must ignore it.
-pub fn is_on_trial() -> bool {
-    IS_ON_TRIAL.get()
+pub fn is_probing() -> bool {
+    IS_PROBING.get()
 }
 
 /// Runs the future that `make` returns, then drops all tasks that remain on the executor.
-async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: impl FnOnce() -> F) {
-    let hear = spawn_raw(answer_bell(Local::install(bell), RawStream::new(ear.into())));
+async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, wake_socket: Socket, make: impl FnOnce() -> F) {
+    let dispatcher = spawn_raw(dispatch_wakeups(Local::install(bell), RawStream::new(wake_socket.into())));
     make().await;
     drop_all_tasks().await;
-    hear.cancel().await;
+    dispatcher.cancel().await;
     // Sleep briefly, so that glommio cancels the I/O of the dropped tasks before the rings go idle or are destroyed.
     sleep(Duration::from_millis(1)).await;
     Local::uninstall();
@@ -334,7 +334,7 @@ async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: imp
 
 fn build_glommio(settings: &Settings, is_pinned: bool) -> io::Result<glommio::LocalExecutor> {
     // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
-    if let Err(error) = barrier::spare_others() {
+    if let Err(error) = barrier::disable_membarrier() {
         tracing::debug!(
             target: "server",
             executor = %settings.name, %error, "cannot install the seccomp filter that disables membarrier, latency may be higher"
@@ -398,9 +398,9 @@ pub async fn sleep(duration: Duration) {
 /// it.
 pub async fn yield_now() {
     let local = Local::current();
-    let turn = local.turn.get();
+    let before = local.yield_count.get();
     poll_fn(|cx| {
-        if local.turn.get() != turn {
+        if local.yield_count.get() != before {
             return Poll::Ready(());
         }
         add_waker(&mut local.yielding.borrow_mut(), cx.waker());
@@ -414,22 +414,22 @@ pub async fn yield_now() {
 /// stay ready forever, for example if two of its futures keep waking each other. This type therefore adds up the task's
 /// run time since the last poll, and yields at a limit.
 #[derive(Debug, Default)]
-pub struct Shift {
+pub struct RunBudget {
     worked: Duration,
-    /// The value of the poll counter [`Local::looks`] when `worked` was last reset. If the counter has changed since
+    /// The value of the poll counter [`Local::polls`] when `worked` was last reset. If the counter has changed since
     /// then, glommio has polled its io_urings, and `worked` restarts at zero.
-    looks: u64,
+    polls: u64,
 }
 
-impl Shift {
+impl RunBudget {
     /// A task yields after running this long. A shorter limit costs throughput: with 1 ms, pipelined writes were 7 %
     /// slower.
     const MAX: Duration = Duration::from_millis(8);
 
     /// Adds `duration` to the task's run time, and yields if the total reaches `MAX`. Returns whether the task yielded.
-    pub async fn worked(&mut self, duration: Duration) -> bool {
-        let looks = Local::current().looks.get();
-        if std::mem::replace(&mut self.looks, looks) != looks {
+    pub async fn charge(&mut self, duration: Duration) -> bool {
+        let polls = Local::current().polls.get();
+        if std::mem::replace(&mut self.polls, polls) != polls {
             self.worked = Duration::ZERO;
         }
         self.worked += duration;
@@ -444,7 +444,7 @@ impl Shift {
 
 /// Returns the future's output and whether the future was ever pending. If it was never pending, no other task ran and
 /// no ring was polled in the meantime.
-pub async fn waiting<T>(future: impl Future<Output = T>) -> (T, bool) {
+pub async fn detect_wait<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut has_waited = false;
     let output = poll_fn(|cx| {
@@ -499,30 +499,30 @@ impl Task {
 }
 
 /// The executor's `Bell` uses this slot to wake the tasks that wait for space in a full inbox.
-const ROOM_SLOT: u32 = 0;
+const SPACE_SLOT: u32 = 0;
 /// The executor's `Bell` uses this slot to wake the tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
-const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
+const SLOTS_RESERVED: u64 = 1 << SPACE_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
     /// The state of the executor that runs on this thread. After a panic, glommio's reactor is destroyed before the
     /// thread locals. Dropping the state's glommio handles at that point would abort the process, so `ManuallyDrop`
     /// leaks the state instead.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
-    static IS_ON_TRIAL: Cell<bool> = const { Cell::new(false) };
+    static IS_PROBING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The state of this thread's executor.
 pub(crate) struct Local {
     bell: Arc<Bell>,
     slots: RefCell<Slots>,
-    room: RefCell<Vec<Waker>>,
+    space_waiters: RefCell<Vec<Waker>>,
     yielding: RefCell<Vec<Waker>>,
     /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
-    turn: Cell<u64>,
+    yield_count: Cell<u64>,
     /// Tells a task whether glommio has polled its io_urings. The counter grows each time a pending read of the wake-up
     /// socket (`bell`) completes, which happens only when glommio polls.
-    looks: Cell<u64>,
+    polls: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, Task>>,
     next_task: Cell<u64>,
 }
@@ -539,10 +539,10 @@ impl Local {
         let local = Rc::new(Self {
             bell,
             slots: RefCell::new(Slots { taken: SLOTS_RESERVED, wakers: [const { None }; SLOTS_MAX as usize] }),
-            room: RefCell::default(),
+            space_waiters: RefCell::default(),
             yielding: RefCell::default(),
-            turn: Cell::new(0),
-            looks: Cell::new(0),
+            yield_count: Cell::new(0),
+            polls: Cell::new(0),
             tasks: RefCell::default(),
             next_task: Cell::new(0),
         });
@@ -575,7 +575,7 @@ impl Local {
     ///
     /// # Panics
     /// If all slots are taken. That should not happen, because an executor has only a few inboxes.
-    pub(crate) fn take_slot(&self) -> u32 {
+    pub(crate) fn reserve_slot(&self) -> u32 {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.taken.trailing_ones();
         assert!(slot < SLOTS_MAX, "more than {SLOTS_MAX} inboxes on one executor");
@@ -605,18 +605,18 @@ impl Local {
     }
 
     /// Registers `waker` to be woken when any full inbox has space again.
-    pub(crate) fn wait_for_room(&self, waker: &Waker) {
-        add_waker(&mut self.room.borrow_mut(), waker);
+    pub(crate) fn wait_for_space(&self, waker: &Waker) {
+        add_waker(&mut self.space_waiters.borrow_mut(), waker);
     }
 
     /// Wakes the tasks whose slots were signaled.
-    fn answer(&self) {
+    fn wake_signaled(&self) {
         let mut rung = self.bell.take();
-        if rung & 1 << ROOM_SLOT != 0 {
-            self.room.borrow_mut().drain(..).for_each(Waker::wake);
+        if rung & 1 << SPACE_SLOT != 0 {
+            self.space_waiters.borrow_mut().drain(..).for_each(Waker::wake);
         }
         if rung & 1 << YIELD_SLOT != 0 {
-            self.turn.set(self.turn.get() + 1);
+            self.yield_count.set(self.yield_count.get() + 1);
             self.yielding.borrow_mut().drain(..).for_each(Waker::wake);
         }
         rung &= !SLOTS_RESERVED;
@@ -638,29 +638,29 @@ fn add_waker(wakers: &mut Vec<Waker>, waker: &Waker) {
 }
 
 /// Wakes an executor's tasks that wait for space in an inbox.
-pub(crate) fn ring_for_room(bell: &Bell) {
-    bell.wake(ROOM_SLOT);
+pub(crate) fn signal_space(bell: &Bell) {
+    bell.wake(SPACE_SLOT);
 }
 
-async fn answer_bell(local: Rc<Local>, mut ear: RawStream) {
-    // A read from `ear` never sees end of file. `ear` is one end of a socket pair. The other end belongs to the `Bell`
-    // that other threads use to wake this executor. That `Bell` outlives this task.
-    let mut heard = [0; 64];
+async fn dispatch_wakeups(local: Rc<Local>, mut wake_socket: RawStream) {
+    // A read from `wake_socket` never sees end of file. `wake_socket` is one end of a socket pair. The other end
+    // belongs to the `Bell` that other threads use to wake this executor. That `Bell` outlives this task.
+    let mut signals = [0; 64];
     loop {
-        local.answer();
+        local.wake_signaled();
         if !local.bell.arm() {
             continue;
         }
-        let (read, has_waited) = waiting(poll_fn(|cx| ear.poll_read(cx, &mut heard))).await;
+        let (read, has_waited) = detect_wait(poll_fn(|cx| wake_socket.poll_read(cx, &mut signals))).await;
         if !matches!(read, Ok(1..)) {
             panic!("an executor's bell is broken");
         }
         local.bell.disarm();
-        local.looks.set(local.looks.get() + u64::from(has_waited));
+        local.polls.set(local.polls.get() + u64::from(has_waited));
     }
 }
 
-async fn keep_ticking(period: Duration) {
+async fn tick_loop(period: Duration) {
     loop {
         sleep(period).await;
     }
@@ -764,7 +764,7 @@ mod tests {
     /// its io_uring rings.
     #[test]
     fn futures_that_wake_each_other_do_not_starve_ring_polling() {
-        const ROUNDS_MAX: u32 = 2_000;
+        const ITERATIONS_MAX: u32 = 2_000;
         let handle = spawn("halves", None, Options::default(), || async {
             let is_over = Rc::new(Cell::new(false));
             let timer = is_over.clone();
@@ -774,17 +774,17 @@ mod tests {
             });
             let ((to_other, mut other), (to_one, mut one)) = (inbox::channel(1), inbox::channel(1));
             let asks = async {
-                let (mut shift, mut answers, mut rounds) = (Shift::default(), Vec::new(), 0);
-                while !is_over.get() && rounds < ROUNDS_MAX {
+                let (mut budget, mut answers, mut iterations) = (RunBudget::default(), Vec::new(), 0);
+                while !is_over.get() && iterations < ITERATIONS_MAX {
                     let begun = clock::now();
                     while clock::now().since(begun) < Duration::from_micros(100) {}
                     to_other.send(()).await.expect("the other future is alive");
-                    shift.worked(clock::now().since(begun)).await;
+                    budget.charge(clock::now().since(begun)).await;
                     one.recv_many(&mut answers, 1).await.expect("the other future is alive");
-                    rounds += 1;
+                    iterations += 1;
                 }
                 drop(to_other);
-                assert!(rounds < ROUNDS_MAX, "no ring was polled in {rounds} rounds");
+                assert!(iterations < ITERATIONS_MAX, "no ring was polled in {iterations} rounds");
             };
             let answers = async move {
                 while other.recv_many(&mut Vec::new(), 1).await.is_ok() {
@@ -814,10 +814,10 @@ mod tests {
     }
 
     #[test]
-    fn waiting_reports_whether_the_future_was_pending() {
+    fn detect_wait_reports_whether_the_future_was_pending() {
         spawn("waits", None, Options::default(), || async {
-            assert_eq!(waiting(async { 7 }).await, (7, false));
-            assert_eq!(waiting(yield_now()).await, ((), true));
+            assert_eq!(detect_wait(async { 7 }).await, (7, false));
+            assert_eq!(detect_wait(yield_now()).await, ((), true));
         })
         .expect("starts")
         .join()

@@ -25,7 +25,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::rt::bell::Bell;
-use crate::rt::executor::{Local, ring_for_room};
+use crate::rt::executor::{Local, signal_space};
 
 /// The error for an inbox that is closed and empty. An inbox closes when all senders are dropped, or when a sender
 /// closes it.
@@ -47,7 +47,7 @@ pub enum TrySendError<T> {
 pub struct SendError<T>(pub T);
 
 /// How often a blocked sender checks whether the inbox was closed.
-const CLOSED_LOOK: Duration = Duration::from_millis(50);
+const CLOSED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Creates an inbox that holds up to `capacity` messages.
 pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
@@ -57,8 +57,8 @@ pub fn channel<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
         waiting: AtomicBool::new(false),
         owner: OnceLock::new(),
         senders: AtomicUsize::new(1),
-        room_wanted: AtomicBool::new(false),
-        room: Mutex::default(),
+        space_wanted: AtomicBool::new(false),
+        space_waiters: Mutex::default(),
         closed: AtomicBool::new(false),
     });
     (
@@ -77,8 +77,8 @@ struct Shared {
     senders: AtomicUsize,
     /// Whether a sending task is waiting for space. The task sets this flag before its last attempt to send. So either
     /// that attempt finds space, or the receiver sees the flag when it frees space.
-    room_wanted: AtomicBool,
-    room: Mutex<Vec<Arc<Bell>>>,
+    space_wanted: AtomicBool,
+    space_waiters: Mutex<Vec<Arc<Bell>>>,
     /// Whether the inbox has stopped accepting messages.
     closed: AtomicBool,
 }
@@ -105,16 +105,16 @@ impl Shared {
     }
 
     fn wake_senders(&self) {
-        if self.room_wanted.load(Ordering::SeqCst) && self.room_wanted.swap(false, Ordering::SeqCst) {
-            for bell in self.room().drain(..) {
-                ring_for_room(&bell);
+        if self.space_wanted.load(Ordering::SeqCst) && self.space_wanted.swap(false, Ordering::SeqCst) {
+            for bell in self.space_waiters().drain(..) {
+                signal_space(&bell);
             }
         }
     }
 
     /// Locks the list of executors whose tasks wait for space. No code panics while it holds this lock.
-    fn room(&self) -> MutexGuard<'_, Vec<Arc<Bell>>> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    fn space_waiters(&self) -> MutexGuard<'_, Vec<Arc<Bell>>> {
+        self.space_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -156,7 +156,7 @@ impl<T: Send> Sender<T> {
                     Err(TrySendError::Full(unsent)) => message = Some(unsent),
                 }
                 if !last_try {
-                    self.want_room(cx);
+                    self.request_space(cx);
                     // Wake the receiver, so that it frees space. It may be asleep if `send_without_waking` filled the
                     // inbox.
                     self.wake();
@@ -192,7 +192,7 @@ impl<T: Send> Sender<T> {
         debug_assert!(Local::try_current().is_none(), "a blocking send on an executor");
         let mut message = message;
         while !self.shared.closed.load(Ordering::SeqCst) {
-            match self.queue().send_timeout(message, CLOSED_LOOK) {
+            match self.queue().send_timeout(message, CLOSED_CHECK_INTERVAL) {
                 Ok(()) => {
                     self.shared.wake_receiver();
                     return Ok(());
@@ -227,14 +227,14 @@ impl<T: Send> Sender<T> {
         self.queue().is_empty()
     }
 
-    fn want_room(&self, cx: &Context<'_>) {
+    fn request_space(&self, cx: &Context<'_>) {
         let local = Local::current();
-        local.wait_for_room(cx.waker());
-        let mut room = self.shared.room();
-        if !room.iter().any(|bell| Arc::ptr_eq(bell, local.bell())) {
-            room.push(Arc::clone(local.bell()));
+        local.wait_for_space(cx.waker());
+        let mut space_waiters = self.shared.space_waiters();
+        if !space_waiters.iter().any(|bell| Arc::ptr_eq(bell, local.bell())) {
+            space_waiters.push(Arc::clone(local.bell()));
         }
-        self.shared.room_wanted.store(true, Ordering::SeqCst);
+        self.shared.space_wanted.store(true, Ordering::SeqCst);
     }
 }
 
@@ -411,7 +411,7 @@ impl<T: Send> Receiver<T> {
     fn wait_on_executor(&mut self, cx: &Context<'_>) {
         let local = Local::current();
         let slot = *self.slot.get_or_insert_with(|| {
-            let slot = local.take_slot();
+            let slot = local.reserve_slot();
             let owner = Owner::Slot { bell: Arc::clone(local.bell()), slot };
             assert!(self.shared.owner.set(owner).is_ok(), "an inbox is waited on by a second owner");
             slot
@@ -457,7 +457,7 @@ pub struct Doorbell(pub(crate) Arc<Bell>);
 
 impl Doorbell {
     /// Wakes the receiving thread without sending a message.
-    pub fn ring(&self) {
+    pub fn wake(&self) {
         self.0.wake(DOORBELL_SLOT);
     }
 }
@@ -484,8 +484,8 @@ mod tests {
             while !sender.shared.waiting.load(Ordering::SeqCst) {
                 yield_now().await;
             }
-            sender.send_without_waking(1).await.expect("room");
-            sender.send_without_waking(2).await.expect("room");
+            sender.send_without_waking(1).await.expect("space");
+            sender.send_without_waking(2).await.expect("space");
             sender.send(3).await.expect("eventually accepted");
             sender.send_without_waking(4).await.expect("taken");
         })
@@ -521,20 +521,20 @@ mod tests {
 
     #[test]
     fn tasks_of_one_executor_wake_each_other_without_the_bell() {
-        const ROUNDS: u64 = 20_000;
+        const ITERATIONS: u64 = 20_000;
         let handle = spawn("alone", None, Options::default(), || async {
             let (ask, mut asked) = channel::<u64>(1);
             let (answer, mut answered) = channel(1);
             spawn_local(async move {
                 let mut batch = Vec::new();
                 while asked.recv_many(&mut batch, 8).await.is_ok() {
-                    for question in batch.drain(..) {
-                        answer.send(question + 1).await.expect("the requester is alive");
+                    for request in batch.drain(..) {
+                        answer.send(request + 1).await.expect("the requester is alive");
                     }
                 }
             });
             let mut batch = Vec::new();
-            for number in 0..ROUNDS {
+            for number in 0..ITERATIONS {
                 ask.send(number).await.expect("the responder is alive");
                 assert_eq!(answered.recv_many(&mut batch, 8).await, Ok(1));
                 assert_eq!(batch.pop(), Some(number + 1));
@@ -592,7 +592,7 @@ mod tests {
     #[test]
     fn a_closed_inbox_ends_both_sides() {
         let (sender, receiver) = channel(1);
-        sender.try_send(0).expect("room for one");
+        sender.try_send(0).expect("space for one");
         let (task, thread) = (sender.clone(), sender.clone());
         let waits = spawn("waits", None, Options::default(), move || async move {
             assert_eq!(task.send(1).await, Err(SendError(1)));
@@ -625,7 +625,7 @@ mod tests {
     #[test]
     fn a_dropped_receiver_frees_waiting_senders() {
         let (sender, receiver) = channel(1);
-        sender.try_send(0).expect("room for one");
+        sender.try_send(0).expect("space for one");
         spawn("waits", None, Options::default(), move || async move {
             spawn_local(async move {
                 yield_now().await;
@@ -642,14 +642,14 @@ mod tests {
     fn a_doorbell_rings_for_messages_sent_before_and_after_it_is_attached() {
         let bell = Bell::for_ring().expect("an eventfd");
         let (sender, mut receiver) = channel(10);
-        sender.try_send(1).expect("room");
+        sender.try_send(1).expect("space");
         receiver.attach_doorbell(&Doorbell(Arc::clone(&bell)));
         assert!(!bell.arm(), "rung for the first");
         bell.take();
         let mut batch = Vec::new();
         assert_eq!(receiver.try_recv_many(&mut batch, 10), Ok(1));
         assert!(bell.arm());
-        sender.try_send(2).expect("room");
+        sender.try_send(2).expect("space");
         assert_ne!(bell.take(), 0, "rung for the second");
     }
 }

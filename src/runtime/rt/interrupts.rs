@@ -24,16 +24,16 @@ const DEPTH_MAX: usize = 4;
 pub fn core_of_disk(folder: &Path) -> Option<usize> {
     let there = folder.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists())?;
     let there = if there.as_os_str().is_empty() { Path::new(".") } else { there };
-    Places { sys: Path::new("/sys"), proc: Path::new("/proc") }.core_of_device(fs::metadata(there).ok()?.dev())
+    Mounts { sys: Path::new("/sys"), proc: Path::new("/proc") }.core_of_device(fs::metadata(there).ok()?.dev())
 }
 
 /// The mount points of sysfs and procfs.
-struct Places<'a> {
+struct Mounts<'a> {
     sys: &'a Path,
     proc: &'a Path,
 }
 
-impl Places<'_> {
+impl Mounts<'_> {
     fn core_of_device(&self, device: u64) -> Option<usize> {
         let number = format!("{}:{}", libc::major(device), libc::minor(device));
         let disk = with_queues(self.sys.join("dev/block").join(number).canonicalize().ok()?)?;
@@ -125,7 +125,7 @@ NMI:          0          0  Non-maskable interrupts
 
     fn core(root: &tempfile::TempDir, device: (u32, u32)) -> Option<usize> {
         let (sys, proc) = (root.path().join("sys"), root.path().join("proc"));
-        Places { sys: &sys, proc: &proc }.core_of_device(libc::makedev(device.0, device.1))
+        Mounts { sys: &sys, proc: &proc }.core_of_device(libc::makedev(device.0, device.1))
     }
 
     #[test]

@@ -92,7 +92,7 @@ pub fn spawn_thread<T: Send + 'static>(
 /// reset to the default. The CPU affinity is replaced by that of the main thread, which is never pinned and so may use
 /// all cores. If the affinity cannot be changed, the thread keeps the inherited cores, which only costs performance.
 fn forget_inherited() {
-    set_turn(0);
+    set_time_slice(0);
     if seccomp::check(Feature::Pinning).is_err() {
         return;
     }
@@ -108,18 +108,18 @@ pub fn lower_priority() {
     }
 }
 
-/// The shortest time slice that the kernel grants (see [`take_short_turns`]).
-pub const TURN_MIN: Duration = Duration::from_micros(100);
+/// The shortest time slice that the kernel grants (see [`request_time_slice`]).
+pub const TIME_SLICE_MIN: Duration = Duration::from_micros(100);
 
 /// Requests a short time slice for this thread (`sched_runtime`; ignored before Linux 6.12). When woken, the thread
 /// preempts threads with longer slices. Its share of the core stays the same. Use it for latency-critical threads that
 /// run for microseconds at a time.
-pub fn take_short_turns(turn: Duration) {
-    set_turn(turn.max(TURN_MIN).as_nanos() as u64);
+pub fn request_time_slice(time_slice: Duration) {
+    set_time_slice(time_slice.max(TIME_SLICE_MIN).as_nanos() as u64);
 }
 
 /// Sets the time slice in nanoseconds; 0 restores the kernel's default.
-fn set_turn(nanos: u64) {
+fn set_time_slice(nanos: u64) {
     if seccomp::check(Feature::TimeSlice).is_err() {
         return;
     }
@@ -180,12 +180,12 @@ mod tests {
         };
         thread::spawn(move || {
             let (policy, nice, before) = of_this_thread();
-            take_short_turns(TURN_MIN);
+            request_time_slice(TIME_SLICE_MIN);
             let (policy_after, nice_after, slice) = of_this_thread();
             assert_eq!((policy_after, nice_after), (policy, nice));
             // `before` is 0 if the kernel does not report time slices. Otherwise the new slice must be the requested
             // one.
-            assert!(before == 0 || slice == TURN_MIN.as_nanos() as u64, "{before} became {slice}");
+            assert!(before == 0 || slice == TIME_SLICE_MIN.as_nanos() as u64, "{before} became {slice}");
         })
         .join()
         .expect("no panic");

@@ -75,7 +75,7 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the log file to the first backup, `.1`. To make room, each older backup first moves up by one: `.1`
+    /// Renames the log file to the first backup, `.1`. To make space, each older backup first moves up by one: `.1`
     /// becomes `.2`, and so on. If all numbers are in use, this overwrites the oldest backup.
     ///
     /// Only the backups below the first unused number move. For example, if `.1` and `.3` exist, `.1` becomes `.2`, and

@@ -26,13 +26,13 @@ pub struct Usage {
     /// Bytes in use.
     pub used: u64,
     /// Bytes that may be used.
-    pub most: u64,
+    pub limit: u64,
 }
 
 impl Usage {
     /// The number of bytes that can still be used before the limit is reached.
     pub fn left(&self) -> u64 {
-        self.most.saturating_sub(self.used)
+        self.limit.saturating_sub(self.used)
     }
 }
 
@@ -94,9 +94,9 @@ impl Memory {
         };
         let files: u64 = self.folders.iter().map(|folder| allocated_bytes(folder)).sum();
         [
-            Usage { used: own + files, most: self.resident_max() },
-            Usage { used: all, most: self.address_space },
-            Usage { used: data, most: self.data },
+            Usage { used: own + files, limit: self.resident_max() },
+            Usage { used: all, limit: self.address_space },
+            Usage { used: data, limit: self.data },
         ]
     }
 
@@ -120,7 +120,7 @@ impl Memory {
     }
 
     /// The lowest memory limit of the process, in bytes.
-    pub fn most(&self) -> u64 {
+    pub fn limit(&self) -> u64 {
         self.resident_max().min(self.address_space).min(self.data)
     }
 }
@@ -205,6 +205,6 @@ mod tests {
     fn this_process_uses_less_memory_than_its_limit() {
         let memory = Memory::find();
         let usage = memory.usage();
-        assert!(usage.used > 0 && usage.left() > 0 && usage.most >= memory.most(), "{usage:?}");
+        assert!(usage.used > 0 && usage.left() > 0 && usage.limit >= memory.limit(), "{usage:?}");
     }
 }

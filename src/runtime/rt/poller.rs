@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn the_poller_reports_connect_data_and_close() {
@@ -168,19 +168,19 @@ mod tests {
         let mut stream = connect(listener.local_addr().expect("known")).expect("begun");
         poller.add(&stream, 7).expect("watched");
         let (mut other, _) = listener.accept().expect("accepted");
-        assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
+        assert_eq!(poller.wait(TIMEOUT).expect("waits"), 1);
         assert_eq!(poller.ready(0), Ready { token: 7, readable: false, writable: true, ended: false });
         assert!(stream.take_error().expect("asked").is_none());
 
         assert_eq!(poller.wait(Duration::from_nanos(1)).expect("waits"), 0, "readiness is reported only once");
         other.write_all(b"hello").expect("written");
-        assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
+        assert_eq!(poller.wait(TIMEOUT).expect("waits"), 1);
         assert!(poller.ready(0).readable && !poller.ready(0).ended);
         let mut bytes = [0; 10];
         assert_eq!(stream.read(&mut bytes).expect("read"), 5);
 
         drop(other);
-        assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
+        assert_eq!(poller.wait(TIMEOUT).expect("waits"), 1);
         assert!(poller.ready(0).ended);
         assert_eq!(stream.read(&mut bytes).expect("read"), 0);
         drop(stream);
@@ -196,7 +196,7 @@ mod tests {
             Ok(stream) => {
                 let mut poller = Poller::new().expect("an epoll");
                 poller.add(&stream, 0).expect("watched");
-                assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
+                assert_eq!(poller.wait(TIMEOUT).expect("waits"), 1);
                 stream.take_error().expect("asked").expect("the connection failed")
             }
         };

@@ -38,7 +38,7 @@ pub fn cpu_time() -> Duration {
 /// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
 /// load. The call takes about a millisecond and may block other threads' allocations, so call this function only when
 /// idle.
-pub fn give_back_memory() {
+pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointers and does its own locking.
     unsafe {
@@ -95,7 +95,7 @@ pub(super) fn disk_space_of(file: &fs::File) -> io::Result<(u64, u64)> {
 /// The resident memory of this process and its memory limit, both in bytes.
 pub fn memory() -> (u64, u64) {
     let memory = Memory::find();
-    (memory::resident().unwrap_or_else(|| memory.resident_usage().used), memory.most())
+    (memory::resident().unwrap_or_else(|| memory.resident_usage().used), memory.limit())
 }
 
 /// Name of the machine.
@@ -162,8 +162,8 @@ mod tests {
         assert!(cpu_time() > used);
         assert_ne!(random_bytes::<32>(), random_bytes::<32>());
         assert!(open_files().is_some_and(|files| files >= 3));
-        let (resident, most) = memory();
-        assert!(resident > 0 && resident < most);
+        let (resident, limit) = memory();
+        assert!(resident > 0 && resident < limit);
         assert!(host_name().is_some_and(|name| !name.is_empty()));
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join("a"), [0; 100]).expect("written");

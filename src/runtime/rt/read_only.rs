@@ -22,7 +22,7 @@ impl ReadOnlyFolder {
     }
 
     /// Like `new`, but a missing folder is treated as empty.
-    pub fn perhaps(folder: &Path) -> Self {
+    pub fn optional(folder: &Path) -> Self {
         Self { may_be_missing: true, ..Self::new(folder) }
     }
 

@@ -30,7 +30,7 @@ pub const LOOKUPS_MAX: usize = 64;
 
 /// How long a caller waits for a lookup before it takes the last good answer. A slower lookup still ends, and its
 /// answer serves the next caller.
-const PATIENCE: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Maximum number of names whose last good answer is kept. Peers can make this server look up any name, so the oldest
 /// answer is dropped at this limit. It is well above the number of names in two configurations.
@@ -71,7 +71,7 @@ impl Resolver {
     pub fn new() -> Rc<Self> {
         let (answers, inbox) = inbox::channel(LOOKUPS_MAX);
         let resolver = Rc::new(Self { lookups: RefCell::default(), answers });
-        spawn_local(hear(Rc::downgrade(&resolver), inbox));
+        spawn_local(deliver_results(Rc::downgrade(&resolver), inbox));
         resolver
     }
 
@@ -85,7 +85,7 @@ impl Resolver {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let Some(known) = last_good(host, port) else { return self.ask(host, port).await };
-        Ok(timeout(PATIENCE, self.ask(host, port)).await.and_then(Result::ok).unwrap_or(known))
+        Ok(timeout(LOOKUP_TIMEOUT, self.ask(host, port)).await.and_then(Result::ok).unwrap_or(known))
     }
 
     /// Waits for the answer of the name service.
@@ -127,7 +127,7 @@ impl Resolver {
 }
 
 /// Delivers the threads' results to the waiting tasks.
-async fn hear(resolver: std::rc::Weak<Resolver>, mut inbox: Receiver<(String, Answer)>) {
+async fn deliver_results(resolver: std::rc::Weak<Resolver>, mut inbox: Receiver<(String, Answer)>) {
     let mut answers = Vec::new();
     while inbox.recv_many(&mut answers, LOOKUPS_MAX).await.is_ok() {
         let Some(resolver) = resolver.upgrade() else { return };

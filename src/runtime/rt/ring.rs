@@ -61,7 +61,7 @@
 //! Startup fails if a file is in the wrong folder, because the server would otherwise overlook the file and lose the
 //! data in it.
 //!
-//! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `under_way`
+//! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `in_flight`
 //! until its write completes. When the ring is dropped, it waits for all pending writes.
 
 mod call;
@@ -108,7 +108,7 @@ pub struct Ring {
     spin: Duration,
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
-    under_way: [Option<UnderWay>; UNDER_WAY_MAX],
+    in_flight: [Option<InFlight>; UNDER_WAY_MAX],
     /// The completed writes that still need a sync. Each element holds the write's file and the index of its
     /// `Completion` in the `done` list of `collect`. The sync's duration and any error are added to that `Completion`
     /// later.
@@ -128,13 +128,13 @@ struct OpenFile {
 }
 
 /// An operation that was submitted to the kernel.
-struct UnderWay {
+struct InFlight {
     token: u64,
-    what: What,
+    subject: Subject,
     since: Instant,
 }
 
-enum What {
+enum Subject {
     File(FileId, Kind),
     Remove {
         name: String,
@@ -190,7 +190,7 @@ impl Ring {
             spin: options.spin,
             files: BTreeMap::new(),
             next_file: 0,
-            under_way: [const { None }; UNDER_WAY_MAX],
+            in_flight: [const { None }; UNDER_WAY_MAX],
             unsynced: Vec::new(),
             finished: Vec::new(),
             bell,
@@ -265,7 +265,7 @@ impl Ring {
             let of = &mut self.folders[folder];
             match result {
                 Ok(None) => return Ok(()),
-                Ok(Some(at)) => return Err(OpenError::Rotten { folder: of.path.clone(), at }),
+                Ok(Some(at)) => return Err(OpenError::SelfTestFailed { folder: of.path.clone(), at }),
                 // A full disk must not keep the server from serving reads. There is no space for the probe file, so
                 // test O_DIRECT by opening the existing lock file.
                 Err(DiskError::Full { .. }) => {
@@ -400,14 +400,14 @@ impl Ring {
     }
 
     fn complete(&mut self, data: u64, result: i32, done: &mut Vec<Completion>) {
-        let slot = usize::try_from(data).ok().and_then(|slot| self.under_way.get_mut(slot));
-        let Some(UnderWay { token, what, since }) = slot.and_then(Option::take) else {
+        let slot = usize::try_from(data).ok().and_then(|slot| self.in_flight.get_mut(slot));
+        let Some(InFlight { token, subject, since }) = slot.and_then(Option::take) else {
             panic!("the ring completed operation {data}, which is not under way");
         };
-        let (file, kind) = match what {
-            What::File(file, kind) => (file, kind),
-            What::Remove { name, .. } => return self.complete_remove(token, &name, result, done),
-            What::SyncNames(folder) => return self.complete_sync_names(token, folder, result, done),
+        let (file, kind) = match subject {
+            Subject::File(file, kind) => (file, kind),
+            Subject::Remove { name, .. } => return self.complete_remove(token, &name, result, done),
+            Subject::SyncNames(folder) => return self.complete_sync_names(token, folder, result, done),
         };
         let OpenFile { file: target, name, .. } = &self.files[&file];
         match kind {
@@ -491,7 +491,7 @@ impl Ring {
     }
 
     fn free_slot(&self) -> usize {
-        let Some(slot) = self.under_way.iter().position(Option::is_none) else {
+        let Some(slot) = self.in_flight.iter().position(Option::is_none) else {
             panic!("more than {UNDER_WAY_MAX} operations under way");
         };
         slot
@@ -515,7 +515,7 @@ impl Ring {
     }
 
     fn is_idle(&self) -> bool {
-        self.under_way.iter().all(Option::is_none)
+        self.in_flight.iter().all(Option::is_none)
     }
 }
 
@@ -594,8 +594,11 @@ impl Disk for Ring {
     }
 
     fn close(&mut self, file: FileId) {
-        let busy =
-            self.under_way.iter().flatten().any(|operation| matches!(operation.what, What::File(of, _) if of == file));
+        let busy = self
+            .in_flight
+            .iter()
+            .flatten()
+            .any(|operation| matches!(operation.subject, Subject::File(of, _) if of == file));
         assert!(!busy, "{} is closed with operations under way", self.file(file).name);
         self.files.remove(&file);
     }
@@ -667,9 +670,9 @@ impl Disk for Ring {
                 (Call::Read { fd, bytes: block.bytes_mut().as_mut_ptr(), len, offset }, Kind::Read { offset, block })
             }
         };
-        self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
+        self.in_flight[slot] = Some(InFlight { token, subject: Subject::File(file, kind), since: Instant::now() });
         // SAFETY: the block and the file stay valid until the operation completes. The block's bytes are on the heap,
-        // so they stay in place when the block moves into `under_way`. Until the completion, no other code touches
+        // so they stay in place when the block moves into `in_flight`. Until the completion, no other code touches
         // these bytes, and `close` refuses to close the file. Dropping the ring also waits for the completion.
         let submitted = unsafe { self.queue.submit(call, slot as u64) };
         submitted.map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
@@ -677,11 +680,11 @@ impl Disk for Ring {
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
         let slot = self.free_slot();
-        let (call, what) = match operation {
+        let (call, subject) = match operation {
             NameOperation::Remove(name) => {
                 let path = self.path_to_change(&name);
                 let path = CString::new(path.as_os_str().as_bytes()).expect("a path that opened files has no NUL");
-                (Call::Unlink(path.as_ptr()), What::Remove { name, _path: path })
+                (Call::Unlink(path.as_ptr()), Subject::Remove { name, _path: path })
             }
             NameOperation::Sync => {
                 let Some(changed) = self.folders.iter().position(|folder| folder.is_changed) else {
@@ -690,12 +693,12 @@ impl Disk for Ring {
                 };
                 let changed_folder = &mut self.folders[changed];
                 changed_folder.is_changed = false;
-                (Call::SyncAll(changed_folder.directory.as_raw_fd()), What::SyncNames(changed))
+                (Call::SyncAll(changed_folder.directory.as_raw_fd()), Subject::SyncNames(changed))
             }
         };
-        self.under_way[slot] = Some(UnderWay { token, what, since: Instant::now() });
+        self.in_flight[slot] = Some(InFlight { token, subject, since: Instant::now() });
         // SAFETY: the call refers to a path or to a directory's descriptor, and both stay valid until the operation
-        // completes. `under_way` owns the path until then. The path's bytes are on the heap, so moving the string does
+        // completes. `in_flight` owns the path until then. The path's bytes are on the heap, so moving the string does
         // not move them. The directory stays open until the ring is dropped, and the drop waits for the operation to
         // complete.
         let submitted = unsafe { self.queue.submit(call, slot as u64) };
@@ -735,7 +738,7 @@ impl Drop for Ring {
         while !self.is_idle() {
             if self.wait(true, &mut done).is_err() {
                 // Leak the blocks, because the kernel may still access them.
-                std::mem::forget(std::mem::replace(&mut self.under_way, [const { None }; UNDER_WAY_MAX]));
+                std::mem::forget(std::mem::replace(&mut self.in_flight, [const { None }; UNDER_WAY_MAX]));
             }
         }
     }

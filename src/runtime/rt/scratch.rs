@@ -13,7 +13,7 @@ use crate::rt::process::disk_space_of;
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Bytes written between two checks of the free space.
-const LOOK_EVERY: u64 = 64 << 20;
+const CHECK_EVERY: u64 = 64 << 20;
 
 /// Bytes written between two syncs.
 const SYNC_EVERY: u64 = 8 << 20;
@@ -35,8 +35,8 @@ impl Scratch {
     /// Appends all of `bytes`, or nothing if an error occurs. Low free space on the file system counts as an error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.written + bytes.len() as u64;
-        let is_look_due = self.written == 0 || self.written / LOOK_EVERY != end / LOOK_EVERY;
-        if is_look_due && disk_space_of(&self.file)?.0 < FREE_BYTES_MIN + 2 * end {
+        let is_check_due = self.written == 0 || self.written / CHECK_EVERY != end / CHECK_EVERY;
+        if is_check_due && disk_space_of(&self.file)?.0 < FREE_BYTES_MIN + 2 * end {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_all_at(bytes, self.written)?;

@@ -21,9 +21,9 @@ pub enum Signal {
 
 /// A guard that stops the delivery of signals when it is dropped.
 #[derive(Debug)]
-pub struct Watch(Handle);
+pub struct Subscription(Handle);
 
-impl Drop for Watch {
+impl Drop for Subscription {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -33,7 +33,7 @@ impl Drop for Watch {
 ///
 /// A repeated signal calls `react` again. The caller can thus shut down cleanly on the first signal, and exit at once
 /// on the second. If SIGHUP was ignored at startup, as under `nohup`, it stays ignored.
-pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch> {
+pub fn subscribe(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Subscription> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     if !is_ignored(SIGHUP)? {
         signals.add_signal(SIGHUP)?;
@@ -49,7 +49,7 @@ pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch
             }
         }
     })?;
-    Ok(Watch(handle))
+    Ok(Subscription(handle))
 }
 
 /// Whether this process ignores a signal.
@@ -72,14 +72,15 @@ mod tests {
     fn signals_invoke_the_callback() {
         let is_hang_up_ignored = is_ignored(SIGHUP).expect("it can be asked");
         let (sender, receiver) = mpsc::channel();
-        let watch = watch(move |signal| sender.send(signal).expect("the test is still receiving")).expect("watches");
+        let subscribe =
+            subscribe(move |signal| sender.send(signal).expect("the test is still receiving")).expect("watches");
         let all = [(SIGTERM, Signal::Terminate), (SIGINT, Signal::Interrupt), (SIGHUP, Signal::HangUp)];
         // Under nohup, SIGHUP is ignored and would not arrive.
         for (raw, signal) in all.into_iter().filter(|(raw, _)| *raw != SIGHUP || !is_hang_up_ignored) {
             signal_hook::low_level::raise(raw).expect("raised");
-            assert_eq!(receiver.recv().expect("heard"), signal);
+            assert_eq!(receiver.recv().expect("received"), signal);
         }
-        drop(watch);
+        drop(subscribe);
         receiver.recv().expect_err("the thread has ended");
     }
 }

@@ -80,7 +80,7 @@ impl Stream {
     /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. On an idle connection, the
     /// kernel sends a keepalive probe every quarter of `limit`, but at most once per second. The connection stays open
     /// if the peer process is merely suspended, because the peer's kernel still sends acknowledgments.
-    pub fn watch_peer(&self, limit: Duration) {
+    pub fn set_peer_timeout(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
         let fd = self.fd();
         let socket = SockRef::from(&fd);
@@ -258,8 +258,8 @@ mod tests {
                 seen.set(true);
             });
             yield_now().await;
-            assert_eq!(stream.try_write(b"hello").expect("room"), 5);
-            stream.write_all(b" there").await.expect("room");
+            assert_eq!(stream.try_write(b"hello").expect("space"), 5);
+            stream.write_all(b" there").await.expect("space");
             stream.shutdown();
             while !ended.get() {
                 yield_now().await;
@@ -267,9 +267,9 @@ mod tests {
         })
         .expect("starts");
         let mut client = std::net::TcpStream::connect(addr).expect("connects");
-        let mut heard = String::new();
-        client.read_to_string(&mut heard).expect("all of it");
-        assert_eq!(heard, "hello there");
+        let mut received = String::new();
+        client.read_to_string(&mut received).expect("all of it");
+        assert_eq!(received, "hello there");
         server.join().expect("no panic");
     }
 
@@ -282,11 +282,11 @@ mod tests {
             let client = Stream::connect(addr, limit).await.expect("connects");
             let server = Stream::adopt(listener.accept().await.expect("a connection"));
             client.write_all(b"hello").await.expect("written");
-            let mut heard = Vec::new();
-            server.read(&mut heard).await.expect("heard");
-            assert_eq!(heard, b"hello");
+            let mut received = Vec::new();
+            server.read(&mut received).await.expect("received");
+            assert_eq!(received, b"hello");
             drop((server, listener));
-            assert_eq!(client.read(&mut heard).await.expect("EOF"), 0);
+            assert_eq!(client.read(&mut received).await.expect("EOF"), 0);
             let refused = Stream::connect(addr, limit).await.expect_err("the port is closed");
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         })

@@ -48,15 +48,15 @@ impl Tmpfs {
     /// How many more bytes the files may take.
     fn spare_bytes(&self) -> u64 {
         let usage = self.memory.resident_usage();
-        usage.left().saturating_sub((usage.most / KEPT_PART).min(KEPT_BYTES_MAX))
+        usage.left().saturating_sub((usage.limit / KEPT_PART).min(KEPT_BYTES_MAX))
     }
 
-    fn holds(&self, name: &str) -> bool {
+    fn contains(&self, name: &str) -> bool {
         if is_beside_snapshots(name) { self.has_snapshots } else { self.has_log }
     }
 
     fn opened(&mut self, file: FileId, name: &str) -> FileId {
-        if self.holds(name) {
+        if self.contains(name) {
             self.open.insert(file, name.to_owned());
         }
         file
@@ -67,7 +67,7 @@ impl Tmpfs {
 #[deny(clippy::missing_trait_methods)]
 impl Disk for Tmpfs {
     fn create(&mut self, name: &str, len: u64) -> Result<FileId, DiskError> {
-        if self.holds(name) && len > SMALL_FILE_LEN_MAX && len > self.spare_bytes() {
+        if self.contains(name) && len > SMALL_FILE_LEN_MAX && len > self.spare_bytes() {
             return Err(DiskError::Full { file: name.to_owned() });
         }
         self.disk.create(name, len).map(|file| self.opened(file, name))

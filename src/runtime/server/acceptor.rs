@@ -1,5 +1,6 @@
 //! Accepts client connections and assigns each one to the shard with the fewest connections. Each client port has its
-//! own task. If a reconfiguration changes a port's address or number, the [`Doorman`] starts to listen at the new one.
+//! own task. If a reconfiguration changes a port's address or number, the [`PortManager`] starts to listen at the new
+//! one.
 //!
 //! Shards have no listeners of their own. With one listener per shard, the kernel would assign connections by hash,
 //! which can spread a hundred sessions very unevenly.
@@ -21,7 +22,7 @@ use crate::rt::listener::Listener;
 use crate::rt::resolver::Resolver;
 
 use super::peers::Signal;
-use super::shard::{Door, SharedCounts, ToShardInbox};
+use super::shard::{PortKind, SharedState, ToShardInbox};
 
 /// How long to wait after a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -31,19 +32,19 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const FILES_RESERVED: u64 = 128;
 
 /// Minimum time between two warnings about clients rejected for lack of file descriptors.
-const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
+const FILES_WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the acceptor waits for an address change when there is no port to retry. The value is arbitrary: after the
 /// timeout, the acceptor simply waits again.
-const LONG: Duration = Duration::from_secs(24 * 60 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
 /// corresponding port keeps its current address.
 #[derive(Clone, Debug)]
-pub(super) struct ClientPlaces {
+pub(super) struct ClientAddresses {
     /// The address of the client port without TLS.
     pub(super) client: Option<HostPort>,
     /// The TLS address.
@@ -52,73 +53,73 @@ pub(super) struct ClientPlaces {
 
 /// Manages the client ports. When a port's address or number changes, existing connections stay open, as in Apache
 /// ZooKeeper.
-pub(super) struct Doorman {
+pub(super) struct PortManager {
     limits: Limits,
     backlog: u32,
-    shared: Arc<SharedCounts>,
+    shared: Arc<SharedState>,
     shards: Vec<Sender<ToShardInbox>>,
     resolver: Rc<Resolver>,
-    open: Vec<OpenDoor>,
+    open: Vec<OpenPort>,
 }
 
-struct OpenDoor {
-    door: Door,
+struct OpenPort {
+    port_kind: PortKind,
     /// This reference is weak so that it does not keep the port open. The task that accepts connections owns the
     /// listener, and drops it when the server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
 }
 
-impl Doorman {
+impl PortManager {
     pub(super) fn new(
         limits: Limits,
         backlog: u32,
-        shared: Arc<SharedCounts>,
+        shared: Arc<SharedState>,
         shards: Vec<Sender<ToShardInbox>>,
     ) -> Self {
         Self { limits, backlog, shared, shards, resolver: Resolver::new(), open: Vec::new() }
     }
 
     /// Starts accepting connections from `listener`.
-    pub(super) fn open(&mut self, listener: Listener, door: Door) {
+    pub(super) fn open(&mut self, listener: Listener, port_kind: PortKind) {
         let (listener, close) = (Rc::new(listener), Rc::new(Signal::default()));
-        self.open.push(OpenDoor { door, listener: Rc::downgrade(&listener), close: close.clone() });
-        let doors = self.open.iter().filter_map(|open| Some((open.listener.upgrade()?.local_addr(), open.door)));
-        *self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner) = doors.collect();
+        self.open.push(OpenPort { port_kind, listener: Rc::downgrade(&listener), close: close.clone() });
+        let ports = self.open.iter().filter_map(|open| Some((open.listener.upgrade()?.local_addr(), open.port_kind)));
+        *self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner) = ports.collect();
         let (shared, shards, limits) = (self.shared.clone(), self.shards.clone(), self.limits);
-        spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
+        spawn_local(async move { or(run((listener, port_kind), limits, shared, shards), close.wait()).await });
     }
 
-    /// Moves a client port whenever a new address for it arrives on the channel `places`. If the port cannot be opened
+    /// Moves a client port whenever a new address for it arrives on the channel `inbox`. If the port cannot be opened
     /// at that address, retries until it succeeds or a newer address arrives for that port. Returns when the channel is
     /// closed.
-    pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
+    pub(super) async fn apply_changes(mut self, mut inbox: Receiver<ClientAddresses>) {
         let (mut client, mut secure_client) = (None, None);
-        let mut told = Vec::new();
+        let mut messages = Vec::new();
         let mut is_reported = false;
         loop {
             let waits = client.is_some() || secure_client.is_some();
-            let pause = if waits { BIND_PAUSE } else { LONG };
-            if matches!(timeout(pause, places.recv_many(&mut told, 1)).await, Some(Err(_))) {
+            let pause = if waits { BIND_PAUSE } else { IDLE_TIMEOUT };
+            if matches!(timeout(pause, inbox.recv_many(&mut messages, 1)).await, Some(Err(_))) {
                 return;
             }
-            for places in told.drain(..) {
-                client = places.client.or(client);
-                secure_client = places.secure_client.or(secure_client);
+            for change in messages.drain(..) {
+                client = change.client.or(client);
+                secure_client = change.secure_client.or(secure_client);
                 is_reported = false;
             }
             for (wanted, is_secure) in [(&mut client, false), (&mut secure_client, true)] {
-                let Some(place) = wanted else { continue };
-                match self.move_to(place, is_secure).await {
+                let Some(host_port) = wanted else { continue };
+                match self.move_to(host_port, is_secure).await {
                     Ok(()) => *wanted = None,
                     Err(error) if is_reported => tracing::debug!(
                         target: "client",
-                        new_address = %place, error, "still cannot open the new client port, retrying"
+                        new_address = %host_port, error, "still cannot open the new client port, retrying"
                     ),
                     Err(error) => {
                         tracing::error!(
                             target: "client",
-                            new_address = %place, error,
+                            new_address = %host_port, error,
                             "cannot open the new client port, keeping the old one and retrying"
                         );
                         is_reported = true;
@@ -133,31 +134,31 @@ impl Doorman {
     ///
     /// If this server has no port of that kind, the function ignores the address. It cannot add a port, because that
     /// takes more than an address: TLS, for example, needs further settings.
-    async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
-        let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
+    async fn move_to(&mut self, host_port: &HostPort, is_secure: bool) -> Result<(), String> {
+        let Some(index) = self.open.iter().position(|open| (open.port_kind == PortKind::Secure) == is_secure) else {
             tracing::warn!(
                 target: "client",
-                new_address = %place, kind = if is_secure { "TLS" } else { "plaintext" },
+                new_address = %host_port, kind = if is_secure { "TLS" } else { "plaintext" },
                 "ignoring a new client port in the dynamic configuration: a reconfiguration can move this server's \
                  plaintext or TLS port, but cannot add one"
             );
             return Ok(());
         };
         let Some(before) = self.open[index].listener.upgrade() else { return Ok(()) };
-        let addresses = self.addresses(place).await.map_err(|error| error.to_string())?;
+        let addresses = self.addresses(host_port).await.map_err(|error| error.to_string())?;
         if addresses.iter().any(|address| is_same(*address, before.local_addr())) {
             return Ok(());
         }
         let mut last = "the host has no address".to_owned();
         for address in addresses {
-            let opened = if place.port == before.local_addr().port() {
+            let opened = if host_port.port == before.local_addr().port() {
                 before.bind_beside(address, self.backlog)
             } else {
                 Listener::bind(address, self.backlog)
             };
             match opened {
                 Ok(listener) => {
-                    let OpenDoor { door, close, .. } = self.open.swap_remove(index);
+                    let OpenPort { port_kind, close, .. } = self.open.swap_remove(index);
                     close.set();
                     tracing::info!(
                         target: "client",
@@ -166,7 +167,7 @@ impl Doorman {
                     if !is_secure {
                         self.shared.client_port.store(listener.local_addr().port(), Ordering::Relaxed);
                     }
-                    self.open(listener, door);
+                    self.open(listener, port_kind);
                     return Ok(());
                 }
                 Err(error) => last = error.to_string(),
@@ -177,12 +178,12 @@ impl Doorman {
 
     /// The addresses to try to bind, in order. For a wildcard, IPv6 comes first because an IPv6 listener also accepts
     /// IPv4 connections.
-    async fn addresses(&self, place: &HostPort) -> io::Result<Vec<SocketAddr>> {
-        if place.is_wildcard() {
+    async fn addresses(&self, host_port: &HostPort) -> io::Result<Vec<SocketAddr>> {
+        if host_port.is_wildcard() {
             let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
-            return Ok(all.map(|address| SocketAddr::new(address, place.port)).to_vec());
+            return Ok(all.map(|address| SocketAddr::new(address, host_port.port)).to_vec());
         }
-        self.resolver.resolve(&place.host, place.port).await
+        self.resolver.resolve(&host_port.host, host_port.port).await
     }
 }
 
@@ -213,27 +214,27 @@ impl Limits {
 /// A drop guard that keeps the connection counts correct if a connection never reaches its shard. The accepting task
 /// first counts a connection, and then passes it to a shard. The task can be canceled between these steps, when the
 /// client port's address changes. The guard then subtracts the connection again.
-struct Counted<'a> {
-    shared: &'a SharedCounts,
+struct CountGuard<'a> {
+    shared: &'a SharedState,
     shard: u8,
     address: IpAddr,
-    door: Door,
+    port_kind: PortKind,
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
-        self.shared.left(self.shard, self.address, self.door);
+        self.shared.remove_connection(self.shard, self.address, self.port_kind);
     }
 }
 
 /// Accepts client connections until the server stops.
 async fn run(
-    (listener, door): (Rc<Listener>, Door),
+    (listener, port_kind): (Rc<Listener>, PortKind),
     limits: Limits,
-    shared: Arc<SharedCounts>,
+    shared: Arc<SharedState>,
     shards: Vec<Sender<ToShardInbox>>,
 ) {
-    let mut files_told = None;
+    let mut files_warned_at = None;
     loop {
         let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -257,8 +258,8 @@ async fn run(
         }
         if accepted.files_open_min() > limits.files_with_clients() {
             let now = clock::now();
-            if files_told.is_none_or(|told| now.since(told) >= FILES_TOLD_PAUSE) {
-                files_told = Some(now);
+            if files_warned_at.is_none_or(|at| now.since(at) >= FILES_WARNING_PAUSE) {
+                files_warned_at = Some(now);
                 tracing::warn!(
                     target: "client",
                     %address, limit = limits.files,
@@ -268,7 +269,7 @@ async fn run(
             shared.rejected.fetch_add(1, Ordering::Relaxed);
             continue;
         }
-        if !shared.per_address.enter(address, door, limits.per_address) {
+        if !shared.per_address.try_add(address, port_kind, limits.per_address) {
             tracing::warn!(
                 target: "client",
                 %address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection"
@@ -277,17 +278,17 @@ async fn run(
             continue;
         }
         let shard = shared.least_loaded();
-        shared.entered(shard);
-        let counted = Counted {
+        shared.add_connection(shard);
+        let guard = CountGuard {
             shared: &shared,
             shard: u8::try_from(shard).expect("there are at most 256 shards"),
             address,
-            door,
+            port_kind,
         };
-        if shards[shard].send(ToShardInbox::Accepted(accepted, door)).await.is_err() {
+        if shards[shard].send(ToShardInbox::Accepted(accepted, port_kind)).await.is_err() {
             return;
         }
-        std::mem::forget(counted);
+        std::mem::forget(guard);
     }
 }
 
@@ -306,34 +307,34 @@ mod tests {
 
     /// A test setup with one client port and no running shard. Accepted connections arrive in the inbox `shard`, where
     /// the test can check them.
-    struct Entrance {
-        doorman: Doorman,
+    struct Rig {
+        port_manager: PortManager,
         port: u16,
         shard: Receiver<ToShardInbox>,
     }
 
-    impl Entrance {
+    impl Rig {
         fn open(address: &str, files: u64) -> Self {
-            let shared = SharedCounts { by_shard: vec![AtomicU64::new(0)], ..SharedCounts::default() };
+            let shared = SharedState { by_shard: vec![AtomicU64::new(0)], ..SharedState::default() };
             let (to_shard, shard) = inbox::channel(16);
             let limits = Limits { per_address: 0, total: 0, files };
-            let mut doorman = Doorman::new(limits, 16, Arc::new(shared), vec![to_shard]);
+            let mut port_manager = PortManager::new(limits, 16, Arc::new(shared), vec![to_shard]);
             let listener = Listener::bind(address.parse().expect("an address"), 16).expect("a free port");
             let port = listener.local_addr().port();
-            doorman.open(listener, Door::Plain);
-            Self { doorman, port, shard }
+            port_manager.open(listener, PortKind::Plain);
+            Self { port_manager, port, shard }
         }
 
         async fn move_to(&mut self, host: &str) -> Result<(), String> {
-            let place = HostPort { host: host.to_owned(), port: self.port };
-            self.doorman.move_to(&place, false).await
+            let host_port = HostPort { host: host.to_owned(), port: self.port };
+            self.port_manager.move_to(&host_port, false).await
         }
 
         /// Returns whether the port accepts a connection and that connection reaches the shard.
         async fn serves(&mut self, host: [u8; 4]) -> bool {
             let Ok(_client) = Stream::connect((host, self.port).into(), LIMIT).await else { return false };
-            let mut told = Vec::new();
-            timeout(LIMIT, self.shard.recv_many(&mut told, 1)).await.is_some_and(|received| received.is_ok())
+            let mut messages = Vec::new();
+            timeout(LIMIT, self.shard.recv_many(&mut messages, 1)).await.is_some_and(|received| received.is_ok())
         }
     }
 
@@ -346,27 +347,27 @@ mod tests {
     #[test]
     fn a_failed_rebind_keeps_serving_on_the_old_address() {
         on_executor("port-wrong", || async {
-            let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
+            let mut rig = Rig::open("0.0.0.0:0", u64::MAX);
             for _ in 0..2 {
                 // This address is reserved for documentation, so no machine can listen on it.
-                let error = entrance.move_to("192.0.2.1").await.expect_err("the address is not local");
+                let error = rig.move_to("192.0.2.1").await.expect_err("the address is not local");
                 assert!(error.contains("no such address on this machine"), "{error}");
-                assert!(entrance.serves([127, 0, 0, 1]).await);
+                assert!(rig.serves([127, 0, 0, 1]).await);
             }
-            entrance.move_to("0.0.0.0").await.expect("the old address is still bound");
-            assert!(entrance.serves([127, 0, 0, 1]).await);
+            rig.move_to("0.0.0.0").await.expect("the old address is still bound");
+            assert!(rig.serves([127, 0, 0, 1]).await);
         });
     }
 
     #[test]
     fn clients_are_rejected_to_reserve_file_descriptors_for_the_log() {
         on_executor("port-files", || async {
-            for (files, is_let_in) in [(8, false), (u64::MAX, true)] {
-                let mut entrance = Entrance::open("127.0.0.1:0", files);
-                let client = Stream::connect(([127, 0, 0, 1], entrance.port).into(), LIMIT).await.expect("connects");
-                if is_let_in {
-                    let mut told = Vec::new();
-                    timeout(LIMIT, entrance.shard.recv_many(&mut told, 1))
+            for (files, is_accepted) in [(8, false), (u64::MAX, true)] {
+                let mut rig = Rig::open("127.0.0.1:0", files);
+                let client = Stream::connect(([127, 0, 0, 1], rig.port).into(), LIMIT).await.expect("connects");
+                if is_accepted {
+                    let mut messages = Vec::new();
+                    timeout(LIMIT, rig.shard.recv_many(&mut messages, 1))
                         .await
                         .expect("in time")
                         .expect("a connection");
@@ -374,7 +375,7 @@ mod tests {
                     let end = timeout(LIMIT, client.read(&mut Vec::new())).await.expect("in time");
                     assert!(matches!(end, Ok(0) | Err(_)), "the connection is rejected");
                 }
-                assert_eq!(entrance.doorman.shared.rejected.load(Ordering::Relaxed), u64::from(!is_let_in));
+                assert_eq!(rig.port_manager.shared.rejected.load(Ordering::Relaxed), u64::from(!is_accepted));
             }
         });
         let left = |files| files - Limits { per_address: 0, total: 0, files }.files_with_clients();
@@ -384,14 +385,14 @@ mod tests {
     #[test]
     fn a_port_rebinds_between_a_specific_and_the_wildcard_address() {
         on_executor("port-moves", || async {
-            let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
+            let mut rig = Rig::open("0.0.0.0:0", u64::MAX);
             for _ in 0..3 {
-                entrance.move_to("127.0.0.1").await.expect("at the first attempt");
-                assert!(entrance.serves([127, 0, 0, 1]).await);
-                let closed = async { while entrance.serves([127, 0, 0, 2]).await {} };
+                rig.move_to("127.0.0.1").await.expect("at the first attempt");
+                assert!(rig.serves([127, 0, 0, 1]).await);
+                let closed = async { while rig.serves([127, 0, 0, 2]).await {} };
                 timeout(LIMIT, closed).await.expect("closed in time");
-                entrance.move_to("0.0.0.0").await.expect("at the first attempt");
-                assert!(entrance.serves([127, 0, 0, 2]).await);
+                rig.move_to("0.0.0.0").await.expect("at the first attempt");
+                assert!(rig.serves([127, 0, 0, 2]).await);
             }
         });
     }
@@ -409,11 +410,11 @@ mod tests {
     fn connections_are_limited_per_client_address_and_port() {
         let addresses = PerAddress::default();
         let address = "127.0.0.1".parse().expect("an address");
-        assert!(addresses.enter(address, Door::Plain, 2) && addresses.enter(address, Door::Plain, 2));
-        assert!(!addresses.enter(address, Door::Plain, 2));
-        assert!(addresses.enter(address, Door::Secure, 2), "another port");
-        addresses.leave(address, Door::Plain);
-        assert!(addresses.enter(address, Door::Plain, 2));
-        assert!(addresses.enter(address, Door::Plain, 0), "0 is no limit");
+        assert!(addresses.try_add(address, PortKind::Plain, 2) && addresses.try_add(address, PortKind::Plain, 2));
+        assert!(!addresses.try_add(address, PortKind::Plain, 2));
+        assert!(addresses.try_add(address, PortKind::Secure, 2), "another port");
+        addresses.remove(address, PortKind::Plain);
+        assert!(addresses.try_add(address, PortKind::Plain, 2));
+        assert!(addresses.try_add(address, PortKind::Plain, 0), "0 is no limit");
     }
 }

@@ -9,7 +9,7 @@ use zoo_core::storage::apache::export::write_restorable_snapshot;
 use zoo_core::time::WallTime;
 use zoo_core::tree::Version;
 
-use super::shard::Observation;
+use super::shard::Inspection;
 use crate::rt::files::{self, NewFile};
 
 const PREFIX: &str = "snapshot.";
@@ -22,10 +22,10 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Creates a backup from `observation`. The observation must have been gathered for the `dump` command, so that it
-    /// includes the list of sessions.
-    pub fn new(observation: Observation) -> Self {
-        let Observation { version, replica, status, .. } = observation;
+    /// Creates a backup from `inspection`. It must have been gathered for the `dump` command, so that it includes the
+    /// list of sessions.
+    pub fn new(inspection: Inspection) -> Self {
+        let Inspection { version, replica, status, .. } = inspection;
         // The backup must list the session of every ephemeral. Otherwise that ephemeral would never be deleted after a
         // restore. The replica's session list can be slightly newer than the tree, so it may lack a session that has
         // just ended. Therefore also add every session that owns an ephemeral in the tree.

@@ -13,10 +13,10 @@ pub use self::console::ClientPort;
 use zoo_core::ids::Zxid;
 
 use super::listings::TooLarge;
-use super::shard::{Gathering, SharedCounts, ToShardInbox};
+use super::shard::{SharedState, StatusReports, ToShardInbox};
 use crate::admin::FourLetterCommand;
-use crate::admin::figures::Figures;
 use crate::admin::health::{Health, State};
+use crate::admin::metrics::Metrics;
 use crate::rt::clock;
 use crate::rt::inbox::{Sender, TrySendError};
 
@@ -24,7 +24,7 @@ use crate::rt::inbox::{Sender, TrySendError};
 #[derive(Clone)]
 pub struct Inspector {
     shards: Arc<[Sender<ToShardInbox>]>,
-    shared: Arc<SharedCounts>,
+    shared: Arc<SharedState>,
 }
 
 /// Why a server did not report its status.
@@ -51,7 +51,7 @@ impl From<TooLarge> for Unavailable {
 }
 
 impl Inspector {
-    pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedCounts>) -> Self {
+    pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedState>) -> Self {
         Self { shards, shared }
     }
 
@@ -61,7 +61,7 @@ impl Inspector {
         // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
         // between the two steps would count as inactivity. A healthy server could then look unresponsive.
         let now = clock::now();
-        let health = shared.vitals.health(shared.lease.until(), now);
+        let health = shared.health_monitor.health(shared.lease.until(), now);
         let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
         Health {
             state: if is_stopping { State::Stopping } else { health.state },
@@ -78,7 +78,7 @@ impl Inspector {
     ///
     /// # Errors
     /// If the server is stopping, or if the inbox of the first shard, which handles this request, is full.
-    pub async fn gather(&self, command: FourLetterCommand) -> Result<Gathering, Unavailable> {
+    pub async fn gather(&self, command: FourLetterCommand) -> Result<StatusReports, Unavailable> {
         if self.shared.is_stopping.load(Ordering::Relaxed) {
             return Err(Unavailable::Stopping);
         }
@@ -91,8 +91,8 @@ impl Inspector {
     }
 
     /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
-    pub fn include_figures(&self, figures: Arc<Mutex<Figures>>) {
-        self.shared.http_figures.get_or_init(|| figures);
+    pub fn include_metrics(&self, metrics: Arc<Mutex<Metrics>>) {
+        self.shared.http_metrics.get_or_init(|| metrics);
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.

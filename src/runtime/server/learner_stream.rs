@@ -9,14 +9,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-pub(super) use super::backlog::Piece;
+pub(super) use super::spool::Piece;
 use zoo_core::ids::Zxid;
 use zoo_core::replica::LearnerRank;
 use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::log::read_between;
 use zoo_core::wire::quorum::put_committed;
 
-use super::backlog::{Backlog, Ended};
+use super::spool::{Ended, Spool};
 use crate::rt::inbox::{self, Closed, Receiver, Sender};
 use crate::rt::limits;
 use crate::rt::read_only::ReadOnlyFolder;
@@ -118,22 +118,22 @@ impl Drop for LearnerStream {
 }
 
 fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
-    let mut backlog = Backlog::new(folder, pieces);
+    let mut spool = Spool::new(folder, pieces);
     let make = || {
         let mut is_more = true;
         while is_more {
             let mut bytes = Vec::with_capacity(STATE_PIECE_BYTES * 5 / 4);
             is_more = state.fill(&mut bytes, STATE_PIECE_BYTES);
-            backlog.push(bytes)?;
+            spool.push(bytes)?;
         }
-        // Release the tree version before the rest of the backlog is sent. While this version is held, data that later
+        // Release the tree version before the rest of the spool is sent. While this version is held, data that later
         // writes have replaced cannot be freed.
         drop(state);
-        backlog.send_all()
+        spool.send_all()
     };
     match make() {
         Ok(()) => drop(pieces.send_blocking(Piece::End)),
-        Err(Ended::Unwanted) => {}
+        Err(Ended::Disconnected) => {}
         Err(Ended::Failed(error)) => {
             tracing::warn!(
                 target: "ensemble",
@@ -204,11 +204,11 @@ mod tests {
         let executor = spawn("learner-ranks", None, executor::Options::default(), || async {
             let all = LearnerStreams::new(PathBuf::new());
             let mut streams = Vec::new();
-            for (rank, most) in [(LearnerRank::Unknown, 8), (LearnerRank::Observer, 16), (LearnerRank::Voter, 32)] {
+            for (rank, max) in [(LearnerRank::Unknown, 8), (LearnerRank::Observer, 16), (LearnerRank::Voter, 32)] {
                 for _ in 0..40 {
                     streams.extend(all.log(rank, Zxid(1), Zxid(2))().expect("a thread"));
                 }
-                assert_eq!(streams.len(), most, "{rank:?}");
+                assert_eq!(streams.len(), max, "{rank:?}");
             }
         });
         executor.expect("starts").join().expect("no panic");

@@ -48,7 +48,7 @@ pub(super) struct Listings {
 impl Listings {
     /// Adapts the limit to the process's memory. Existing reservations stay valid.
     pub(super) fn fit_into(&self, usage: Usage) {
-        let limit = (usage.most / MEMORY_PART).min(usage.left() / 2);
+        let limit = (usage.limit / MEMORY_PART).min(usage.left() / 2);
         self.limit.store(usize::try_from(limit).unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
@@ -129,9 +129,9 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    fn listings(used_mib: u64, most_mib: u64) -> Arc<Listings> {
+    fn listings(used_mib: u64, limit_mib: u64) -> Arc<Listings> {
         let listings = Arc::<Listings>::default();
-        listings.fit_into(Usage { used: used_mib << 20, most: most_mib << 20 });
+        listings.fit_into(Usage { used: used_mib << 20, limit: limit_mib << 20 });
         listings
     }
 

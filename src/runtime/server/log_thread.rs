@@ -15,12 +15,12 @@ use zoo_core::storage::recovery;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
-use super::disk_watch::{DiskWatch, SlowOperations};
+use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 
 /// Maximum number of commands taken from the inbox at a time.
-const INBOX_TAKE_MAX: usize = 64;
+const INBOX_BATCH_MAX: usize = 64;
 
 /// How long the thread sleeps between two slices of background work (a snapshot or a purge). The sleep keeps the disk
 /// free for log writes. It also gives other threads on the same core time to answer clients whose writes are now
@@ -41,20 +41,20 @@ pub(super) enum Ended {
 pub(super) fn run(
     mut disk: Box<dyn Disk>,
     mut core: LogCore,
-    how_to_recover: &recovery::Options,
+    recovery_options: &recovery::Options,
     config_store: Option<&dyn ConfigStore>,
     mut inbox: Receiver<LogCommand>,
     to_replica: &Sender<ToReplicaInbox>,
-    watched: (&DiskWatch, Duration),
+    monitoring: (&DiskActivity, Duration),
 ) -> Ended {
-    let (watch, warning_threshold) = watched;
+    let (activity, warning_threshold) = monitoring;
     let mut reporter = Reporter { to_replica, slow: SlowOperations::new(warning_threshold) };
-    let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
+    let mut commands = Vec::with_capacity(INBOX_BATCH_MAX);
     let mut completions = Vec::new();
     loop {
         // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
         // wakes it. The call fails only if the replica is gone.
-        let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
+        let Ok(received) = inbox.try_recv_many(&mut commands, INBOX_BATCH_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
                 LogCommand::Core(Command::Tick) => tick(&mut core),
@@ -66,14 +66,14 @@ pub(super) fn run(
             }
         }
         let now = clock::now();
-        core.tell_time(now);
-        watch.works_since(Some(now));
+        core.set_time(now);
+        activity.set_busy_since(Some(now));
         let again = core.step(&mut *disk);
         reporter.slow.stepped(now..clock::now());
-        watch.works_since(core.working_since());
+        activity.set_busy_since(core.working_since());
         let mut forwarded = reporter.forward(&mut core);
         if matches!(forwarded, ControlFlow::Break(Interruption::Truncated)) {
-            core = match reporter.reload(core, &mut *disk, how_to_recover) {
+            core = match reporter.reload(core, &mut *disk, recovery_options) {
                 Ok(core) => core,
                 Err(error) => return failed(error),
             };
@@ -82,7 +82,7 @@ pub(super) fn run(
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
             return ended;
         }
-        if let Err(error) = disk.wait(taken < INBOX_TAKE_MAX && !again, &mut completions) {
+        if let Err(error) = disk.wait(received < INBOX_BATCH_MAX && !again, &mut completions) {
             return failed(error.into());
         }
         for completion in completions.drain(..) {
@@ -102,7 +102,7 @@ pub(super) fn run(
         // Pause only if the inbox is empty. A batch that is already queued would not wake this thread from the pause.
         if core.is_quiet()
             && inbox.is_empty()
-            && let Some(rest) = core.rest()
+            && let Some(rest) = core.remaining_pause()
         {
             disk.pause(rest.max(SLICE_PAUSE));
         }
@@ -111,10 +111,10 @@ pub(super) fn run(
 
 /// Sends a tick to the log core. If the log has just become idle, releases free memory to the operating system.
 fn tick(core: &mut LogCore) {
-    let had_rested = core.has_rested();
+    let was_idle = core.was_idle_between_ticks();
     core.handle(Command::Tick);
-    if core.has_rested() && !had_rested {
-        process::give_back_memory();
+    if core.was_idle_between_ticks() && !was_idle {
+        process::release_free_memory();
     }
 }
 
@@ -175,8 +175,13 @@ impl Reporter<'_> {
 
     /// Reloads the data from disk after a log truncation. Sends the recovered state to the replica, and returns the
     /// reopened log core.
-    fn reload(&self, core: LogCore, disk: &mut dyn Disk, how: &recovery::Options) -> Result<LogCore, StorageError> {
-        let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
+    fn reload(
+        &self,
+        core: LogCore,
+        disk: &mut dyn Disk,
+        settings: &recovery::Options,
+    ) -> Result<LogCore, StorageError> {
+        let (core, recovered) = recovery::reload(core, disk, settings, &mut |_| {})?;
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)

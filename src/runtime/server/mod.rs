@@ -13,14 +13,14 @@
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
 //! | `messages` | the messages to the replica and the log thread |
-//! | `replica_shell/` | the executor that runs the replica |
+//! | `replica_loop/` | the executor that runs the replica |
 //! | `meters/` | metrics of the write path, on the replica's executor |
 //! | `peers/` | the other servers of the ensemble, on the replica's executor |
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
-//! | `backlog` | buffers a stream for a slow receiver |
+//! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
-//! | [`disk_watch`] | warnings about a slow or hanging disk |
-//! | `vitals` | signs of life of the threads, for health checks |
+//! | [`disk_monitor`] | warnings about a slow or hanging disk |
+//! | `health_monitor` | the progress of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
@@ -29,10 +29,10 @@
 mod acceptor;
 pub mod audit;
 pub mod back_pressure;
-mod backlog;
 pub mod backup;
-pub mod disk_watch;
+pub mod disk_monitor;
 pub mod embedded;
+mod health_monitor;
 pub mod inspector;
 mod learner_stream;
 pub mod listings;
@@ -43,14 +43,14 @@ pub mod node;
 pub mod options;
 mod peers;
 mod per_address;
-mod replica_shell;
+mod replica_loop;
 pub mod restore;
 mod shard;
+mod spool;
 mod storage_folder;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
-mod vitals;
 
-pub use peers::View as PeerView;
-pub use shard::{Findings, Gathering, Observation, Reading, Survey};
+pub use peers::PeerView;
+pub use shard::{Inspection, ListQuery, ListResult, ServerSummary, StatusReports};

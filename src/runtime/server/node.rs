@@ -16,7 +16,7 @@ use futures_lite::future::zip;
 use thiserror::Error;
 use zoo_core::ids::Zxid;
 use zoo_core::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
-use zoo_core::replica::{self, LOG_ROOM_BESIDES_BYTES, Now, Replica};
+use zoo_core::replica::{self, LOG_SPACE_EXTRA_BYTES, Now, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::LogCore;
@@ -32,17 +32,17 @@ use crate::rt::memory::Memory;
 use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 
-use super::acceptor::{ClientPlaces, Doorman, Limits};
-use super::disk_watch::DiskWatch;
+use super::acceptor::{ClientAddresses, Limits, PortManager};
+use super::disk_monitor::DiskActivity;
+use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
 use super::log_thread::{self, Ended};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
-use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
-use super::shard::{self, Door, SharedCounts, ToShardInbox};
+use super::replica_loop::{self, EnsembleWiring, Recovery, Wiring};
+use super::shard::{self, PortKind, SharedState, ToShardInbox};
 use super::storage_folder::{self, Folder, Recovered};
-use super::vitals::Vitals;
 
 /// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
 /// batch.
@@ -52,7 +52,7 @@ const SHARD_INBOX_MAX: usize = 1024;
 const REPLICA_INBOX_MAX: usize = 1024;
 
 /// Maximum number of queued requests to change a listening port. Each request comes from a reconfiguration.
-const DOORMAN_INBOX_MAX: usize = 64;
+const PORT_MANAGER_INBOX_MAX: usize = 64;
 
 /// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
 /// full. If the replica could also block on the log thread's inbox, the two could deadlock.
@@ -73,9 +73,9 @@ const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 /// The log thread has the highest priority, because all other work waits for the disk. A shard has the second highest,
 /// because a client is waiting for it. The replica has the lowest, because it has already handed over its work when the
 /// other two wake up.
-const LOG_TURN: Duration = limits::TURN_MIN;
-const SHARD_TURN: Duration = Duration::from_micros(200);
-const REPLICA_TURN: Duration = Duration::from_micros(300);
+const LOG_TIME_SLICE: Duration = limits::TIME_SLICE_MIN;
+const SHARD_TIME_SLICE: Duration = Duration::from_micros(200);
+const REPLICA_TIME_SLICE: Duration = Duration::from_micros(300);
 
 /// Why a server did not start.
 #[derive(Debug, Error)]
@@ -128,7 +128,7 @@ pub struct Server {
     address: SocketAddr,
     secure_address: Option<SocketAddr>,
     is_direct: bool,
-    shared: Arc<SharedCounts>,
+    shared: Arc<SharedState>,
     to_replica: Sender<ToReplicaInbox>,
     to_shards: Arc<[Sender<ToShardInbox>]>,
     has_failed: Arc<AtomicBool>,
@@ -150,23 +150,23 @@ pub enum ServerFailed {
 }
 
 /// A listener and the kind of connections that it accepts.
-type OpenDoor = (Listener, Door);
+type OpenPort = (Listener, PortKind);
 
 /// Opens the client ports. Also returns the plaintext address and the TLS address.
-fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 2]), StartError> {
+fn open_ports(options: &Options) -> Result<(Vec<OpenPort>, [Option<SocketAddr>; 2]), StartError> {
     let is_unified = options.shard.tls.as_ref().is_some_and(|tls| tls.port_unification);
-    let plain = if is_unified { Door::Either } else { Door::Plain };
-    let mut doors = Vec::new();
-    let mut open = |address: Option<SocketAddr>, door| -> Result<Option<SocketAddr>, StartError> {
+    let plain = if is_unified { PortKind::Unified } else { PortKind::Plain };
+    let mut ports = Vec::new();
+    let mut open = |address: Option<SocketAddr>, port_kind| -> Result<Option<SocketAddr>, StartError> {
         let Some(address) = address else { return Ok(None) };
         let listener = Listener::bind(address, options.listen_backlog)?;
         let address = listener.local_addr();
-        doors.push((listener, door));
+        ports.push((listener, port_kind));
         Ok(Some(address))
     };
-    let addresses = [open(options.listen, plain)?, open(options.secure_listen, Door::Secure)?];
+    let addresses = [open(options.listen, plain)?, open(options.secure_listen, PortKind::Secure)?];
     assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a TLS port needs TLS options");
-    Ok((doors, addresses))
+    Ok((ports, addresses))
 }
 
 /// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners.
@@ -184,16 +184,16 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
-    // When disk space is low, the log creates shorter segments, but it must still have room for `record_len` bytes. An
-    // ensemble member needs room for the largest possible record, because it must also log writes that other servers
-    // accepted. A standalone server needs room only for the records of one request. That is one record, or two if the
+    // When disk space is low, the log creates shorter segments, but it must still have space for `record_len` bytes. An
+    // ensemble member needs space for the largest possible record, because it must also log writes that other servers
+    // accepted. A standalone server needs space only for the records of one request. That is one record, or two if the
     // request upgrades a local session to a global one.
     let record_len = match &options.ensemble {
         Some(_) => options.storage.record_len_max,
         None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
     };
-    let storage = options.storage.clone().with_room_besides(LOG_ROOM_BESIDES_BYTES);
-    options.storage = storage.with_short_segments(record_len, LOG_ROOM_BESIDES_BYTES);
+    let storage = options.storage.clone().with_extra_space(LOG_SPACE_EXTRA_BYTES);
+    options.storage = storage.with_short_segments(record_len, LOG_SPACE_EXTRA_BYTES);
     let record_len_max = options.storage.record_len_max;
     let txn_bytes_max = &mut options.pipeline.txn_bytes_max;
     *txn_bytes_max = record_len_max.saturating_sub(TXN_OVERHEAD_BYTES).min(*txn_bytes_max);
@@ -212,12 +212,15 @@ struct MemberParts {
 }
 
 /// Opens the election port and takes the ensemble options out of `options`. Returns `None` for a standalone server.
-fn take_member_parts(options: &mut Options, doorman: Sender<ClientPlaces>) -> Result<Option<MemberParts>, StartError> {
+fn take_member_parts(
+    options: &mut Options,
+    port_manager: Sender<ClientAddresses>,
+) -> Result<Option<MemberParts>, StartError> {
     let Some(EnsembleOptions { mut replica, peers, config_store }) = options.ensemble.take() else { return Ok(None) };
     let election_port = peers::open_election_port(&peers)?;
     replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
     replica.data_folders.dedup();
-    let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), doorman };
+    let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), port_manager };
     Ok(Some(MemberParts { replica, wiring, config_store }))
 }
 
@@ -295,19 +298,26 @@ struct LogParts {
     core: LogCore,
     config_store: Option<Arc<dyn ConfigStore>>,
     inbox: Receiver<LogCommand>,
-    disk_watch: Arc<DiskWatch>,
+    disk_activity: Arc<DiskActivity>,
 }
 
 fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
-    let LogParts { folder, core, config_store, mut inbox, disk_watch } = parts;
+    let LogParts { folder, core, config_store, mut inbox, disk_activity } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
-    let (disk, how, sync_warning) = (folder.disk, storage_folder::how_to_recover(options), options.sync_warning);
+    let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
-        limits::take_short_turns(LOG_TURN);
-        let ended =
-            log_thread::run(disk, core, &how, config_store.as_deref(), inbox, &reports, (&disk_watch, sync_warning));
+        limits::request_time_slice(LOG_TIME_SLICE);
+        let ended = log_thread::run(
+            disk,
+            core,
+            &settings,
+            config_store.as_deref(),
+            inbox,
+            &reports,
+            (&disk_activity, sync_warning),
+        );
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
             let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));
@@ -323,8 +333,8 @@ struct ExecutorParts {
     replica_inbox: Receiver<ToReplicaInbox>,
     wiring: Wiring,
     shard_inboxes: Vec<Receiver<ToShardInbox>>,
-    doors: Vec<OpenDoor>,
-    doorman_inbox: Receiver<ClientPlaces>,
+    ports: Vec<OpenPort>,
+    port_manager_inbox: Receiver<ClientAddresses>,
 }
 
 /// Starts the replica and the shards. Adds each executor to `started`, so that the caller can stop them if a later one
@@ -336,24 +346,25 @@ fn spawn_executors(
     senders: &Senders,
     started: &mut Vec<JoinHandle>,
 ) -> Result<(), StartError> {
-    let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox } = parts;
+    let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, ports, port_manager_inbox } = parts;
     let cores = &options.cores;
-    let executor_options = |turn| executor::Options {
+    let executor_options = |time_slice| executor::Options {
         io: options.io,
         spin: cores.spin,
-        turn,
+        time_slice,
         alarm: Some(senders.alarm()),
         ..hosting.executor_options()
     };
-    let (standing, version, shared) = (replica.standing(), replica.published_version().clone(), wiring.shared.clone());
-    let replica = move || replica_shell::run(replica, replica_inbox, wiring);
+    let (serving_state, version, shared) =
+        (replica.serving_state(), replica.published_version().clone(), wiring.shared.clone());
+    let replica = move || replica_loop::run(replica, replica_inbox, wiring);
     // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread
     // wake-up.
     let mut with_shard = None;
     if cores.replica_joins_shard || hosting == Hosting::Embedded {
         with_shard = Some(replica);
     } else {
-        started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TURN), replica)?);
+        started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TIME_SLICE), replica)?);
     }
 
     let shard_options = Arc::new(options.shard);
@@ -362,23 +373,23 @@ fn spawn_executors(
         total: options.connections_max,
         files: limits::open_files().map_or(u64::MAX, |limit| limit.soft),
     };
-    let mut doors = Some((doors, doorman_inbox));
+    let mut ports = Some((ports, port_manager_inbox));
     let backlog = options.listen_backlog;
     for (number, (core, inbox)) in cores.shards.iter().zip(shard_inboxes).enumerate() {
         let number = u8::try_from(number).expect("there are at most 256 shards");
         let (shard_options, shared, version) = (shard_options.clone(), shared.clone(), version.clone());
         let (to_replica, to_shards) = (senders.replica.clone(), senders.shards.clone());
         // The first shard accepts connections for all shards.
-        let doors = doors.take();
+        let ports = ports.take();
         let replica = with_shard.take();
         let run = move || async move {
-            if let Some((doors, doorman_inbox)) = doors {
-                let mut doorman = Doorman::new(limits, backlog, shared.clone(), to_shards.clone());
-                doors.into_iter().for_each(|(listener, door)| doorman.open(listener, door));
-                spawn_local(doorman.stay(doorman_inbox));
+            if let Some((ports, port_manager_inbox)) = ports {
+                let mut port_manager = PortManager::new(limits, backlog, shared.clone(), to_shards.clone());
+                ports.into_iter().for_each(|(listener, port_kind)| port_manager.open(listener, port_kind));
+                spawn_local(port_manager.apply_changes(port_manager_inbox));
             }
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
-            let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
+            let shard = shard::run(number, shard_options, shared, (serving_state, version), inbox, to_replica);
             match replica {
                 // Run the replica and the shard in one task, which ends only when both have finished. With separate
                 // tasks, the executor would stop when the shard exits. The replica could then be dropped before it has
@@ -387,7 +398,7 @@ fn spawn_executors(
                 None => shard.await,
             }
         };
-        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, executor_options(SHARD_TURN), run)?);
+        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, executor_options(SHARD_TIME_SLICE), run)?);
     }
     Ok(())
 }
@@ -424,12 +435,12 @@ impl Server {
             transactions: recovered.transactions,
         };
 
-        let (doors, [address, secure_address]) = open_doors(&options)?;
-        let about = Arc::make_mut(&mut options.shard.about);
-        about.client_port = address.map_or(0, |address| address.port());
-        about.told.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
-        let (to_doorman, doorman_inbox) = inbox::channel(DOORMAN_INBOX_MAX);
-        let (member, ensemble, config_store) = match take_member_parts(&mut options, to_doorman)? {
+        let (ports, [address, secure_address]) = open_ports(&options)?;
+        let info = Arc::make_mut(&mut options.shard.info);
+        info.client_port = address.map_or(0, |address| address.port());
+        info.about.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
+        let (to_port_manager, port_manager_inbox) = inbox::channel(PORT_MANAGER_INBOX_MAX);
+        let (member, ensemble, config_store) = match take_member_parts(&mut options, to_port_manager)? {
             Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
             None => (None, None, None),
         };
@@ -437,17 +448,19 @@ impl Server {
         let init_limit = member.as_ref().map_or(0, |member| member.zab.init_limit);
         let (replica, core) = build_replica(&options, member, recovered);
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
-        let disk_watch = Arc::new(DiskWatch::default());
-        let log_parts = LogParts { folder, core, config_store, inbox: inboxes.log, disk_watch: disk_watch.clone() };
-        let vitals = Vitals::new(&options, init_limit, replica.condition(), disk_watch.clone(), clock::now());
-        let shared = SharedCounts::new(options.cores.shards.len(), replica.published_version());
+        let disk_activity = Arc::new(DiskActivity::default());
+        let log_parts =
+            LogParts { folder, core, config_store, inbox: inboxes.log, disk_activity: disk_activity.clone() };
+        let health_monitor =
+            HealthMonitor::new(&options, init_limit, replica.condition(), disk_activity.clone(), clock::now());
+        let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
         let memory = Memory::find().with_folders([&options.log_folder, &options.snapshot_folder]);
         shared.listings.fit_into(memory.usage());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
             is_direct,
-            shared: Arc::new(SharedCounts { vitals, ..shared }),
+            shared: Arc::new(SharedState { health_monitor, ..shared }),
             to_replica: senders.replica.clone(),
             to_shards: senders.shards.as_slice().into(),
             has_failed: senders.has_failed.clone(),
@@ -463,14 +476,14 @@ impl Server {
             drain_timeout: options.shard.drain_timeout,
             recovery,
             ensemble,
-            disk_watch,
+            disk_activity,
             sync_warning: options.sync_warning,
             memory,
             is_monitored: options.shard.is_monitored(),
             audit: options.audit.take(),
         };
         let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
-        let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
+        let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, ports, port_manager_inbox };
         if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
             senders.abort();
             // Ignore the result of `wait`: any failure that it reports is a consequence of `error`.

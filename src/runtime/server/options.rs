@@ -81,8 +81,8 @@ impl Options {
         let pipeline = pipeline::Options::default();
         let cores =
             Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false, spin: Duration::ZERO };
-        let about = About {
-            told: admin::status::About::default(),
+        let info = ServerInfo {
+            about: admin::status::About::default(),
             client_port: 0,
             data_folder: folder.to_owned(),
             log_folder: folder.to_owned(),
@@ -103,7 +103,7 @@ impl Options {
             shard: ShardOptions {
                 frame_bytes_max: FRAME_BYTES_MAX,
                 queued_bytes_max: queued_bytes_max(cores.shards.len()),
-                held_bytes_max: held_bytes_max(cores.shards.len()),
+                buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
                 watch_visits_max: WATCH_VISITS_MAX,
                 hash_seed,
                 auth: pipeline.auth.clone(),
@@ -116,7 +116,7 @@ impl Options {
                 drain_timeout: Duration::from_millis(500),
                 whitelist: admin::Whitelist::parse(None, false),
                 is_inspected: false,
-                about: Arc::new(about),
+                info: Arc::new(info),
             },
             replica: replica::Options {
                 shards: cores.shards.len(),
@@ -252,7 +252,7 @@ const QUEUED_BYTES_MAX: usize = 256 << 20;
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
-    usize::try_from(Memory::find().most() / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
+    usize::try_from(Memory::find().limit() / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
 /// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
@@ -261,8 +261,8 @@ pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
 
-/// Computes [`ShardOptions::held_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
-pub fn held_bytes_max(shards: usize) -> usize {
+/// Computes [`ShardOptions::buffered_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
+pub fn buffered_bytes_max(shards: usize) -> usize {
     (memory_for_waiting() / shards).max(1 << 20)
 }
 
@@ -292,7 +292,7 @@ pub struct ShardOptions {
     /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
     /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
     /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
-    pub held_bytes_max: usize,
+    pub buffered_bytes_max: usize,
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
     /// the rest in slices. Must be at least 1.
     pub watch_visits_max: usize,
@@ -321,7 +321,7 @@ pub struct ShardOptions {
     /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
     pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
-    pub about: Arc<About>,
+    pub info: Arc<ServerInfo>,
 }
 
 impl ShardOptions {
@@ -356,9 +356,9 @@ pub struct TlsOptions {
 
 /// Information for four-letter commands that is fixed at startup.
 #[derive(Clone, Debug)]
-pub struct About {
+pub struct ServerInfo {
     /// The values that the `conf` and `envi` commands print.
-    pub told: admin::status::About,
+    pub about: admin::status::About,
     /// The port that was actually bound.
     pub client_port: u16,
     /// Where snapshots are kept.

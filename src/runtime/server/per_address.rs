@@ -6,13 +6,13 @@ use std::sync::{Mutex, PoisonError};
 
 /// The kind of connections that a port accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Door {
+pub(super) enum PortKind {
     /// No TLS (`clientPort`).
     Plain,
     /// TLS only (`secureClientPort`).
     Secure,
     /// Both TLS and plaintext, told apart by the connection's first byte (`client.portUnification`).
-    Either,
+    Unified,
 }
 
 /// Connection counts by client address. Updated when a connection opens or closes, never per request.
@@ -25,9 +25,9 @@ pub(super) struct PerAddress {
 
 impl PerAddress {
     /// Counts a new connection. Returns false if the address already has `max` connections (0: no limit).
-    pub(super) fn enter(&self, address: IpAddr, door: Door, max: u32) -> bool {
+    pub(super) fn try_add(&self, address: IpAddr, port_kind: PortKind, max: u32) -> bool {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry((address, door == Door::Secure)).or_insert(0);
+        let count = counts.entry((address, port_kind == PortKind::Secure)).or_insert(0);
         if max > 0 && *count >= max {
             return false;
         }
@@ -35,8 +35,8 @@ impl PerAddress {
         true
     }
 
-    pub(super) fn leave(&self, address: IpAddr, door: Door) {
-        let key = (address, door == Door::Secure);
+    pub(super) fn remove(&self, address: IpAddr, port_kind: PortKind) {
+        let key = (address, port_kind == PortKind::Secure);
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&key) {
             *count -= 1;

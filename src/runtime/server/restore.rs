@@ -18,7 +18,7 @@ use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::tree::{self, Version};
 
 use super::options::Options;
-use super::storage_folder::{self, Reporter};
+use super::storage_folder::{self, ProgressLog};
 use crate::rt::files::{self, NewFile};
 use crate::rt::process;
 use crate::rt::read_only::ReadOnlyFolder;
@@ -95,8 +95,8 @@ fn plan_of(name: &str) -> Option<Plan> {
 pub fn stage(staging: &Staging, current: Version, body: &mut dyn Read) -> Result<(), RestoreError> {
     let fingerprint = restore::fingerprint(&current);
     drop(current);
-    let (resident, most) = process::memory();
-    let size_max = most.saturating_sub(resident) / MEMORY_PART;
+    let (resident, limit) = process::memory();
+    let size_max = limit.saturating_sub(resident) / MEMORY_PART;
     let mut upload = NewFile::create(staging.path(UPLOAD))?;
     if io::copy(&mut body.take(size_max + 1), upload.file())? > size_max {
         return Err(RestoreError::TooLarge(size_max));
@@ -117,7 +117,7 @@ pub fn finish(options: &Options) -> Result<Option<Outcome>, RestoreError> {
     let outcome = install(options, &path, plan)?;
     files::remove(&path)?;
     // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
-    process::give_back_memory();
+    process::release_free_memory();
     Ok(Some(outcome))
 }
 
@@ -135,10 +135,11 @@ pub fn discard_upload(staging: &Staging) {
 fn install(options: &Options, path: &Path, plan: Plan) -> Result<Outcome, RestoreError> {
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
-    let how = recovery::Options { history_records_max: 0, ..storage_folder::how_to_recover(options) };
-    let mut reporter = Reporter::new();
-    let Recovered { log, epochs, .. } = recovery::recover(disk, &how, &mut |progress| reporter.tell(progress))?;
+    let settings = recovery::Options { history_records_max: 0, ..storage_folder::recovery_options(options) };
+    let mut progress_log = ProgressLog::new();
+    let Recovered { log, epochs, .. } =
+        recovery::recover(disk, &settings, &mut |progress| progress_log.record(progress))?;
     let state = State::read(&mut files::open(path)?, options.tree)?;
-    let old = (log, how.is_member.then_some(epochs));
+    let old = (log, settings.is_member.then_some(epochs));
     Ok(restore::install(disk, state, plan, old, options.storage.clone(), process::random())?)
 }

@@ -49,13 +49,13 @@ pub(super) struct Recovered {
 
 /// Opens and locks the folder.
 pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
-    let how = ring::Options {
+    let settings = ring::Options {
         io: options.io,
         spin: options.cores.spin,
         snapshot_folder: Some(options.snapshot_folder.clone()),
         ..ring::Options::default()
     };
-    let ring = Ring::open(&options.log_folder, &how)?;
+    let ring = Ring::open(&options.log_folder, &settings)?;
     let is_direct = ring.is_direct();
     if !is_direct {
         tracing::warn!(
@@ -74,7 +74,7 @@ pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
 }
 
 /// The options for recovery, at startup and after a truncation.
-pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
+pub(super) fn recovery_options(options: &Options) -> recovery::Options {
     let (history_records_max, history_bytes_max) = options
         .ensemble
         .as_ref()
@@ -91,16 +91,16 @@ pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
 /// Recovers the stored state and opens the log for writing.
 pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovered, StorageError> {
     let start = clock::now();
-    let mut reporter = Reporter::new();
+    let mut progress_log = ProgressLog::new();
     let mut snapshot_read = start;
-    let recovered = recovery::recover(&mut *folder.disk, &how_to_recover(options), &mut |progress| {
+    let recovered = recovery::recover(&mut *folder.disk, &recovery_options(options), &mut |progress| {
         if matches!(progress, Progress::Snapshot { .. }) {
             snapshot_read = clock::now();
         }
-        reporter.tell(progress);
+        progress_log.record(progress);
     })?;
     let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
-    for damage in &recovered.passed_over {
+    for damage in &recovered.skipped {
         tracing::error!(
             target: "storage",
             %damage,
@@ -157,21 +157,21 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
 }
 
 /// Logs the progress of a long recovery.
-pub(super) struct Reporter {
-    told: Instant,
+pub(super) struct ProgressLog {
+    logged_at: Instant,
 }
 
-impl Reporter {
+impl ProgressLog {
     pub(super) fn new() -> Self {
-        Self { told: clock::now() }
+        Self { logged_at: clock::now() }
     }
 
-    pub(super) fn tell(&mut self, progress: Progress) {
+    pub(super) fn record(&mut self, progress: Progress) {
         let now = clock::now();
-        if now.since(self.told) < PROGRESS_AFTER {
+        if now.since(self.logged_at) < PROGRESS_AFTER {
             return;
         }
-        self.told = now;
+        self.logged_at = now;
         match progress {
             Progress::Snapshot { zxid, read, len } => {
                 let percent = (read * 100).checked_div(len).unwrap_or(100).min(100);

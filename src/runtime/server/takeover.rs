@@ -10,7 +10,7 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::export::{self, ExportError, Exported, Imported, Target};
 use zoo_core::storage::apache::folder::{self, Damage, Found, ReadError};
 use zoo_core::storage::apache::import::{self, Import};
-use zoo_core::storage::apache::origin::{self, Decision, Origin, OwnEnd, Standing};
+use zoo_core::storage::apache::origin::{self, Decision, FolderSummary, Origin, OwnEnd};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::wire::txn::TxnRecord;
@@ -20,7 +20,7 @@ use crate::rt::ring::OpenError;
 use crate::rt::{clock, process};
 
 use super::options::Options;
-use super::storage_folder::{self, Reporter};
+use super::storage_folder::{self, ProgressLog};
 
 /// Apache's `version-2` folders, in `dataDir` and in `dataLogDir`.
 #[derive(Clone, Debug)]
@@ -50,12 +50,12 @@ pub enum TakeoverError {
 
 /// The result of comparing this server's data folder with Apache's.
 #[derive(Clone, Copy, Debug)]
-pub struct Judged {
+pub struct Comparison {
     /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
     /// file.
     pub decision: Decision,
     /// A summary of Apache's data folder: its epochs, its newest snapshot and the end of its log.
-    pub apache: Standing,
+    pub apache: FolderSummary,
     /// Where the transaction history in this server's own folder ends. `None` if that folder has no data or was not
     /// read.
     pub own: Option<OwnEnd>,
@@ -63,14 +63,14 @@ pub struct Judged {
 
 impl ApacheFolders {
     fn open(&self) -> [ReadOnlyFolder; 2] {
-        [ReadOnlyFolder::perhaps(&self.snapshots), ReadOnlyFolder::perhaps(&self.logs)]
+        [ReadOnlyFolder::optional(&self.snapshots), ReadOnlyFolder::optional(&self.logs)]
     }
 
     /// Summarizes the data in Apache's snapshot and log folders. Returns `None` if they have no data.
     ///
     /// # Errors
     /// If a file is unreadable or in the wrong folder, for example after a change of `dataLogDir`.
-    pub fn standing(&self) -> Result<Option<Standing>, TakeoverError> {
+    pub fn summary(&self) -> Result<Option<FolderSummary>, TakeoverError> {
         let [mut snapshots, mut logs] = self.open();
         if self.snapshots != self.logs {
             let of_log = folder::logs(&mut snapshots).map_err(|error| TakeoverError::Apache(error.into()))?;
@@ -80,7 +80,7 @@ impl ApacheFolders {
                 return Err(TakeoverError::Apache(StorageError::Foreign { file, offset: 0, what }));
             }
         }
-        Standing::of(&mut snapshots, &mut logs).map_err(TakeoverError::Apache)
+        FolderSummary::of(&mut snapshots, &mut logs).map_err(TakeoverError::Apache)
     }
 
     /// Recovers the state from Apache's files, and logs the progress.
@@ -89,8 +89,8 @@ impl ApacheFolders {
     /// See [`folder::read`].
     pub fn read(&self, options: &folder::Options) -> Result<Option<Found>, TakeoverError> {
         let [mut snapshots, mut logs] = self.open();
-        let mut reporter = Reporter::new();
-        let read = folder::read(&mut snapshots, &mut logs, options, &mut |progress| reporter.tell(progress));
+        let mut progress_log = ProgressLog::new();
+        let read = folder::read(&mut snapshots, &mut logs, options, &mut |progress| progress_log.record(progress));
         read.map_err(TakeoverError::Read)
     }
 }
@@ -98,17 +98,21 @@ impl ApacheFolders {
 /// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data.
 ///
 /// If `wants_end` is true, the function always reads this server's own folder to find where its history ends
-/// ([`Judged::own`]). Otherwise, it reads that history only when the decision requires it.
+/// ([`Comparison::own`]). Otherwise, it reads that history only when the decision requires it.
 ///
 /// # Errors
 /// If either folder cannot be read.
-pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Result<Option<Judged>, TakeoverError> {
-    let Some(apache) = apache.standing()? else { return Ok(None) };
+pub fn compare(
+    options: &Options,
+    apache: &ApacheFolders,
+    wants_end: bool,
+) -> Result<Option<Comparison>, TakeoverError> {
+    let Some(apache) = apache.summary()? else { return Ok(None) };
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
     let origin = origin::read(disk).map_err(TakeoverError::Own)?;
     if !wants_end && origin.is_some_and(|origin| origin.apache == apache) {
-        return Ok(Some(Judged { decision: Decision::Own, apache, own: None }));
+        return Ok(Some(Comparison { decision: Decision::Own, apache, own: None }));
     }
     let own = own_end(disk, options).map_err(TakeoverError::Own)?;
     let is_member = options.ensemble.is_some();
@@ -118,20 +122,20 @@ pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Resu
         let in_doubt = decision == Decision::OwnInDoubt;
         origin::keep_own(disk, apache, own, is_member, in_doubt).map_err(TakeoverError::Own)?;
     }
-    Ok(Some(Judged { decision, apache, own }))
+    Ok(Some(Comparison { decision, apache, own }))
 }
 
 /// Finds where the history ends in this server's own data folder, not in Apache's. Returns `None` if that folder has no
 /// data.
 fn own_end(disk: &mut dyn zoo_core::storage::disk::Disk, options: &Options) -> Result<Option<OwnEnd>, StorageError> {
-    let how = recovery::Options {
+    let settings = recovery::Options {
         history_records_max: 1,
         history_bytes_max: usize::MAX,
-        ..storage_folder::how_to_recover(options)
+        ..storage_folder::recovery_options(options)
     };
-    let mut reporter = Reporter::new();
+    let mut progress_log = ProgressLog::new();
     let Recovered { log, snapshot, epochs, history, .. } =
-        recovery::recover(disk, &how, &mut |progress| reporter.tell(progress))?;
+        recovery::recover(disk, &settings, &mut |progress| progress_log.record(progress))?;
     if snapshot.is_none() && log.tail.end.zxid == Zxid::ZERO {
         return Ok(None);
     }
@@ -143,7 +147,7 @@ fn own_end(disk: &mut dyn zoo_core::storage::disk::Disk, options: &Options) -> R
 ///
 /// # Errors
 /// If the disk fails.
-pub fn keep_own(options: &Options, apache: Standing, own: &OwnEnd) -> Result<(), TakeoverError> {
+pub fn keep_own(options: &Options, apache: FolderSummary, own: &OwnEnd) -> Result<(), TakeoverError> {
     let mut folder = storage_folder::open(options)?;
     let is_member = options.ensemble.is_some();
     origin::keep_own(&mut *folder.disk, apache, own, is_member, is_member).map_err(TakeoverError::Own)
@@ -153,11 +157,16 @@ pub fn keep_own(options: &Options, apache: Standing, own: &OwnEnd) -> Result<(),
 ///
 /// # Errors
 /// If the disk is full or fails. The next start repeats the import.
-pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option<Epochs>) -> Result<(), TakeoverError> {
+pub fn install(
+    options: &Options,
+    apache: FolderSummary,
+    found: Found,
+    epochs: Option<Epochs>,
+) -> Result<(), TakeoverError> {
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
-    let how = recovery::Options { is_member: false, ..storage_folder::how_to_recover(options) };
-    let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(TakeoverError::Own)?;
+    let settings = recovery::Options { is_member: false, ..storage_folder::recovery_options(options) };
+    let recovered = recovery::recover(disk, &settings, &mut |_| {}).map_err(TakeoverError::Own)?;
     assert!(
         recovered.log.tail.end.zxid == Zxid::ZERO,
         "the data directory is not empty: it must be moved aside before the import"
@@ -175,13 +184,13 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)
         .map_err(TakeoverError::Own)?;
     // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
-    process::give_back_memory();
+    process::release_free_memory();
     Ok(())
 }
 
 /// The options for reading Apache's folder. A standalone server refuses a corrupted log. An ensemble member reads the
 /// log up to the corrupted record, because it can receive the rest from the leader.
-pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
+pub fn read_options(options: &Options, trusts_empty: bool) -> folder::Options {
     let damage = if options.ensemble.is_some() { Damage::StopBefore } else { Damage::Refuse };
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
@@ -197,16 +206,16 @@ pub fn export(
     old: &ApacheFolders,
     target: &mut dyn Target,
     finish: impl FnOnce(&Exported) -> io::Result<ApacheFolders>,
-) -> Result<Exported, GiveBackError> {
+) -> Result<Exported, ExportFailure> {
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
-    let mut reporter = Reporter::new();
-    let how = storage_folder::how_to_recover(options);
+    let mut progress_log = ProgressLog::new();
+    let settings = storage_folder::recovery_options(options);
     let [mut snapshots, mut logs] = old.open();
     let imported = Some(Imported { snapshots: &mut snapshots, logs: &mut logs });
-    let exported = export::export(disk, &how, imported, target, &mut |progress| reporter.tell(progress))?;
-    let apache = finish(&exported).map_err(GiveBackError::Finish)?;
-    if let Some(apache) = apache.standing()? {
+    let exported = export::export(disk, &settings, imported, target, &mut |progress| progress_log.record(progress))?;
+    let apache = finish(&exported).map_err(ExportFailure::Finish)?;
+    if let Some(apache) = apache.summary()? {
         let origin = Origin { apache, own: exported.zxid };
         origin::save(disk, &origin).map_err(TakeoverError::Own)?;
     }
@@ -215,7 +224,7 @@ pub fn export(
 
 /// Why an export failed.
 #[derive(Debug, Error)]
-pub enum GiveBackError {
+pub enum ExportFailure {
     /// The directory with this server's own log and snapshots cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -227,5 +236,5 @@ pub enum GiveBackError {
     Finish(io::Error),
     /// The exported files cannot be read back, or the `origin` file cannot be saved.
     #[error(transparent)]
-    Noted(#[from] TakeoverError),
+    OriginFile(#[from] TakeoverError),
 }

@@ -32,7 +32,7 @@ use crate::rt::clock;
 use crate::rt::listener::PortReservation;
 
 /// How long anything may take before the test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn connect(server: &Server) -> TcpStream {
     let (stream, _) = open_session(server, 30_000, SessionId::NONE, &[0; PASSWORD_LEN]).expect("the server is serving");
@@ -47,7 +47,7 @@ fn open_session(
     password: &[u8],
 ) -> Option<(TcpStream, ConnectResponse)> {
     let stream = TcpStream::connect(server.address()).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     let last_zxid_seen = Zxid::ZERO;
     let read_only = Some(false);
     let request = ConnectRequest { protocol_version: 0, last_zxid_seen, timeout_ms, session, password, read_only };
@@ -103,11 +103,11 @@ fn expect_end(mut stream: &TcpStream) {
 /// Sends a four-letter command and returns its output.
 fn ask(server: &Server, command: &str) -> String {
     let mut stream = TcpStream::connect(server.address()).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     stream.write_all(command.as_bytes()).expect("sent");
-    let mut told = String::new();
-    stream.read_to_string(&mut told).expect("an answer");
-    told
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    response
 }
 
 /// Clients that send the same command at once share one answer, and each receives all of it.
@@ -122,7 +122,7 @@ fn concurrent_clients_all_receive_the_four_letter_command_response() {
     (&client).write_all(&out).expect("sent");
     receive(&client);
     let own = client.local_addr().expect("a live socket").to_string();
-    for (command, told) in [
+    for (command, response) in [
         ("wchp", "/\n\t0x"),
         ("wchs", "Total watches:1\n"),
         ("cons", own.as_str()),
@@ -137,7 +137,7 @@ fn concurrent_clients_all_receive_the_four_letter_command_response() {
             let asked: Vec<_> = (0..20).map(|_| scope.spawn(|| ask(&server, command))).collect();
             for answer in asked {
                 let answer = answer.join().expect("answered");
-                assert!(answer.contains(told), "{command}: {answer}");
+                assert!(answer.contains(response), "{command}: {answer}");
             }
         });
     }
@@ -183,7 +183,7 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
         assert_eq!(ask(&server, command), answer, "{command}");
     }
     let stream = TcpStream::connect(server.address()).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     let request = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
@@ -240,8 +240,8 @@ fn close_session_closes_the_connection_and_later_requests_are_ignored() {
 
 /// The numeric values of `mntr`.
 fn monitor(server: &Server) -> BTreeMap<String, f64> {
-    let told = ask(server, "mntr");
-    let lines = told.lines().filter_map(|line| line.split_once('\t'));
+    let response = ask(server, "mntr");
+    let lines = response.lines().filter_map(|line| line.split_once('\t'));
     lines.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect()
 }
 
@@ -275,8 +275,8 @@ fn mntr_reports_latencies_per_operation_and_stage() {
         let errors: Vec<_> = answers.map(|answer| header(&answer).err).filter(|err| *err != ErrorCode::OK).collect();
         assert_eq!(errors, [ErrorCode::NO_NODE], "failed requests are counted too");
     }
-    let told = monitor(&server);
-    let count = |name: &str| told.get(&format!("zk_{name}")).copied();
+    let response = monitor(&server);
+    let count = |name: &str| response.get(&format!("zk_{name}")).copied();
     let (gets, sets) = (f64::from(2 * (GETS + 1)), f64::from(2 * SETS));
     let (reads, writes) = (gets + 4.0, sets + 2.0);
     for (name, counted) in [
@@ -301,10 +301,11 @@ fn mntr_reports_latencies_per_operation_and_stage() {
     assert!((1.0..=writes).contains(&syncs), "{syncs} syncs for {writes} writes");
     assert_eq!(count("cnt_fsynctime"), Some(syncs));
     assert!([0.0, syncs].contains(&count("stage_log_write_cnt").expect("reported")), "0 or 1 write per sync");
-    for name in told.keys().filter_map(|name| name.strip_suffix("_p50").filter(|name| !name.contains("log_write"))) {
-        let [p50, p99, p999, max] = ["p50", "p99", "p999", "max"].map(|what| told[&format!("{name}_{what}")]);
+    for name in response.keys().filter_map(|name| name.strip_suffix("_p50").filter(|name| !name.contains("log_write")))
+    {
+        let [p50, p99, p999, max] = ["p50", "p99", "p999", "max"].map(|what| response[&format!("{name}_{what}")]);
         assert!(p50 <= p99 && p99 <= p999 && p999 <= max, "{name}: {p50} {p99} {p999} {max}");
-        assert!(told[&format!("{name}_avg")] <= max, "{name}");
+        assert!(response[&format!("{name}_avg")] <= max, "{name}");
     }
     // Apache's metrics and `srvr` use the same samples as the per-operation metrics, so their maxima must agree.
     let longest = |names: &[&str]| names.iter().filter_map(|name| count(name)).fold(0.0, f64::max);
@@ -314,7 +315,10 @@ fn mntr_reports_latencies_per_operation_and_stage() {
     assert_eq!((reads_max, writes_max), ((of_reads / 1000.0).floor(), (of_writes / 1000.0).floor()));
     assert_eq!(count("max_latency"), Some(reads_max.max(writes_max)));
     assert!(ask(&server, "srvr").contains(&format!("/{}\nReceived", reads_max.max(writes_max))));
-    assert!(told["zk_op_setData_latency_max"] >= told["zk_stage_sync_p50"], "a write takes longer than its sync");
+    assert!(
+        response["zk_op_setData_latency_max"] >= response["zk_stage_sync_p50"],
+        "a write takes longer than its sync"
+    );
 
     check_reset(&server, &clients[1]);
     server.stop();
@@ -323,8 +327,8 @@ fn mntr_reports_latencies_per_operation_and_stage() {
 /// After `srst`, the latencies count only the requests that follow.
 fn check_reset(server: &Server, mut client: &TcpStream) {
     assert_eq!(ask(server, "srst"), "Server stats reset.\n");
-    let told = monitor(server);
-    let left: Vec<_> = told
+    let response = monitor(server);
+    let left: Vec<_> = response
         .iter()
         .filter(|(name, value)| {
             **value != 0.0 && ["latency", "stage_", "fsynctime"].iter().any(|part| name.contains(part))
@@ -335,8 +339,8 @@ fn check_reset(server: &Server, mut client: &TcpStream) {
     put_get(&mut out, 99);
     client.write_all(&out).expect("sent");
     receive(client);
-    let told = monitor(server);
-    assert_eq!((told["zk_op_getData_latency_cnt"], told["zk_stage_answer_cnt"]), (1.0, 1.0));
+    let response = monitor(server);
+    assert_eq!((response["zk_op_getData_latency_cnt"], response["zk_stage_answer_cnt"]), (1.0, 1.0));
 }
 
 #[test]
@@ -424,7 +428,7 @@ fn requests_are_read_while_responses_are_unsent() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let client = connect(&server);
-    client.set_write_timeout(Some(PATIENCE)).expect("a live socket");
+    client.set_write_timeout(Some(TIMEOUT)).expect("a live socket");
     let mut out = Vec::new();
     for xid in 1..=REQUESTS {
         match xid % 3 {
@@ -448,7 +452,7 @@ fn requests_are_read_while_responses_are_unsent() {
 /// Returns the server, the connected client and the encoded write request.
 fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream, Vec<u8>) {
     let mut options = watched(folder);
-    options.shard.held_bytes_max = 2 << 20;
+    options.shard.buffered_bytes_max = 2 << 20;
     let server = Server::start(options).expect("starts");
     let client = connect(&server);
     let mut out = Vec::new();
@@ -477,7 +481,7 @@ fn unread_responses_are_bounded_across_connections() {
     }
     let begin = std::time::Instant::now();
     while monitored(&server, "zk_num_alive_connections") > 1 + GREEDY as u64 {
-        assert!(begin.elapsed() < PATIENCE, "no connection was closed");
+        assert!(begin.elapsed() < TIMEOUT, "no connection was closed");
     }
     let mut out = Vec::new();
     put_get(&mut out, 2);
@@ -547,9 +551,9 @@ fn batched_lookups_do_not_change_the_responses_to_pipelined_requests() {
     (&client).write_all(&out).expect("sent");
     for xid in 0..1000 {
         let frame = receive(&client);
-        let told = header(&frame);
+        let response = header(&frame);
         let expected = if xid % 5 == 3 { ErrorCode::NO_NODE } else { ErrorCode::OK };
-        assert_eq!((told.xid, told.err), (Xid(xid), expected));
+        assert_eq!((response.xid, response.err), (Xid(xid), expected));
         let body = &frame[16..];
         match xid % 5 {
             1 => assert_eq!(&body[..7], b"\0\0\0\x03new", "{xid}"),
@@ -593,40 +597,40 @@ fn slow_requests_of_one_client_do_not_starve_other_clients() {
 /// client sent before the read, but none that the client sent later.
 #[test]
 fn slow_reads_queued_after_writes_are_all_answered_in_order() {
-    const ROUNDS: i32 = 50;
+    const ITERATIONS: i32 = 50;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let clients: Vec<_> = (0..8).map(|_| connect(&server)).collect();
     grow(&clients[0], SLOWEST_TO_COUNT);
     let mut out = Vec::new();
-    for round in 0..ROUNDS {
-        put_request(&mut out, round, OpCode::SYNC, |out| out.put_ustring("/"));
-        put_request(&mut out, round, OpCode::GET_ALL_CHILDREN_NUMBER, |out| out.put_ustring("/a"));
-        put_get(&mut out, round);
+    for iteration in 0..ITERATIONS {
+        put_request(&mut out, iteration, OpCode::SYNC, |out| out.put_ustring("/"));
+        put_request(&mut out, iteration, OpCode::GET_ALL_CHILDREN_NUMBER, |out| out.put_ustring("/a"));
+        put_get(&mut out, iteration);
     }
     clients[1..].iter().for_each(|mut client| client.write_all(&out).expect("sent"));
     let mut out = Vec::new();
-    for round in 0..ROUNDS {
-        let data = format!("round {round}");
+    for iteration in 0..ITERATIONS {
+        let data = format!("round {iteration}");
         let set = SetDataRequest { path: "/".into(), data: Some(data.as_bytes()), version: -1 };
-        put_request(&mut out, round, OpCode::SET_DATA, |out| set.encode(out));
+        put_request(&mut out, iteration, OpCode::SET_DATA, |out| set.encode(out));
         let get = MultiOp::GetData(PathWatchRequest { path: "/".into(), watch: false });
-        put_request(&mut out, round, OpCode::MULTI_READ, |out| encode_multi(&[get], out));
+        put_request(&mut out, iteration, OpCode::MULTI_READ, |out| encode_multi(&[get], out));
     }
     (&clients[0]).write_all(&out).expect("sent");
-    for round in 0..ROUNDS {
-        assert_eq!(header(&receive(&clients[0])).xid, Xid(round), "the write");
+    for iteration in 0..ITERATIONS {
+        assert_eq!(header(&receive(&clients[0])).xid, Xid(iteration), "the write");
         let read = receive(&clients[0]);
-        let (found, due) = (String::from_utf8_lossy(&read), format!("round {round}"));
+        let (found, due) = (String::from_utf8_lossy(&read), format!("round {iteration}"));
         // The next character must not be a digit, or "round 10" would pass for "round 1".
         let at = found.find(&due).unwrap_or_else(|| panic!("expected {due}, found {found:?}"));
-        assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(round), "{found:?}");
+        assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(iteration), "{found:?}");
     }
     for client in &clients[1..] {
-        for round in 0..3 * ROUNDS {
+        for iteration in 0..3 * ITERATIONS {
             // Skip watch events, which may arrive between the responses.
             let xid = std::iter::repeat_with(|| header(&receive(client)).xid).find(|xid| *xid != Xid::NOTIFICATION);
-            assert_eq!(xid, Some(Xid(round / 3)));
+            assert_eq!(xid, Some(Xid(iteration / 3)));
         }
     }
     server.stop();
@@ -680,11 +684,11 @@ fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     let asked = GREEDY as u64 * u64::from(READS.unsigned_abs());
     let begin = std::time::Instant::now();
     while made() < GREEDY as u64 {
-        assert!(begin.elapsed() < PATIENCE, "the reads were not answered in time");
+        assert!(begin.elapsed() < TIMEOUT, "the reads were not answered in time");
     }
     // Ask repeatedly: each `mntr` gives the shard a turn in which it could wrongly produce more responses.
-    let most = (0..200).map(|_| made()).max().expect("at least one sample");
-    assert!(most < asked / 2, "{most} of {asked} responses were built for clients that do not read");
+    let max = (0..200).map(|_| made()).max().expect("at least one sample");
+    assert!(max < asked / 2, "{max} of {asked} responses were built for clients that do not read");
     server.stop();
 }
 
@@ -692,7 +696,7 @@ fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
 #[test]
 fn an_acknowledged_write_is_visible_on_every_shard() {
     const SHARDS: usize = 4;
-    const ROUNDS: i32 = 500;
+    const ITERATIONS: i32 = 500;
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
     options.cores.shards = vec![None; SHARDS];
@@ -700,23 +704,23 @@ fn an_acknowledged_write_is_visible_on_every_shard() {
     let server = Server::start(options).expect("starts");
     let writer = connect(&server);
     let readers: Vec<_> = (0..SHARDS).map(|_| connect(&server)).collect();
-    for round in 1..=ROUNDS {
+    for iteration in 1..=ITERATIONS {
         let mut out = Vec::new();
-        let request = SetDataRequest { path: "/".into(), data: Some(&round.to_be_bytes()), version: -1 };
-        put_request(&mut out, round, OpCode::SET_DATA, |out| request.encode(out));
+        let request = SetDataRequest { path: "/".into(), data: Some(&iteration.to_be_bytes()), version: -1 };
+        put_request(&mut out, iteration, OpCode::SET_DATA, |out| request.encode(out));
         (&writer).write_all(&out).expect("sent");
         let written = header(&receive(&writer));
         assert_eq!(written.err, ErrorCode::OK);
         let mut out = Vec::new();
         let request = PathWatchRequest { path: "/".into(), watch: false };
-        put_request(&mut out, round, OpCode::GET_DATA, |out| request.encode(out));
+        put_request(&mut out, iteration, OpCode::GET_DATA, |out| request.encode(out));
         readers.iter().for_each(|mut reader| reader.write_all(&out).expect("sent"));
         for reader in &readers {
             let answer = receive(reader);
             let mut body = Reader::new(&answer);
             let seen = ReplyHeader::decode(&mut body).expect("a reply");
             let data = body.buffer().expect("data").expect("some");
-            assert_eq!((seen.zxid, data), (written.zxid, round.to_be_bytes().as_slice()), "in round {round}");
+            assert_eq!((seen.zxid, data), (written.zxid, iteration.to_be_bytes().as_slice()), "in round {iteration}");
         }
     }
     server.stop();
@@ -732,7 +736,7 @@ fn a_connection_whose_client_has_moved_is_closed() {
         Server::start(options).expect("starts")
     };
     let servers: Vec<_> = members(folder.path()).into_iter().map(start).collect();
-    let patient_until = clock::now() + 2 * PATIENCE;
+    let patient_until = clock::now() + 2 * TIMEOUT;
     let open = |server: &Server, session, password: &[u8]| {
         loop {
             if let Some(opened) = open_session(server, TIMEOUT_MS, session, password) {
@@ -767,19 +771,19 @@ fn a_connection_whose_client_has_moved_is_closed() {
 #[test]
 fn a_new_leader_reports_the_first_zxid_of_its_epoch() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
-    let leader = ensemble.leader(PATIENCE).expect("a leader is elected");
+    let leader = ensemble.leader(TIMEOUT).expect("a leader is elected");
     let mut stream = TcpStream::connect(ensemble.member(leader).address()).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     stream.write_all(b"srvr").expect("sent");
-    let mut told = String::new();
-    stream.read_to_string(&mut told).expect("an answer");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
     // When the last member has joined, the leader proposes one transaction, which sets the key for session passwords.
     let shown = |zxid, sizes| {
-        told.contains(&format!(
+        response.contains(&format!(
             "Zxid: 0x10000000{zxid}\nMode: leader\nNode count: 5\nProposal sizes last/min/max: {sizes}\n"
         ))
     };
-    assert!(shown(0, "-1/-1/-1") || shown(0, "66/66/66") || shown(1, "66/66/66"), "{told}");
+    assert!(shown(0, "-1/-1/-1") || shown(0, "66/66/66") || shown(1, "66/66/66"), "{response}");
 }
 
 /// A panic in one component stops the server but not the process. No client is left waiting for a response.
@@ -804,11 +808,11 @@ fn a_panic_in_a_component_stops_the_server() {
             read_only: Some(false),
         };
         put_frame(&mut out, |out| request.encode(out));
-        stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
         let answered = stream.write_all(&out).and_then(|()| stream.read(&mut [0; 64]));
         assert!(!answered.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the client timed out");
     };
-    let patient_until = clock::now() + PATIENCE;
+    let patient_until = clock::now() + TIMEOUT;
     while !server.has_ended() {
         assert!(clock::now() < patient_until, "the server did not stop after the panic");
         ask();

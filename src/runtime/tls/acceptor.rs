@@ -69,8 +69,8 @@ impl fmt::Debug for Acceptor {
 /// Returns the cipher suites that the server offers, strongest first.
 ///
 /// Normally, rustls limits how many records one key may encrypt. This function removes that limit from the TLS 1.2
-/// suites. [`Session::is_worn`](super::Session::is_worn) replaces it with a more precise limit, which counts the
-/// encrypted data.
+/// suites. [`Session::is_at_key_limit`](super::Session::is_at_key_limit) replaces it with a more precise limit, which
+/// counts the encrypted data.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
     static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let suites = ring::DEFAULT_CIPHER_SUITES.iter();

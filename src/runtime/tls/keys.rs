@@ -104,16 +104,16 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let number = ec_number(&key);
     let is_curve = number.is_some();
     let key = number.map_or(key, |number| with_public_key(&number, &own));
-    let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
+    let wrong_key = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
         // For an EC key, `with_public_key` has combined our private key with the certificate's public key. Loading
         // fails if the two are not a pair, so an error means that the certificate belongs to another key.
-        Err(_) if is_curve => return Err(stranger()),
+        Err(_) if is_curve => return Err(wrong_key()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };
     if key.public_key().is_some_and(|public| public.as_ref() != own.key_info) {
-        return Err(stranger());
+        return Err(wrong_key());
     }
     Ok(CertifiedKey::new(chain, key))
 }

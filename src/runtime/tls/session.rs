@@ -1,4 +1,4 @@
-//! The TLS state of one connection: decrypts incoming records and encrypts (seals) outgoing plaintext.
+//! The TLS state of one connection: decrypts incoming records and encrypts outgoing plaintext.
 //!
 //! Incoming data uses a bounded amount of memory. rustls buffers at most one incomplete record or handshake message (up
 //! to 64 KiB). A complete record is decrypted and passed to the caller at once. Memory for outgoing data is not
@@ -6,7 +6,7 @@
 //!
 //! **How long a key lasts.** One AES-GCM key can safely encrypt at most 2^34 blocks of 16 bytes
 //! (<https://eprint.iacr.org/2024/051>). TLS 1.3 replaces its keys automatically. TLS 1.2 cannot, so a TLS 1.2
-//! connection must be closed before it exceeds the limit ([`Session::is_worn`]).
+//! connection must be closed before it exceeds the limit ([`Session::is_at_key_limit`]).
 //!
 //! This module counts the encrypted blocks itself, because rustls would close TLS 1.2 connections much too early.
 //! rustls counts records, and assumes that each has the maximum size of 16 KiB. So it would close a connection after
@@ -37,13 +37,13 @@ const BLOCK: u64 = 16;
 #[derive(Debug)]
 pub struct Session {
     tls: Connection,
-    /// How many more AES blocks the session may safely encrypt with its key (see [`Session::is_worn`]).
+    /// How many more AES blocks the session may safely encrypt with its key (see [`Session::is_at_key_limit`]).
     blocks_left: u64,
 }
 
 /// The state of the connection after processing input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Taken {
+pub enum ReadStatus {
     /// The peer may send more data.
     Open,
     /// The peer has closed its side of the connection.
@@ -86,28 +86,28 @@ impl Session {
         self.tls.is_handshaking()
     }
 
-    /// Decrypts bytes from the socket and appends the plaintext to `opened`. After an error, [`Session::unsent`]
+    /// Decrypts bytes from the socket and appends the plaintext to `plaintext`. After an error, [`Session::unsent`]
     /// returns the alert for the peer, and the session is unusable.
     ///
     /// # Errors
     /// If the bytes cannot be processed as TLS. The error is a message for the operator.
-    pub fn take(&mut self, mut sealed: &[u8], opened: &mut Vec<u8>) -> Result<Taken, String> {
-        while !sealed.is_empty() {
-            let len = self.tls.read_tls(&mut sealed).map_err(|error| error.to_string())?;
+    pub fn decrypt(&mut self, mut ciphertext: &[u8], plaintext: &mut Vec<u8>) -> Result<ReadStatus, String> {
+        while !ciphertext.is_empty() {
+            let len = self.tls.read_tls(&mut ciphertext).map_err(|error| error.to_string())?;
             let state = self.tls.process_new_packets().map_err(|error| self.explain(&error))?;
-            let before = opened.len();
-            opened.resize(before + state.plaintext_bytes_to_read(), 0);
-            self.tls.reader().read_exact(&mut opened[before..]).map_err(|error| error.to_string())?;
+            let before = plaintext.len();
+            plaintext.resize(before + state.plaintext_bytes_to_read(), 0);
+            self.tls.reader().read_exact(&mut plaintext[before..]).map_err(|error| error.to_string())?;
             if state.peer_has_closed() || len == 0 {
-                return Ok(Taken::Ended);
+                return Ok(ReadStatus::Ended);
             }
         }
-        Ok(Taken::Open)
+        Ok(ReadStatus::Open)
     }
 
     /// Encrypts `plain` into TLS records of up to [`RECORD_MAX`] bytes each. Data from separate calls never shares a
     /// record. [`Session::unsent`] returns the records. No records are produced after [`Session::take`] has failed.
-    pub fn seal(&mut self, plain: &[u8]) {
+    pub fn encrypt(&mut self, plain: &[u8]) {
         // Ignore errors: without a buffer limit, rustls rejects plaintext only if the connection has already failed.
         let _ = self.tls.writer().write_all(plain);
         let records = plain.len().div_ceil(RECORD_MAX) as u64;
@@ -117,7 +117,7 @@ impl Session {
 
     /// Whether the connection should be closed soon, because its key has reached the data limit and TLS 1.2 cannot
     /// change keys. It is safe to keep using the connection for a few more seconds.
-    pub fn is_worn(&self) -> bool {
+    pub fn is_at_key_limit(&self) -> bool {
         self.blocks_left == 0 && self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2)
     }
 
@@ -126,17 +126,17 @@ impl Session {
         self.tls.wants_write()
     }
 
-    /// Appends the unsent TLS records to `sealed`. They contain encrypted data, handshake messages and alerts.
-    pub fn unsent(&mut self, sealed: &mut Vec<u8>) {
+    /// Appends the unsent TLS records to `ciphertext`. They contain encrypted data, handshake messages and alerts.
+    pub fn unsent(&mut self, ciphertext: &mut Vec<u8>) {
         while self.tls.wants_write() {
-            self.tls.write_tls(sealed).expect("writing to a Vec cannot fail");
+            self.tls.write_tls(ciphertext).expect("writing to a Vec cannot fail");
         }
     }
 
-    /// Appends the unsent TLS records and a `close_notify` alert to `sealed`.
-    pub fn end(&mut self, sealed: &mut Vec<u8>) {
+    /// Appends the unsent TLS records and a `close_notify` alert to `ciphertext`.
+    pub fn end(&mut self, ciphertext: &mut Vec<u8>) {
         self.tls.send_close_notify();
-        self.unsent(sealed);
+        self.unsent(ciphertext);
     }
 
     /// The subject (RFC 2253) of the peer's verified certificate; `None` if it presented none.

@@ -18,7 +18,7 @@ use rustls::{
 };
 
 use super::acceptor::cipher_suites;
-use super::session::Taken;
+use super::session::ReadStatus;
 use super::*;
 
 fn sections(name: &str, label: &str) -> Vec<Vec<u8>> {
@@ -115,9 +115,9 @@ fn client(shown: Option<(&str, &str)>, protocol: Protocol) -> ClientConnection {
 }
 
 /// Runs a handshake, passing `step` bytes at a time in each direction. Returns the server's session on success.
-fn shake_hands(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) -> Result<Session, String> {
+fn run_handshake(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) -> Result<Session, String> {
     let mut server = Session::new(acceptor);
-    let mut opened = Vec::new();
+    let mut plaintext = Vec::new();
     loop {
         let mut records = Vec::new();
         while client.wants_write() {
@@ -125,17 +125,17 @@ fn shake_hands(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) 
         }
         let is_over = records.is_empty();
         for piece in records.chunks(step) {
-            server.take(piece, &mut opened)?;
+            server.decrypt(piece, &mut plaintext)?;
         }
         let mut answer = Vec::new();
         server.unsent(&mut answer);
         if is_over && answer.is_empty() {
-            assert!(opened.is_empty() && !server.is_handshaking() && !client.is_handshaking());
+            assert!(plaintext.is_empty() && !server.is_handshaking() && !client.is_handshaking());
             return Ok(server);
         }
         let mut rest = answer.as_slice();
         while !rest.is_empty() {
-            client.read_tls(&mut rest).expect("room");
+            client.read_tls(&mut rest).expect("space");
             client.process_new_packets().map_err(|error| format!("client: {error}"))?;
         }
     }
@@ -149,7 +149,7 @@ pub(crate) fn open_acceptor() -> Acceptor {
 }
 
 /// A TLS client for tests of complete servers.
-pub(crate) fn secured(stream: TcpStream, protocol: Protocol) -> impl Read + Write {
+pub(crate) fn established(stream: TcpStream, protocol: Protocol) -> impl Read + Write {
     StreamOwned::new(client(None, protocol), stream)
 }
 
@@ -174,7 +174,7 @@ fn trusted_clients_are_accepted_and_identified_by_subject() {
             ("client_self.pem", "CN=self made"),
         ] {
             let mut client = client(Some((name, name)), protocol);
-            let session = shake_hands(&acceptor, &mut client, usize::MAX)
+            let session = run_handshake(&acceptor, &mut client, usize::MAX)
                 .unwrap_or_else(|error| panic!("{name} {protocol:?}: {error}"));
             assert_eq!(session.client().as_deref(), Some(subject), "{name} {protocol:?}");
         }
@@ -186,19 +186,19 @@ fn untrusted_clients_are_rejected() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for protocol in BOTH {
         for (shown, key, words) in [
-            ("stranger.pem", "stranger.pem", "CaUsedAsEndEntity"),
+            ("untrusted.pem", "untrusted.pem", "CaUsedAsEndEntity"),
             ("client_expired.pem", "client_expired.pem", "xpired"),
             ("client_leaf.pem", "client_leaf.pem", "UnknownIssuer"),
             // The client presents a certificate that does not belong to its key.
-            ("client.pem", "stranger.pem", "BadSignature"),
-            ("client_v1.pem", "stranger.pem", "BadSignature"),
-            ("client_self.pem", "stranger.pem", "BadSignature"),
+            ("client.pem", "untrusted.pem", "BadSignature"),
+            ("client_v1.pem", "untrusted.pem", "BadSignature"),
+            ("client_self.pem", "untrusted.pem", "BadSignature"),
         ] {
-            let refused = shake_hands(&acceptor, &mut client(Some((shown, key)), protocol), usize::MAX);
+            let refused = run_handshake(&acceptor, &mut client(Some((shown, key)), protocol), usize::MAX);
             let problem = refused.err().unwrap_or_else(|| panic!("{shown} with the key of {key} was accepted"));
             assert!(problem.contains(words), "{shown} {protocol:?}: {problem}");
         }
-        let nobody = shake_hands(&acceptor, &mut client(None, protocol), usize::MAX);
+        let nobody = run_handshake(&acceptor, &mut client(None, protocol), usize::MAX);
         assert!(nobody.is_err_and(|problem| problem.contains("certificate")), "{protocol:?}");
     }
 }
@@ -207,15 +207,15 @@ fn untrusted_clients_are_rejected() {
 fn client_auth_want_and_none_make_certificates_optional() {
     for client_auth in [ClientAuth::Want, ClientAuth::None] {
         let acceptor = acceptor(client_auth, &BOTH);
-        let session = shake_hands(&acceptor, &mut client(None, Protocol::Tls13), usize::MAX).unwrap();
+        let session = run_handshake(&acceptor, &mut client(None, Protocol::Tls13), usize::MAX).unwrap();
         assert_eq!(session.client(), None);
         let mut known = client(Some(("client_v1.pem", "client_v1.pem")), Protocol::Tls12);
-        let session = shake_hands(&acceptor, &mut known, usize::MAX).unwrap();
+        let session = run_handshake(&acceptor, &mut known, usize::MAX).unwrap();
         assert_eq!(session.client().is_some(), client_auth == ClientAuth::Want);
     }
     let wanted = acceptor(ClientAuth::Want, &BOTH);
-    let mut stranger = client(Some(("stranger.pem", "stranger.pem")), Protocol::Tls13);
-    assert!(shake_hands(&wanted, &mut stranger, usize::MAX).is_err(), "a presented certificate must be valid");
+    let mut untrusted = client(Some(("untrusted.pem", "untrusted.pem")), Protocol::Tls13);
+    assert!(run_handshake(&wanted, &mut untrusted, usize::MAX).is_err(), "a presented certificate must be valid");
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn input_may_be_split_at_any_point() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for (protocol, step) in [(Protocol::Tls12, 1), (Protocol::Tls13, 3)] {
         let mut client = client(Some(("client.pem", "client.pem")), protocol);
-        let mut server = shake_hands(&acceptor, &mut client, step).unwrap();
+        let mut server = run_handshake(&acceptor, &mut client, step).unwrap();
         // Send more than one record in each direction.
         let text: Vec<u8> = (0..100_000_u32).map(|at| (at % 251) as u8).collect();
         client.set_buffer_limit(None);
@@ -232,30 +232,30 @@ fn input_may_be_split_at_any_point() {
         while client.wants_write() {
             client.write_tls(&mut records).unwrap();
         }
-        let mut opened = Vec::new();
+        let mut plaintext = Vec::new();
         for piece in records.chunks(1000) {
-            assert_eq!(server.take(piece, &mut opened), Ok(Taken::Open));
+            assert_eq!(server.decrypt(piece, &mut plaintext), Ok(ReadStatus::Open));
         }
-        assert!(opened == text);
+        assert!(plaintext == text);
 
-        let mut sealed = Vec::new();
-        server.seal(&text);
-        server.end(&mut sealed);
-        let (mut heard, mut rest) = (Vec::new(), sealed.as_slice());
+        let mut ciphertext = Vec::new();
+        server.encrypt(&text);
+        server.end(&mut ciphertext);
+        let (mut received, mut rest) = (Vec::new(), ciphertext.as_slice());
         while !rest.is_empty() {
             client.read_tls(&mut rest).unwrap();
             let state = client.process_new_packets().unwrap();
-            let before = heard.len();
-            heard.resize(before + state.plaintext_bytes_to_read(), 0);
-            client.reader().read_exact(&mut heard[before..]).unwrap();
+            let before = received.len();
+            received.resize(before + state.plaintext_bytes_to_read(), 0);
+            client.reader().read_exact(&mut received[before..]).unwrap();
         }
-        assert!(heard == text);
+        assert!(received == text);
         assert_eq!(client.reader().read(&mut [0]).unwrap(), 0, "the client sees a clean close");
 
         client.send_close_notify();
         let mut records = Vec::new();
         client.write_tls(&mut records).unwrap();
-        assert_eq!(server.take(&records, &mut opened), Ok(Taken::Ended));
+        assert_eq!(server.decrypt(&records, &mut plaintext), Ok(ReadStatus::Ended));
     }
 }
 
@@ -263,29 +263,29 @@ fn input_may_be_split_at_any_point() {
 fn tampered_records_are_rejected() {
     let acceptor = acceptor(ClientAuth::None, &BOTH);
     let mut client = client(None, Protocol::Tls13);
-    let mut server = shake_hands(&acceptor, &mut client, usize::MAX).unwrap();
+    let mut server = run_handshake(&acceptor, &mut client, usize::MAX).unwrap();
     client.writer().write_all(b"ruok").unwrap();
     let mut records = Vec::new();
     client.write_tls(&mut records).unwrap();
     *records.last_mut().unwrap() ^= 1;
-    let mut opened = Vec::new();
-    assert!(server.take(&records, &mut opened).is_err() && opened.is_empty());
+    let mut plaintext = Vec::new();
+    assert!(server.decrypt(&records, &mut plaintext).is_err() && plaintext.is_empty());
     assert!(server.has_output(), "an alert");
-    // After the error, the server may still call `seal` for queued responses. No record may follow the alert.
+    // After the error, the server may still call `encrypt` for queued responses. No record may follow the alert.
     let mut alert = Vec::new();
     server.unsent(&mut alert);
-    server.seal(b"an answer");
+    server.encrypt(b"an answer");
     assert!(!server.has_output(), "nothing follows the alert");
     for bytes in [&b"ruok"[..], &[0, 0, 0, 45, 0, 0], &[TLS_HANDSHAKE, 3, 1, 0xff, 0xff], &[TLS_HANDSHAKE; 600]] {
-        assert!(Session::new(&acceptor).take(bytes, &mut opened).is_err(), "{bytes:?}");
+        assert!(Session::new(&acceptor).decrypt(bytes, &mut plaintext).is_err(), "{bytes:?}");
     }
 }
 
 #[test]
 fn protocol_versions_and_cipher_suites_follow_the_configuration() {
     let only = acceptor(ClientAuth::None, &[Protocol::Tls13]);
-    assert!(shake_hands(&only, &mut client(None, Protocol::Tls12), usize::MAX).is_err());
-    assert!(shake_hands(&only, &mut client(None, Protocol::Tls13), usize::MAX).is_ok());
+    assert!(run_handshake(&only, &mut client(None, Protocol::Tls12), usize::MAX).is_err());
+    assert!(run_handshake(&only, &mut client(None, Protocol::Tls13), usize::MAX).is_ok());
 
     let suite = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned();
     assert!(cipher_suites().contains(&suite) && cipher_suites().contains(&"TLS_AES_128_GCM_SHA256".to_owned()));
@@ -314,19 +314,19 @@ fn connector(trusted: &str, names: HostNames, shown: Option<&str>) -> Connector 
 /// Runs a handshake between this crate's client and server. Returns the client's error if it fails.
 fn connect(connector: &Connector, acceptor: &Acceptor, host: &str) -> Result<(), String> {
     let (mut client, mut server) = (Session::connect(connector, host)?, Session::new(acceptor));
-    let (mut opened, mut refused) = (Vec::new(), None);
+    let (mut plaintext, mut refused) = (Vec::new(), None);
     loop {
         let (mut hello, mut answer) = (Vec::new(), Vec::new());
         client.unsent(&mut hello);
         if refused.is_none() {
-            refused = server.take(&hello, &mut opened).err();
+            refused = server.decrypt(&hello, &mut plaintext).err();
         }
         server.unsent(&mut answer);
         if answer.is_empty() {
             assert!(refused.is_none() && !client.is_handshaking() && !server.is_handshaking());
             return Ok(());
         }
-        client.take(&answer, &mut opened)?;
+        client.decrypt(&answer, &mut plaintext)?;
     }
 }
 
@@ -341,7 +341,7 @@ fn a_client_trusts_servers_by_authority_and_name() {
     let error = connect(&checked, &acceptor, "zk1.example").expect_err("host name mismatch");
     assert!(error.contains("not for zk1.example"), "{error}");
     assert_eq!(connect(&connector("ca.pem", HostNames::Ignored, own), &acceptor, "zk1.example"), Ok(()));
-    let error = connect(&connector("stranger.pem", HostNames::Ignored, own), &acceptor, "localhost");
+    let error = connect(&connector("untrusted.pem", HostNames::Ignored, own), &acceptor, "localhost");
     assert!(error.expect_err("an untrusted certificate").contains("is not trusted"));
     let error = connect(&connector("ca.pem", HostNames::Checked, None), &acceptor, "localhost");
     assert_eq!(error, Err("the server requires a client certificate".to_owned()));
@@ -371,17 +371,17 @@ fn a_certificate_without_alternative_names_is_matched_by_common_name() {
 fn the_key_usage_limit_counts_encrypted_blocks_instead_of_records() {
     for protocol in BOTH {
         let acceptor = acceptor(ClientAuth::None, &BOTH).with_key_blocks_max(3000);
-        let mut server = shake_hands(&acceptor, &mut client(None, protocol), usize::MAX).unwrap();
-        let mut sealed = Vec::new();
+        let mut server = run_handshake(&acceptor, &mut client(None, protocol), usize::MAX).unwrap();
+        let mut ciphertext = Vec::new();
         for _ in 0..999 {
-            server.seal(b"ten bytes.");
+            server.encrypt(b"ten bytes.");
         }
-        assert!(!server.is_worn(), "{protocol:?}: two blocks each");
-        server.seal(&[0; 16 * 1000]);
-        assert_eq!(server.is_worn(), protocol == Protocol::Tls12);
+        assert!(!server.is_at_key_limit(), "{protocol:?}: two blocks each");
+        server.encrypt(&[0; 16 * 1000]);
+        assert_eq!(server.is_at_key_limit(), protocol == Protocol::Tls12);
         // Even after the key has reached its usage limit, the server can send its remaining output.
-        server.unsent(&mut sealed);
-        server.seal(b"the last answer");
+        server.unsent(&mut ciphertext);
+        server.encrypt(b"the last answer");
         assert!(server.has_output());
     }
     // rustls's own limit on records per key must be disabled. At that limit, rustls would close the connection without

@@ -70,7 +70,7 @@ fn folder(error: &OpenError) -> Option<&'static str> {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free up disk space",
             _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
         }),
-        OpenError::Rotten { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
+        OpenError::SelfTestFailed { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
         // No advice is added, because the messages of these errors already include it.
         OpenError::Backend(_) | OpenError::Misplaced { .. } => None,
     }

@@ -7,7 +7,7 @@ use zoo_runtime::admin::dashboard;
 
 use super::EXIT_FAILED;
 use super::args::DashboardCommand;
-use super::logging::complain;
+use super::logging::print_error;
 
 pub(super) fn run(command: DashboardCommand) -> ExitCode {
     let text = match command {
@@ -16,7 +16,7 @@ pub(super) fn run(command: DashboardCommand) -> ExitCode {
     };
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            complain(format_args!("zoo-server: cannot write to standard output: {error}"));
+            print_error(format_args!("zoo-server: cannot write to standard output: {error}"));
             ExitCode::from(EXIT_FAILED)
         }
         _ => ExitCode::SUCCESS,

@@ -3,7 +3,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use super::logging::{self, complain};
+use super::logging::{self, print_error};
 use super::{EXIT_CONFIG, EXIT_DATA};
 use crate::config::{ConfigError, ErrorKind};
 
@@ -34,13 +34,13 @@ impl Failure {
         text
     }
 
-    pub(super) fn complain(&self) {
+    pub(super) fn print_error(&self) {
         if !logging::is_json() {
-            return complain(self.text());
+            return print_error(self.text());
         }
         let parts = [("where", &self.place), ("what_to_do", &self.advice)];
         let fields: Vec<_> = parts.into_iter().filter_map(|(name, part)| Some((name, part.clone()?))).collect();
-        logging::complain_with(&self.problem, &fields);
+        logging::print_error_with(&self.problem, &fields);
     }
 }
 

@@ -8,7 +8,7 @@ use clap::CommandFactory;
 
 use super::EXIT_FAILED;
 use super::args::{Cli, GenerateCommand};
-use super::logging::complain;
+use super::logging::print_error;
 
 pub(super) fn run(command: &GenerateCommand) -> ExitCode {
     let (result, place) = match command {
@@ -28,7 +28,7 @@ pub(super) fn run(command: &GenerateCommand) -> ExitCode {
     };
     match result {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            complain(format_args!("zoo-server: cannot write to {place}: {error}"));
+            print_error(format_args!("zoo-server: cannot write to {place}: {error}"));
             ExitCode::from(EXIT_FAILED)
         }
         _ => ExitCode::SUCCESS,

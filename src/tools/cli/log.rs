@@ -17,7 +17,7 @@ use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use super::args::{InspectArgs, LogCommand, LogDumpArgs};
 use super::describe::{self, Data};
 use super::folder::{LogFile, Target};
-use super::{EXIT_CONFIG, EXIT_FAILED, complain};
+use super::{EXIT_CONFIG, EXIT_FAILED, print_error};
 
 pub(super) fn run(command: &LogCommand) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -37,11 +37,11 @@ pub(super) fn finish(result: Result<bool, Problem>, out: &mut impl Write) -> Exi
         Ok(_) => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) => {
-            complain(format_args!("zoo-server: standard output: {error}"));
+            print_error(format_args!("zoo-server: standard output: {error}"));
             ExitCode::from(EXIT_FAILED)
         }
         Err(Problem::Input(text)) => {
-            complain(format_args!("zoo-server: {text}"));
+            print_error(format_args!("zoo-server: {text}"));
             ExitCode::from(EXIT_CONFIG)
         }
     }
@@ -72,7 +72,7 @@ fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let mut disk = ReadOnlyFolder::new(&target.folder);
     let data = if args.data { Data::Whole } else { Data::Length };
     let (from, to) = (args.from.unwrap_or(Zxid::ZERO), args.to.unwrap_or(Zxid::MAX));
-    let mut sound = true;
+    let mut is_valid = true;
     for log in target.logs(&mut disk)? {
         let file = log.name();
         // The scan cannot be aborted, so keep the first write error and skip further output.
@@ -100,9 +100,9 @@ fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
             })
             .map_err(|error| error.to_string())?;
         written?;
-        sound &= whole && decoded;
+        is_valid &= whole && decoded;
     }
-    Ok(sound)
+    Ok(is_valid)
 }
 
 fn item_text(file: &str, item: &LogItem<'_>, data: Data) -> String {
@@ -176,13 +176,14 @@ struct Found {
 fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.path)?;
     let mut disk = ReadOnlyFolder::new(&target.folder);
-    let mut sound = true;
+    let mut is_valid = true;
     let logs = target.logs(&mut disk)?;
     for log in &logs {
         let file = log.name();
         let mut found = Found::default();
-        sound &= log.scan(&mut disk, &mut |item| look(&mut found, item)).map_err(|error| error.to_string())?;
-        sound &= found.damage.is_empty();
+        is_valid &=
+            log.scan(&mut disk, &mut |item| record_item(&mut found, item)).map_err(|error| error.to_string())?;
+        is_valid &= found.damage.is_empty();
         if args.json {
             writeln!(out, "{}", found_json(&file, &found))?;
         } else {
@@ -192,25 +193,25 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
     // The log may have gaps even if each file is intact: a file may be missing or truncated.
     if target.file.is_none() {
         let is_own = matches!(logs[0], LogFile::Own(_));
-        let judged = if is_own { judge(&mut disk) } else { judge_apache(&target.folder) };
-        sound &= judged.is_ok();
+        let verified = if is_own { verify_own(&mut disk) } else { verify_apache(&target.folder) };
+        is_valid &= verified.is_ok();
         if args.json {
-            let problem = judged.as_ref().err();
-            let digests = judged.as_ref().is_ok_and(|judged| judged.is_digest_checked);
-            let item = json!({ "item": "log", "sound": sound, "problem": problem, "digests_checked": digests });
+            let problem = verified.as_ref().err();
+            let digests = verified.as_ref().is_ok_and(|verified| verified.is_digest_checked);
+            let item = json!({ "item": "log", "sound": is_valid, "problem": problem, "digests_checked": digests });
             writeln!(out, "{item}")?;
         } else {
-            match judged {
-                Ok(judged) if sound => writeln!(out, "the log is valid: {judged}")?,
+            match verified {
+                Ok(verified) if is_valid => writeln!(out, "the log is valid: {verified}")?,
                 Ok(_) => writeln!(out, "the log is CORRUPTED")?,
                 Err(problem) => writeln!(out, "the log is CORRUPTED: {problem}")?,
             }
         }
     }
-    Ok(sound)
+    Ok(is_valid)
 }
 
-fn look(found: &mut Found, item: LogItem<'_>) {
+fn record_item(found: &mut Found, item: LogItem<'_>) {
     match item {
         LogItem::Header(_) | LogItem::Unused { .. } => {}
         LogItem::Frame { .. } => found.frames += 1,
@@ -256,7 +257,7 @@ fn found_json(file: &str, found: &Found) -> Value {
 }
 
 /// Summary of a log that passed verification.
-struct Judged {
+struct Verified {
     records: u64,
     is_digest_checked: bool,
     /// The last gap in Apache's log, as the zxids before and after it. The gap is harmless, because a snapshot contains
@@ -264,7 +265,7 @@ struct Judged {
     gap: Option<(Zxid, Zxid)>,
 }
 
-impl fmt::Display for Judged {
+impl fmt::Display for Verified {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.gap {
             None => write!(f, "{} records in one chain", self.records)?,
@@ -282,7 +283,7 @@ impl fmt::Display for Judged {
 /// Verifies a log in this server's format, in two steps. The first step reads the whole log as recovery does. It checks
 /// the file `log.marker`, and checks that each segment continues the previous one. The second step rebuilds the tree,
 /// and compares the tree's digest with the digest stored in each record.
-fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
+fn verify_own(disk: &mut ReadOnlyFolder) -> Result<Verified, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut replay = index.replay(from).map_err(|error| error.to_string())?;
@@ -302,13 +303,13 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
             return Err(digests_differ(mismatches, first));
         }
     }
-    Ok(Judged { records, is_digest_checked, gap: None })
+    Ok(Verified { records, is_digest_checked, gap: None })
 }
 
 /// Checks that the newest state can be recovered from Apache ZooKeeper's files in `folder`. To detect missing
 /// transactions, this function compares consecutive zxids. It has no other way, because Apache's log records, unlike
 /// ours, do not refer to the previous record.
-fn judge_apache(folder: &Path) -> Result<Judged, String> {
+fn verify_apache(folder: &Path) -> Result<Verified, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
     let (mut records, mut last, mut gap) = (0, None, None);
     for (_, name) in apache::folder::logs(&mut logs).map_err(|error| error.to_string())? {
@@ -324,7 +325,7 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     }
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
-            None => Ok(Judged { records, is_digest_checked: false, gap }),
+            None => Ok(Verified { records, is_digest_checked: false, gap }),
             // The gap may be harmless: a member's log also has a gap after it installs a leader's snapshot. This folder
             // has no snapshots, so we cannot tell whether one covers the gap. The error message tells the operator how
             // to find out.
@@ -339,14 +340,14 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     how.tree.owners.extended_types = true;
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;
-    let Some(found) = found else { return Ok(Judged { records, is_digest_checked: false, gap }) };
-    if let Some(doubt) = found.doubts.first() {
+    let Some(found) = found else { return Ok(Verified { records, is_digest_checked: false, gap }) };
+    if let Some(doubt) = found.loss_warnings.first() {
         return Err(doubt.clone());
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
         return Err(digests_differ(mismatches, first));
     }
-    Ok(Judged { records, is_digest_checked: true, gap })
+    Ok(Verified { records, is_digest_checked: true, gap })
 }
 
 fn digests_differ(mismatches: u64, first: Zxid) -> String {
@@ -397,7 +398,7 @@ mod tests {
     }
 
     /// Runs a command. Returns whether it succeeded, and its output.
-    fn said(line: &str, path: &Path) -> (bool, String) {
+    fn run_command(line: &str, path: &Path) -> (bool, String) {
         let words = ["zoo-server"].into_iter().chain(line.split_whitespace()).map(str::to_owned);
         let words = words.chain([path.display().to_string()]);
         let mut out = Vec::new();
@@ -409,7 +410,7 @@ mod tests {
             other => panic!("{other:?}"),
         };
         match result {
-            Ok(sound) => (sound, String::from_utf8(out).expect("text")),
+            Ok(is_valid) => (is_valid, String::from_utf8(out).expect("text")),
             Err(Problem::Input(text)) => (false, text),
             Err(Problem::Output(error)) => panic!("{error}"),
         }
@@ -429,14 +430,14 @@ mod tests {
     #[test]
     fn log_dump_prints_the_records() {
         let dir = folder();
-        let (sound, text) = said("log dump", dir.path());
-        assert!(sound, "{text}");
+        let (is_valid, text) = run_command("log dump", dir.path());
+        assert!(is_valid, "{text}");
         assert_eq!(text.lines().filter(|line| line.contains("  create")).count(), 4, "{text}");
         assert!(text.contains("2026-11-22T14:46:48.123Z"), "{text}");
-        let (_, text) = said("log dump --from 0x2 --to 3 --data", dir.path());
+        let (_, text) = run_command("log dump --from 0x2 --to 3 --data", dir.path());
         assert!(text.contains("\"/c\" 10 bytes \"data of it\"") && !text.contains("\"/a\""), "{text}");
 
-        let (_, text) = said("log dump --json --data --frames", dir.path());
+        let (_, text) = run_command("log dump --json --data --frames", dir.path());
         let items: Vec<Value> =
             text.lines().map(|line| serde_json::from_str(line).expect("one JSON object per line")).collect();
         let records: Vec<_> = items.iter().filter(|item| item["item"] == "record").collect();
@@ -449,9 +450,9 @@ mod tests {
     #[test]
     fn log_verify_accepts_a_valid_log_and_rejects_a_corrupted_one() {
         let dir = folder();
-        let (sound, text) = said("log verify", dir.path());
+        let (is_valid, text) = run_command("log verify", dir.path());
         assert!(
-            sound && text.ends_with("the log is valid: 5 records in one chain, all tree digests match\n"),
+            is_valid && text.ends_with("the log is valid: 5 records in one chain, all tree digests match\n"),
             "{text}"
         );
 
@@ -461,18 +462,18 @@ mod tests {
         let at = bytes.windows(2).position(|two| two == b"/c").expect("the path is there");
         bytes[at + 1] ^= 1;
         fs::write(&segment, &bytes).expect("written");
-        let (sound, text) = said("log verify", dir.path());
-        assert!(!sound);
+        let (is_valid, text) = run_command("log verify", dir.path());
+        assert!(!is_valid);
         assert!(text.contains("DAMAGED at ") && text.contains("the log is CORRUPTED: log.0000000000000001"), "{text}");
-        let (sound, text) = said("log dump", dir.path());
-        assert!(!sound && text.contains("\"/d\""), "records after the corruption are shown: {text}");
-        let (sound, text) = said("log verify --json", dir.path());
+        let (is_valid, text) = run_command("log dump", dir.path());
+        assert!(!is_valid && text.contains("\"/d\""), "records after the corruption are shown: {text}");
+        let (is_valid, text) = run_command("log verify --json", dir.path());
         let last: Value = serde_json::from_str(text.lines().last().expect("a line")).expect("JSON");
-        assert!(!sound && last["sound"] == false && last["problem"].is_string(), "{text}");
+        assert!(!is_valid && last["sound"] == false && last["problem"].is_string(), "{text}");
 
         fs::remove_file(&segment).expect("removed");
-        let (sound, text) = said("log verify", dir.path());
-        assert!(!sound, "a log with a missing file is invalid: {text}");
+        let (is_valid, text) = run_command("log verify", dir.path());
+        assert!(!is_valid, "a log with a missing file is invalid: {text}");
     }
 
     #[test]
@@ -509,9 +510,9 @@ mod tests {
         for (name, bytes) in disk.files() {
             fs::write(dir.path().join(name), bytes).expect("written");
         }
-        let (sound, text) = said("log verify", dir.path());
+        let (is_valid, text) = run_command("log verify", dir.path());
         assert!(
-            !sound && text.contains("digest mismatch in 1 records") && text.contains("after transaction 0x1"),
+            !is_valid && text.contains("digest mismatch in 1 records") && text.contains("after transaction 0x1"),
             "{text}"
         );
     }
@@ -519,36 +520,36 @@ mod tests {
     #[test]
     fn snapshot_is_dumped_and_verified() {
         let dir = folder();
-        let (sound, text) = said("snapshot dump --data", dir.path());
-        assert!(sound && text.contains("znode \"/a\" 10 bytes \"data of it\" list "), "{text}");
-        let (_, text) = said("snapshot dump --json", dir.path());
+        let (is_valid, text) = run_command("snapshot dump --data", dir.path());
+        assert!(is_valid && text.contains("znode \"/a\" 10 bytes \"data of it\" list "), "{text}");
+        let (_, text) = run_command("snapshot dump --json", dir.path());
         let items: Vec<Value> =
             text.lines().map(|line| serde_json::from_str(line).expect("one JSON object per line")).collect();
         assert_eq!(items.first().expect("a header")["item"], "snapshot");
         assert_eq!(items.last().expect("an end")["item"], "whole");
         let snapshot = file(dir.path(), "snapshot.");
-        let (sound, text) = said("snapshot verify", &snapshot);
-        assert!(sound && text.ends_with(", intact\n"), "{text}");
+        let (is_valid, text) = run_command("snapshot verify", &snapshot);
+        assert!(is_valid && text.ends_with(", intact\n"), "{text}");
 
         let mut bytes = fs::read(&snapshot).expect("read");
         let at = bytes.windows(10).position(|ten| ten == b"data of it").expect("the data is there");
         bytes[at] ^= 0x20;
         fs::write(&snapshot, &bytes).expect("written");
-        let (sound, text) = said("snapshot verify", dir.path());
-        assert!(!sound && text.contains("DAMAGED at "), "{text}");
-        let (sound, text) = said("snapshot verify --json", dir.path());
+        let (is_valid, text) = run_command("snapshot verify", dir.path());
+        assert!(!is_valid && text.contains("DAMAGED at "), "{text}");
+        let (is_valid, text) = run_command("snapshot verify --json", dir.path());
         let value: Value = serde_json::from_str(text.trim()).expect("JSON");
-        assert!(!sound && value["whole"] == false && value["damaged"]["offset"].is_u64(), "{text}");
+        assert!(!is_valid && value["whole"] == false && value["damaged"]["offset"].is_u64(), "{text}");
         fs::write(&snapshot, &bytes[..bytes.len() - 4096]).expect("written");
-        assert!(!said("snapshot verify", dir.path()).0, "a truncated snapshot is invalid");
+        assert!(!run_command("snapshot verify", dir.path()).0, "a truncated snapshot is invalid");
     }
 
     #[test]
     fn missing_log_or_snapshot_is_reported() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (sound, text) = said("log dump", dir.path());
-        assert!(!sound && text.ends_with("no log"), "{text}");
-        let (_, text) = said("snapshot verify", &dir.path().join("nowhere"));
+        let (is_valid, text) = run_command("log dump", dir.path());
+        assert!(!is_valid && text.ends_with("no log"), "{text}");
+        let (_, text) = run_command("snapshot verify", &dir.path().join("nowhere"));
         assert!(text.contains("nowhere: No such file"), "{text}");
     }
 }

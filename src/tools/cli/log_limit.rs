@@ -289,16 +289,16 @@ mod tests {
             count.swap(0, Ordering::Relaxed)
         };
         tracing::subscriber::with_default(subscriber, || {
-            for (stranger, member) in [("10.0.0.9", "10.0.0.1"), ("[2001:db8::9]", "[2001:db8:0:1::1]")] {
+            for (attacker, member) in [("10.0.0.9", "10.0.0.1"), ("[2001:db8::9]", "[2001:db8:0:1::1]")] {
                 for number in 0..1000 {
-                    line(&format!("{stranger}:{}", 1000 + number), 0);
-                    line(&format!("{stranger}:{}", 1000 + number), 1 + number);
+                    line(&format!("{attacker}:{}", 1000 + number), 0);
+                    line(&format!("{attacker}:{}", 1000 + number), 1 + number);
                 }
-                assert_eq!((line(&format!("{stranger}:1"), 0), line(&format!("{stranger}:1"), 1)), (0, 0));
+                assert_eq!((line(&format!("{attacker}:1"), 0), line(&format!("{attacker}:1"), 1)), (0, 0));
                 assert_eq!((line(&format!("{member}:1"), 0), line(&format!("{member}:1"), 1)), (1, 1));
             }
-            let about_stranger: u32 = (0..1000).map(|_| line("", 77)).sum();
-            assert_eq!(about_stranger, LINES_MAX);
+            let about_attacker: u32 = (0..1000).map(|_| line("", 77)).sum();
+            assert_eq!(about_attacker, LINES_MAX);
             assert_eq!((line("", 77), line("", 1)), (0, 1));
             let logged: u32 =
                 (0..10_000).map(|number| line(&format!("10.1.{}.{}:1", number / 250, number % 250), 0)).sum();

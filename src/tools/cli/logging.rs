@@ -36,7 +36,7 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
         .parse(&args.log_level)
         .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
     let no_thread = |error| format!("cannot start a thread: {error}");
-    thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_on()).map_err(no_thread)?;
+    thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;
     let _ = LIMIT.set(limit.clone());
     WAITING.lock().has_writer = true;
@@ -86,12 +86,12 @@ pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -
 
 /// Writes to standard error, after all earlier log lines. If the pipe is closed or the disk is full, the text is
 /// dropped; `eprintln!` would panic.
-pub(super) fn complain(text: impl Display) {
-    complain_with(text, &[]);
+pub(super) fn print_error(text: impl Display) {
+    print_error_with(text, &[]);
 }
 
-/// Like [`complain()`], but adds `fields` to the line if the output is JSON.
-pub(super) fn complain_with(text: impl Display, fields: &[(&str, String)]) {
+/// Like [`print_error()`], but adds `fields` to the line if the output is JSON.
+pub(super) fn print_error_with(text: impl Display, fields: &[(&str, String)]) {
     let line = if is_json() {
         let text = text.to_string();
         let message = text.trim();
@@ -153,7 +153,7 @@ impl Shared {
     }
 
     /// The loop of the writer thread. Lines that cannot be written (closed pipe, full disk) are lost.
-    fn write_on(&self) {
+    fn write_loop(&self) {
         let mut bytes = Vec::new();
         loop {
             let mut waiting = self.lock();
@@ -193,7 +193,7 @@ impl Write for Line {
 }
 
 /// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
-pub(super) fn say(text: &str) {
+pub(super) fn print_line(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

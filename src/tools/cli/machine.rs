@@ -11,19 +11,19 @@ use crate::config::Machine;
 /// Finds the cores that this process may use, and whether it shares them.
 pub(super) fn machine() -> Machine {
     let (allowed, online, quota) = (limits::cores().ok(), process::cores_online(), cgroup::cpu_quota());
-    let place = match std::env::var_os("KUBERNETES_SERVICE_HOST") {
-        Some(_) => Place::Pod,
-        None if process::is_on_host() => Place::Host,
-        None => Place::Container,
+    let platform = match std::env::var_os("KUBERNETES_SERVICE_HOST") {
+        Some(_) => Platform::Pod,
+        None if process::is_on_host() => Platform::Host,
+        None => Platform::Container,
     };
-    let is_exclusive = allowed.as_ref().is_some_and(|cores| is_exclusive(cores.len(), online, quota, place));
+    let is_exclusive = allowed.as_ref().is_some_and(|cores| is_exclusive(cores.len(), online, quota, platform));
     let cores = allowed.unwrap_or_else(|| (0..online.max(1)).collect());
     Machine { cores, quota, is_exclusive, core_of_disk: interrupts::core_of_disk }
 }
 
 /// Where the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Platform {
     Host,
     Container,
     Pod,
@@ -31,14 +31,14 @@ enum Place {
 
 /// Whether the `allowed` cores seem reserved for this process. The kernel does not know, so this infers the operator's
 /// intent.
-fn is_exclusive(allowed: usize, online: usize, quota: Option<usize>, place: Place) -> bool {
+fn is_exclusive(allowed: usize, online: usize, quota: Option<usize>, platform: Platform) -> bool {
     let has_cpuset = allowed < online;
     match quota {
         // Kubernetes' static CPU policy gives a pod exactly the cores of its quota. Any other quota means shared cores.
         Some(quota) => has_cpuset && quota == allowed,
         // That policy confines all other pods to one shared cpuset.
-        None if has_cpuset => place != Place::Pod,
-        None => place == Place::Host,
+        None if has_cpuset => platform != Platform::Pod,
+        None => platform == Platform::Host,
     }
 }
 
@@ -74,17 +74,17 @@ mod tests {
 
     #[test]
     fn only_a_cpuset_or_a_whole_host_is_exclusive() {
-        for (allowed, quota, place, expected) in [
-            (8, None, Place::Host, true),
-            (8, Some(8), Place::Host, false),
-            (8, None, Place::Container, false),
-            (8, Some(1), Place::Container, false),
-            (2, None, Place::Container, true),
-            (4, Some(2), Place::Container, false),
-            (2, Some(2), Place::Pod, true),
-            (6, None, Place::Pod, false),
+        for (allowed, quota, platform, expected) in [
+            (8, None, Platform::Host, true),
+            (8, Some(8), Platform::Host, false),
+            (8, None, Platform::Container, false),
+            (8, Some(1), Platform::Container, false),
+            (2, None, Platform::Container, true),
+            (4, Some(2), Platform::Container, false),
+            (2, Some(2), Platform::Pod, true),
+            (6, None, Platform::Pod, false),
         ] {
-            assert_eq!(is_exclusive(allowed, 8, quota, place), expected, "{allowed} cores, {quota:?}, {place:?}");
+            assert_eq!(is_exclusive(allowed, 8, quota, platform), expected, "{allowed} cores, {quota:?}, {platform:?}");
         }
     }
 

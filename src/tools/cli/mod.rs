@@ -33,7 +33,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use args::{Cli, Command, RunArgs};
 pub use fault::FaultInjection;
-use logging::complain;
+use logging::print_error;
 
 /// The server failed while it ran, or a command found something wrong.
 const EXIT_FAILED: u8 = 1;
@@ -48,7 +48,7 @@ const EXIT_ADMIN_PORT: u8 = 4;
 pub fn main(fault_injection: FaultInjection) -> ExitCode {
     let cli = parse(fault_injection);
     if let Err(problem) = logging::start(&cli.log) {
-        complain(format_args!("zoo-server: {problem}"));
+        print_error(format_args!("zoo-server: {problem}"));
         logging::flush();
         return ExitCode::from(EXIT_CONFIG);
     }
@@ -72,7 +72,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
     if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_))
         && let Err(failure) = fault_injection.read_environment()
     {
-        failure.complain();
+        failure.print_error();
         return ExitCode::from(failure.code);
     }
     match command {

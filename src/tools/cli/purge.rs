@@ -13,7 +13,7 @@ use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::failure::Failure;
-use super::logging::say;
+use super::logging::print_line;
 use super::setting::parse_setting;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::config::{self, FOLDER, Source};
@@ -57,7 +57,7 @@ pub(super) struct PurgeArgs {
 
 pub(super) fn run(args: &PurgeArgs) -> ExitCode {
     let failures = purge(args).unwrap_or_else(|failure| vec![failure]);
-    failures.iter().for_each(Failure::complain);
+    failures.iter().for_each(Failure::print_error);
     ExitCode::from(failures.first().map_or(0, |failure| failure.code))
 }
 
@@ -78,11 +78,11 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     for FileEntry { name, len } in &plan.files {
         let path = folder_of(name).join(name);
         if args.dry_run {
-            say(&format!("would remove {} ({len} bytes)\n", path.display()));
+            print_line(&format!("would remove {} ({len} bytes)\n", path.display()));
             continue;
         }
         match fs::remove_file(&path) {
-            Ok(()) => say(&format!("removed {} ({len} bytes)\n", path.display())),
+            Ok(()) => print_line(&format!("removed {} ({len} bytes)\n", path.display())),
             // The server's own purge was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
@@ -109,8 +109,8 @@ fn data_dirs(args: &PurgeArgs) -> Result<(PathBuf, PathBuf), Failure> {
 
 /// Finds this server's folder in `dir`. The operator may also have named that folder itself.
 fn own_folder(dir: &Path) -> Result<PathBuf, Failure> {
-    let is_named = dir.ends_with(FOLDER) && !config::folder(dir).exists();
-    let folder = if is_named { dir.to_owned() } else { config::folder(dir) };
+    let is_storage_folder = dir.ends_with(FOLDER) && !config::folder(dir).exists();
+    let folder = if is_storage_folder { dir.to_owned() } else { config::folder(dir) };
     match fs::read_dir(&folder) {
         Ok(_) => Ok(folder),
         Err(error) => {

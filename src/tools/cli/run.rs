@@ -18,7 +18,7 @@ use zoo_runtime::server::restore::{self, Staging};
 use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
-use super::logging::{self, complain, say};
+use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
@@ -28,13 +28,13 @@ use crate::http::HttpServer;
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
-    end_with_any_panic();
+    exit_on_any_panic();
     let signaled = Arc::new(OnceLock::new());
     let notifier = if args.check { Notifier::default() } else { Notifier::start() };
-    let _watch = match watch_signals(signaled.clone(), notifier.clone()) {
+    let _subscription = match handle_signals(signaled.clone(), notifier.clone()) {
         Ok(watch) => watch,
         Err(error) => {
-            complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
+            print_error(format_args!("zoo-server: cannot install signal handlers: {error}"));
             return ExitCode::from(EXIT_FAILED);
         }
     };
@@ -43,7 +43,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
     {
         Ok(code) => code,
         Err(failure) => {
-            failure.complain();
+            failure.print_error();
             ExitCode::from(failure.code)
         }
     }
@@ -51,13 +51,13 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 
 /// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
 /// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
-fn end_with_any_panic() {
+fn exit_on_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
-        if executor::is_on_trial() {
+        if executor::is_probing() {
             return;
         }
         let thread = thread::current();
-        complain(format_args!(
+        print_error(format_args!(
             "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
              writes are recovered on restart",
             thread.name().unwrap_or("<unnamed>"),
@@ -89,7 +89,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
-        say(&format!("{}\n", check_text(&config)));
+        print_line(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
@@ -150,7 +150,7 @@ fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>,
         Some(Outcome::Installed(zxid)) => {
             tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
         }
-        Some(Outcome::NoRoom(error)) => {
+        Some(Outcome::NoSpace(error)) => {
             tracing::error!(target: "server", %error, "not enough disk space to restore the snapshot, keeping the old data");
         }
         None => {}
@@ -174,7 +174,7 @@ fn restart(
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
     let result = match finish_restore(config, &options)? {
         Some(Outcome::Installed(zxid)) => Ok(zxid),
-        Some(Outcome::NoRoom(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
+        Some(Outcome::NoSpace(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
         None => Err("Restore failed, the data is unchanged: the staged file was removed".to_owned()),
     };
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
@@ -236,14 +236,17 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// During an import or recovery, the first signal ends the process at once. Both operations are crash-safe. The
 /// signal's default action would not be enough: in a container the server may be PID 1, which ignores signals that have
 /// no handler.
-fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>, notifier: Notifier) -> std::io::Result<signal::Watch> {
+fn handle_signals(
+    supervisor: Arc<OnceLock<Arc<Supervisor>>>,
+    notifier: Notifier,
+) -> std::io::Result<signal::Subscription> {
     let exit = |code: u8| {
         // Only the log lines need flushing: acknowledged writes are already on disk.
         logging::flush();
         std::process::exit(code.into())
     };
     let mut is_stopping = false;
-    signal::watch(move |signal| {
+    signal::subscribe(move |signal| {
         if !std::mem::replace(&mut is_stopping, true) {
             tracing::info!(target: "server", ?signal, "shutting down");
             notifier.stopping();
@@ -287,11 +290,11 @@ fn serve(
         http.attach(server.inspector());
     }
     log_client_ports(&server);
-    say(&banner);
+    print_line(&banner);
     notifier.attach(server.inspector());
     loop {
         if let Err(error) = server.wait() {
-            complain(format_args!("zoo-server: {error}"));
+            print_error(format_args!("zoo-server: {error}"));
             return Ok(ExitCode::from(EXIT_FAILED));
         }
         let Some((reply, http)) = supervisor.take_restore().zip(http.as_ref()) else { return Ok(ExitCode::SUCCESS) };

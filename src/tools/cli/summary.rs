@@ -121,7 +121,7 @@ fn http_ports(config: &Config) -> String {
         || "disabled".to_owned(),
         |admin| match admin.transport {
             Transport::Plain => format!("{} (HTTP)", admin.listen),
-            Transport::Either(_) => format!("{} (HTTP and HTTPS)", admin.listen),
+            Transport::Unified(_) => format!("{} (HTTP and HTTPS)", admin.listen),
             Transport::Secure(_) => format!("{} (HTTPS)", admin.listen),
         },
     );

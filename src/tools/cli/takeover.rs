@@ -16,7 +16,7 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::export::{ExportError, Exported};
 use zoo_core::storage::apache::folder::{Damage, Found, ReadError};
 use zoo_core::storage::apache::import::epochs_of;
-use zoo_core::storage::apache::origin::{Decision, Standing};
+use zoo_core::storage::apache::origin::{Decision, FolderSummary};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::iso_time;
@@ -24,12 +24,12 @@ use zoo_runtime::rt::listener::Listener;
 use zoo_runtime::server::node::StartError;
 use zoo_runtime::server::options::Options;
 use zoo_runtime::server::restore;
-use zoo_runtime::server::takeover::{self, ApacheFolders, GiveBackError, Judged, TakeoverError};
+use zoo_runtime::server::takeover::{self, ApacheFolders, Comparison, ExportFailure, TakeoverError};
 
-use self::files::{NewFolders, free_name, give, put_in_place, restrict_like};
+use self::files::{NewFolders, chown_like, free_name, put_in_place, restrict_like};
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::failure::Failure;
-use super::logging::say;
+use super::logging::print_line;
 use super::{EXIT_DATA, EXIT_FAILED, advice, configure};
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
 
@@ -53,16 +53,16 @@ const PROMISED: &str = "zoo-1.promised";
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
     let apache = apache_folders(config);
-    let Some(judged) = takeover::judge(options, &apache, false).map_err(|error| failed(error, config))? else {
+    let Some(comparison) = takeover::compare(options, &apache, false).map_err(|error| failed(error, config))? else {
         return Ok(());
     };
-    match judged.decision {
+    match comparison.decision {
         Decision::Own => {
-            note_use(config);
+            mark_used(config);
             Ok(())
         }
         Decision::OwnInDoubt => {
-            note_use(config);
+            mark_used(config);
             tracing::warn!(
                 target: "import",
                 "this server's data folder {FOLDER} and Apache's {APACHE_FOLDER} have both changed. Using {FOLDER}, \
@@ -71,12 +71,12 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             );
             Ok(())
         }
-        Decision::Apache if options.ensemble.is_none() && has_lost_own(config, &judged) => Err(own_is_lost(config)),
+        Decision::Apache if options.ensemble.is_none() && has_lost_own(config, &comparison) => Err(own_is_lost(config)),
         Decision::Apache => {
             check_client_ports(config, options)?;
-            take_over(config, options, &judged, None)
+            import_data(config, options, &comparison, None)
         }
-        Decision::Unknown => Err(both_have_changed(config, &judged)),
+        Decision::Unknown => Err(both_have_changed(config, &comparison)),
     }
 }
 
@@ -91,7 +91,7 @@ fn check_client_ports(config: &Config, options: &Options) -> Result<(), Failure>
 
 /// Writes a marker file to show that this server's folder `zoo-1` is complete and in use. From then on, Apache's folder
 /// `version-2` is outdated.
-fn note_use(config: &Config) {
+fn mark_used(config: &Config) {
     let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
     if !file.exists()
@@ -106,7 +106,7 @@ fn note_use(config: &Config) {
     }
 }
 
-fn forget_use(data_dir: &Path) -> io::Result<()> {
+fn unmark_used(data_dir: &Path) -> io::Result<()> {
     match fs::remove_file(data_dir.join(USED)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => File::open(data_dir)?.sync_all(),
@@ -135,8 +135,8 @@ fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
 }
 
 /// Whether the data in `zoo-1` has been lost: the folder was in use and is now empty.
-fn has_lost_own(config: &Config, judged: &Judged) -> bool {
-    judged.own.is_none() && config.storage.data_dir.join(USED).exists()
+fn has_lost_own(config: &Config, comparison: &Comparison) -> bool {
+    comparison.own.is_none() && config.storage.data_dir.join(USED).exists()
 }
 
 fn own_is_lost(config: &Config) -> Failure {
@@ -154,22 +154,24 @@ fn apache_folders(config: &Config) -> ApacheFolders {
     ApacheFolders { logs: if is_linked { snapshots.clone() } else { logs }, snapshots }
 }
 
-fn apache_is_newer(config: &Config, judged: &Judged) -> Failure {
-    let problem =
-        format!("cannot export: {APACHE_FOLDER} has transactions that {FOLDER} lacks, up to {}", judged.apache.last());
+fn apache_is_newer(config: &Config, comparison: &Comparison) -> Failure {
+    let problem = format!(
+        "cannot export: {APACHE_FOLDER} has transactions that {FOLDER} lacks, up to {}",
+        comparison.apache.last()
+    );
     let advice = format!(
         "start Apache ZooKeeper without an export, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`"
     );
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
 }
 
-fn both_have_changed(config: &Config, judged: &Judged) -> Failure {
+fn both_have_changed(config: &Config, comparison: &Comparison) -> Failure {
     let end = |zxid: Zxid, time_ms: Option<i64>| match time_ms {
         Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
         None => zxid.to_string(),
     };
-    let own = judged.own.map_or_else(String::new, |own| end(own.zxid, own.time_ms));
-    let apache = end(judged.apache.last(), judged.apache.log_end.map(|end| end.time_ms));
+    let own = comparison.own.map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    let apache = end(comparison.apache.last(), comparison.apache.log_end.map(|end| end.time_ms));
     let problem =
         format!("{APACHE_FOLDER} and {FOLDER} have diverged: {APACHE_FOLDER} ends at {apache}, {FOLDER} at {own}");
     let advice = format!(
@@ -235,23 +237,28 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 
 /// Imports Apache's data folder, `version-2`. If this server's own folder, `zoo-1`, already has data, `zoo-1` is
 /// renamed first.
-fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
-    tracing::info!(target: "import", zxid = %judged.apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
-    let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
+fn import_data(
+    config: &Config,
+    options: &Options,
+    comparison: &Comparison,
+    cut_at: Option<Zxid>,
+) -> Result<(), Failure> {
+    tracing::info!(target: "import", zxid = %comparison.apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
+    let (found, mut epochs) = read(config, options, &comparison.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
-    if let Some(own) = judged.own {
+    if let Some(own) = comparison.own {
         let prepare = || {
             if epochs.is_some() {
                 // Mark the member as in doubt if the imported data may lack acknowledged writes. This can happen in two
                 // cases. First, `--use version-2` can import data that is older than this server's own data in `zoo-1`.
                 // Second, the member may already be in doubt, and importing newer data does not remove that doubt.
-                let in_doubt = own.epochs.in_doubt || judged.apache.rank() < (own.epochs.current, own.zxid);
+                let in_doubt = own.epochs.in_doubt || comparison.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
             // Remove the `USED` marker before `zoo-1` is renamed. The marker says that this server has written to
             // `zoo-1`. If it stayed, a start after an interrupted import would find the marker but no folder, and
             // report lost data.
-            forget_use(data_dir)
+            unmark_used(data_dir)
         };
         prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
         set_aside(config, own.zxid)?;
@@ -260,7 +267,7 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
         let (accepted, in_doubt) =
             promised(data_dir).map_err(|error| folder_failed("reading", &data_dir.join(PROMISED), &error))?;
         epochs.accepted = epochs.accepted.max(accepted);
-        epochs.in_doubt |= in_doubt || has_lost_own(config, judged);
+        epochs.in_doubt |= in_doubt || has_lost_own(config, comparison);
     }
     let text = found_text(&found, epochs.as_ref());
     for parent in [data_dir, &config.storage.data_log_dir] {
@@ -274,8 +281,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
             );
         }
     }
-    takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
-    note_use(config);
+    takeover::install(options, comparison.apache, found, epochs).map_err(|error| failed(error, config))?;
+    mark_used(config);
     tracing::info!(target: "import", "imported {APACHE_FOLDER} without modifying its files: {text}");
     Ok(())
 }
@@ -285,10 +292,10 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
 fn read(
     config: &Config,
     options: &Options,
-    apache: &Standing,
+    apache: &FolderSummary,
     cut_at: Option<Zxid>,
 ) -> Result<(Found, Option<Epochs>), Failure> {
-    let mut how = takeover::how_to_read(options, config.storage.trusts_empty_snapshot);
+    let mut how = takeover::read_options(options, config.storage.trusts_empty_snapshot);
     if let Some(last) = cut_at {
         how.damage = Damage::CutAt(last);
     }
@@ -299,9 +306,9 @@ fn read(
         return Err(log_is_not_mounted(&folders.logs));
     }
     let found = folders.read(&how).map_err(|error| failed(error, config))?;
-    let Some(mut found) = found else { return Err(nothing_there(config)) };
-    if !is_mounted && found.doubts.is_empty() {
-        found.doubts.push(format!("{} does not exist. Is dataLogDir mounted?", folders.logs.display()));
+    let Some(mut found) = found else { return Err(no_apache_data(config)) };
+    if !is_mounted && found.loss_warnings.is_empty() {
+        found.loss_warnings.push(format!("{} does not exist. Is dataLogDir mounted?", folders.logs.display()));
     }
     for warning in &found.warnings {
         tracing::warn!(
@@ -313,7 +320,7 @@ fn read(
     if let count @ 1.. = found.deleted_ephemerals {
         tracing::warn!(target: "import", count, "not importing ephemeral znodes whose session no longer exists");
     }
-    for doubt in &found.doubts {
+    for doubt in &found.loss_warnings {
         tracing::error!(
             target: "import",
             problem = %doubt,
@@ -332,7 +339,7 @@ fn read(
     }
     let last = found.tree.view().zxid();
     let epochs = epochs_of(apache, last).map_err(|error| apache_failed(&error, config))?;
-    let is_complete = found.doubts.is_empty() && found.dropped == 0;
+    let is_complete = found.loss_warnings.is_empty() && found.dropped == 0;
     Ok((found, Some(if is_complete { epochs } else { epochs.after_loss(last) })))
 }
 
@@ -410,7 +417,7 @@ fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
 
 fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
     result.unwrap_or_else(|failure| {
-        failure.complain();
+        failure.print_error();
         ExitCode::from(failure.code)
     })
 }
@@ -440,7 +447,7 @@ fn with_folders(
     let (config, options) = configured(args)?;
     check_no_restore(&options)?;
     let result = command(&config, &options);
-    give_to_owners(&config);
+    restore_ownership(&config);
     result
 }
 
@@ -460,9 +467,10 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
     // it is.
     config::check_log(&storage.data_dir, &storage.data_log_dir, args.preferred == Some(Preferred::Apache))?;
     let apache = apache_folders(config);
-    let judged = takeover::judge(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
-    let Some(judged) = judged else { return Err(nothing_there(config)) };
-    match (judged.decision, args.preferred, &judged.own) {
+    let comparison =
+        takeover::compare(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
+    let Some(comparison) = comparison else { return Err(no_apache_data(config)) };
+    match (comparison.decision, args.preferred, &comparison.own) {
         (_, Some(Preferred::Own), None) => return Err(no_own_data(config)),
         (Decision::Own | Decision::OwnInDoubt, None, _) if args.cut_at.is_some() => {
             let problem = format!("--cut-at only applies to {APACHE_FOLDER}, but {FOLDER} has the newest data");
@@ -471,18 +479,18 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
             return Err(Failure::new(EXIT_DATA, problem, Some(&storage.data_dir.display()), Some(&advice)));
         }
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
-            say(&format!("nothing to do: {FOLDER} has the newest data\n"));
+            print_line(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
-        (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &judged) => {
+        (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &comparison) => {
             return Err(own_is_lost(config));
         }
-        (Decision::Unknown, None, _) => return Err(both_have_changed(config, &judged)),
+        (Decision::Unknown, None, _) => return Err(both_have_changed(config, &comparison)),
         (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
-            takeover::keep_own(options, judged.apache, own).map_err(|error| failed(error, config))?;
-            say(&format!("the next start uses {FOLDER}\n"));
+            takeover::keep_own(options, comparison.apache, own).map_err(|error| failed(error, config))?;
+            print_line(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
-            take_over(config, options, &judged, args.cut_at)?;
+            import_data(config, options, &comparison, args.cut_at)?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -495,13 +503,13 @@ fn no_own_data(config: &Config) -> Failure {
 
 /// Reassigns the `zoo-1` folders and files that root owns, so that the server can open them. Each such folder gets the
 /// same owner as its parent (`dataDir` or `dataLogDir`). Each such file then gets the same owner as its folder.
-fn give_to_owners(config: &Config) {
+fn restore_ownership(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
         let Ok(entries) = fs::read_dir(&folder) else { continue };
         let files = entries.flatten().map(|entry| (entry.path(), &folder));
         for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
-            if let Err(error) = give(&path, like) {
+            if let Err(error) = chown_like(&path, like) {
                 tracing::warn!(
                     target: "import",
                     path = %path.display(), %error,
@@ -513,7 +521,7 @@ fn give_to_owners(config: &Config) {
     }
 }
 
-fn nothing_there(config: &Config) -> Failure {
+fn no_apache_data(config: &Config) -> Failure {
     let ApacheFolders { snapshots, .. } = apache_folders(config);
     let problem = "no Apache ZooKeeper data found";
     Failure::new(EXIT_DATA, problem, Some(&snapshots.display()), Some("check dataDir and dataLogDir"))
@@ -522,12 +530,13 @@ fn nothing_there(config: &Config) -> Failure {
 /// Runs `zoo-server import --check`.
 fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
-    let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
-    let Some(apache) = apache else { return Err(nothing_there(&config)) };
+    let apache = apache_folders(&config).summary().map_err(|error| failed(error, &config))?;
+    let Some(apache) = apache else { return Err(no_apache_data(&config)) };
     let (found, epochs) = read(&config, &options, &apache, args.cut_at)?;
-    say(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
-    let is_whole =
-        found.doubts.is_empty() && found.digest_mismatches.0 == 0 && (found.dropped == 0 || args.cut_at.is_some());
+    print_line(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
+    let is_whole = found.loss_warnings.is_empty()
+        && found.digest_mismatches.0 == 0
+        && (found.dropped == 0 || args.cut_at.is_some());
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 
@@ -544,9 +553,12 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     // unmounted `dataLogDir` would be exported as an empty log.
     finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
-    let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
-    if let Some(judged) = judged.filter(|judged| matches!(judged.decision, Decision::Apache | Decision::Unknown)) {
-        return Err(apache_is_newer(config, &judged));
+    let comparison =
+        takeover::compare(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
+    if let Some(comparison) =
+        comparison.filter(|comparison| matches!(comparison.decision, Decision::Apache | Decision::Unknown))
+    {
+        return Err(apache_is_newer(config, &comparison));
     }
     let mut files = NewFolders::make(&config.storage.data_dir, &config.storage.data_log_dir)
         .map_err(|error| folder_failed("creating the new folder", &config.storage.data_dir, &error))?;
@@ -559,9 +571,9 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
         Err(error) => {
             files.remove();
             return Err(match error {
-                GiveBackError::Open(error) => advice::start_failed(&StartError::Folder(error), config),
-                GiveBackError::Noted(error) => failed(error, config),
-                GiveBackError::Export(
+                ExportFailure::Open(error) => advice::start_failed(&StartError::Folder(error), config),
+                ExportFailure::OriginFile(error) => failed(error, config),
+                ExportFailure::Export(
                     error @ (ExportError::Empty | ExportError::InDoubt | ExportError::Storage(_)),
                 ) => Failure::new(EXIT_DATA, error, Some(&config.storage.data_dir.display()), None),
                 error => Failure::new(EXIT_FAILED, error, None, Some("check the free disk space; zoo-1 is unchanged")),
@@ -570,8 +582,8 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     };
     // Remove the `USED` marker, which says that Apache's `version-2` folder is outdated. The export has just brought
     // that folder up to date.
-    let _ = forget_use(&config.storage.data_dir);
-    say(&format!(
+    let _ = unmark_used(&config.storage.data_dir);
+    print_line(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
          in its log\n"
     ));

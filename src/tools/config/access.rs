@@ -102,8 +102,8 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
         "ensemble" => security.ensemble_scheme != EnsembleScheme::Unknown,
         _ => false,
     };
-    if let Some(stranger) = names.iter().find(|name| !is_there(name)) {
-        let problem = format!("this server does not have the authentication scheme \"{stranger}\"");
+    if let Some(unknown) = names.iter().find(|name| !is_there(name)) {
+        let problem = format!("this server does not have the authentication scheme \"{unknown}\"");
         return Err(unprotected(&schemes, problem, "use digest or ip, or enable sasl or x509 with authProvider.N"));
     }
     if names.iter().all(|name| name == "sasl") {

@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn key_and_certificate_may_have_files_of_their_own() {
-        let (trust, both, other) = (store("ca.pem"), store("client.pem"), store("stranger.pem"));
+        let (trust, both, other) = (store("ca.pem"), store("client.pem"), store("untrusted.pem"));
         let secure = [("client.secure", "true"), ("ssl.trustStore.location", trust.as_str())];
         let certificate = ("ssl.keyStore.location", both.as_str());
         let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY, key)]);

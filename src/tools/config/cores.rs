@@ -123,13 +123,13 @@ fn read_pin(settings: &mut Settings) -> Result<Option<bool>, ConfigError> {
 
 impl Cores {
     pub(super) fn read(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Result<Self, ConfigError> {
-        let within = |settings: &mut Settings, key: &'static str, least: usize, most: usize, advice: &str| {
+        let within = |settings: &mut Settings, key: &'static str, min: usize, max: usize, advice: &str| {
             let Some(number) = settings.int(key, advice)? else { return Ok(None) };
-            match usize::try_from(number).ok().filter(|number| (least..=most).contains(number)) {
+            match usize::try_from(number).ok().filter(|number| (min..=max).contains(number)) {
                 Some(number) => Ok(Some(number)),
                 None => {
                     let setting = settings.text(key).expect("it was just read");
-                    Err(setting.refuse(format!("{number} is not between {least} and {most}"), advice))
+                    Err(setting.refuse(format!("{number} is not between {min} and {max}"), advice))
                 }
             }
         };
@@ -207,10 +207,10 @@ impl Cores {
             .key(key))
         };
         let shared = available.len() <= SHARED_CORES_MAX;
-        let is_said = settings.replica.is_some()
+        let is_explicit = settings.replica.is_some()
             || settings.shard_cores.is_some()
             || settings.shards.is_some_and(|shards| shards > 1);
-        if let ([first, second], false) = (&preferred[..], is_said) {
+        if let ([first, second], false) = (&preferred[..], is_explicit) {
             // The log thread gets one of the two cores. The shard and the replica share the second core.
             let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
             let other = if log == *first { *second } else { *first };

@@ -64,7 +64,7 @@ fn shown(key: &str, value: &str) -> Shown {
     if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
         // This key is not in the list of known keys, so always hide its value, which could be a secret. Show the key
         // itself only if it matches a known pattern such as `ssl.*`.
-        let is_in_pattern = !matches!(keys::effect(key), Effect::Acts | Effect::None(NoticeKind::Unknown));
+        let is_in_pattern = !matches!(keys::effect(key), Effect::Applied | Effect::None(NoticeKind::Unknown));
         let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }

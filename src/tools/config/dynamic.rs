@@ -432,7 +432,7 @@ fn sync_folder_of(file: &Path) -> io::Result<()> {
 /// Every file change goes through here, so that tests can simulate a crash between any two changes.
 fn operation<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     #[cfg(test)]
-    tests::may_go_on()?;
+    tests::check_crash_point()?;
     change()
 }
 

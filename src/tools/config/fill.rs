@@ -9,7 +9,7 @@ use zoo_core::quorum::{ChangeRules, HostPort, PeerType};
 use zoo_core::time::Instant;
 use zoo_core::zab::HistoryOptions;
 use zoo_core::{pipeline, replica, storage, tree};
-use zoo_runtime::admin::status::{About as Told, ConfStatus, EnvironmentStatus, MemberStatus};
+use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
 use zoo_runtime::server;
 
 use super::dynamic::DynamicFiles;
@@ -193,7 +193,7 @@ impl Config {
                 .tree
                 .container_never_used_ms
                 .map_or(0, |interval| i64::try_from(interval).unwrap_or(i64::MAX)),
-            ending_step: pipeline::Options::default().ending_step,
+            close_step_ephemerals: pipeline::Options::default().close_step_ephemerals,
             epoch_txns_max: pipeline::Options::default().epoch_txns_max,
         }
     }
@@ -212,8 +212,8 @@ impl Config {
     }
 
     fn shard_options(&self, start: &Start, hash_seed: u64) -> server::options::ShardOptions {
-        let about = server::options::About {
-            told: Told { conf: self.conf_status(), environment: start.environment.clone() },
+        let info = server::options::ServerInfo {
+            about: About { conf: self.conf_status(), environment: start.environment.clone() },
             client_port: self.client.listen.map_or(0, |listen| listen.port),
             data_folder: folder(&self.storage.data_dir),
             log_folder: folder(&self.storage.data_log_dir),
@@ -222,7 +222,7 @@ impl Config {
         server::options::ShardOptions {
             frame_bytes_max: self.client.request_len_max as usize,
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
-            held_bytes_max: server::options::held_bytes_max(self.cores.shards.len()),
+            buffered_bytes_max: server::options::buffered_bytes_max(self.cores.shards.len()),
             watch_visits_max: server::options::WATCH_VISITS_MAX,
             hash_seed,
             auth: self.auth_options(),
@@ -244,7 +244,7 @@ impl Config {
             drain_timeout: DRAIN_TIMEOUT,
             whitelist: self.client.four_letter_whitelist.clone(),
             is_inspected: self.http.is_enabled(),
-            about: Arc::new(about),
+            info: Arc::new(info),
         }
     }
 
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(options.listen.unwrap().to_string(), "[::]:2181");
         assert_eq!(options.snapshot_folder.to_str(), Some("/data/zoo-1"));
         assert_eq!(options.log_folder.to_str(), Some("/log/zoo-1"));
-        assert_eq!(options.shard.about.told.conf.data_log_dir, "/log/zoo-1");
+        assert_eq!(options.shard.info.about.conf.data_log_dir, "/log/zoo-1");
         assert_eq!(options.shard.frame_bytes_max, 20_000_000);
         assert_eq!(options.storage.record_len_max, 40_000_000);
         assert!(options.storage.segment_len > 80_000_000, "two of the longest records fit");
@@ -420,7 +420,7 @@ mod tests {
         let options = config.server_options(&Start { now: Instant(5), random: [1, 2, 3], environment, has_ipv6: true });
         assert_eq!((options.server_id, options.shard.leader_serves), (ServerId(2), false));
         assert_eq!(options.listen.map(|listen| listen.port()), Some(2182));
-        let conf = options.shard.about.told.conf.member.as_ref().unwrap();
+        let conf = options.shard.info.about.conf.member.as_ref().unwrap();
         assert_eq!((conf.quorum_port, conf.election_port, conf.init_limit), (2882, 3882, 7));
         assert!(conf.membership.starts_with("server.1=h1:2881:3881:participant;0.0.0.0:2181\n"), "{}", conf.membership);
         let ensemble = options.ensemble.unwrap();
@@ -443,6 +443,6 @@ mod tests {
         assert_eq!(options.replica.snapshot_bytes_max, 4 << 30);
         assert_eq!(options.cores.shards, [Some(1)]);
         assert_eq!(options.server_id, ServerId(1));
-        assert_eq!(options.shard.about.told.conf.listen_backlog, -1);
+        assert_eq!(options.shard.info.about.conf.listen_backlog, -1);
     }
 }

@@ -124,7 +124,7 @@ fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
     let client_auth = if needs_certificate.is_some() { ClientAuth::Need } else { ClientAuth::None };
     let handshake = security::Handshake { client_auth, protocols: &[Protocol::Tls13, Protocol::Tls12], suites: None };
     let acceptor = security::acceptor(settings, by, (&keys, &trust), handshake, "admin.needClientAuth=false")?;
-    Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Either(acceptor) })
+    Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Unified(acceptor) })
 }
 
 fn access(settings: &mut Settings, key: &'static str) -> Access {

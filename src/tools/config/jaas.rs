@@ -41,7 +41,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Ja
         let mut modules = Vec::new();
         loop {
             let class = match words.some("a login module or }")? {
-                Token::Sign('}') => break,
+                Token::Symbol('}') => break,
                 token => words.word(token, "a login module")?,
             };
             let flag = words.some("required, requisite, sufficient or optional")?;
@@ -65,7 +65,7 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
     let mut options = BTreeMap::new();
     loop {
         let key = match words.some("an option or ;")? {
-            Token::Sign(';') => return Ok(options),
+            Token::Symbol(';') => return Ok(options),
             token => words.word(token, "an option")?,
         };
         words.expect('=')?;
@@ -83,7 +83,7 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
 
 enum Token {
     Word(String),
-    Sign(char),
+    Symbol(char),
 }
 
 /// A tokenizer that behaves like Java's `StreamTokenizer`.
@@ -104,15 +104,15 @@ impl Words<'_> {
     fn word(&self, token: Token, wanted: &str) -> Result<String, JaasError> {
         match token {
             Token::Word(word) => Ok(word),
-            Token::Sign(sign) => Err(self.error(format!("expected {wanted}, found \"{sign}\""))),
+            Token::Symbol(symbol) => Err(self.error(format!("expected {wanted}, found \"{symbol}\""))),
         }
     }
 
-    fn expect(&mut self, sign: char) -> Result<(), JaasError> {
-        match self.some(&format!("\"{sign}\""))? {
-            Token::Sign(found) if found == sign => Ok(()),
-            Token::Sign(found) => Err(self.error(format!("expected \"{sign}\", found \"{found}\""))),
-            Token::Word(_) => Err(self.error(format!("expected \"{sign}\", found a word"))),
+    fn expect(&mut self, symbol: char) -> Result<(), JaasError> {
+        match self.some(&format!("\"{symbol}\""))? {
+            Token::Symbol(found) if found == symbol => Ok(()),
+            Token::Symbol(found) => Err(self.error(format!("expected \"{symbol}\", found \"{found}\""))),
+            Token::Word(_) => Err(self.error(format!("expected \"{symbol}\", found a word"))),
         }
     }
 
@@ -127,7 +127,7 @@ impl Words<'_> {
             return Ok(Some(Token::Word(word.to_owned())));
         }
         self.rest = &self.rest[first.len_utf8()..];
-        if matches!(first, '"' | '\'') { self.quoted(first).map(Some) } else { Ok(Some(Token::Sign(first))) }
+        if matches!(first, '"' | '\'') { self.quoted(first).map(Some) } else { Ok(Some(Token::Symbol(first))) }
     }
 
     fn skip_blanks(&mut self) -> Result<(), JaasError> {

@@ -10,7 +10,7 @@ use super::notices::NoticeKind;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     /// The key takes effect.
-    Acts,
+    Applied,
     /// The key is ignored, and the notice explains why.
     None(NoticeKind),
     /// The key is ignored, and a notice explains why. There is no notice if the key's value is `false`.
@@ -19,13 +19,13 @@ pub(super) enum Effect {
 
 /// Returns the effect that setting `key` has on this server. `key` must not have the `zookeeper.` prefix.
 pub(super) fn effect(key: &str) -> Effect {
-    if ACTS.contains(&key) {
-        return Effect::Acts;
+    if APPLIED.contains(&key) {
+        return Effect::Applied;
     }
     for (kind, keys) in [
         (NoticeKind::Unprotected, UNPROTECTED),
         (NoticeKind::NotBuilt, NOT_BUILT),
-        (NoticeKind::NoSuchPart, NO_SUCH_PART),
+        (NoticeKind::ApacheOnly, APACHE_ONLY),
     ] {
         let known = keys.iter().any(|known| match known.strip_suffix('*') {
             Some(prefix) => key.starts_with(prefix),
@@ -40,18 +40,18 @@ pub(super) fn effect(key: &str) -> Effect {
     }
     let families = ["server.", "group", "weight", "authProvider.", "superUser."];
     if key == "superUser" || families.iter().any(|family| key.starts_with(family)) {
-        return Effect::Acts;
+        return Effect::Applied;
     }
     Effect::None(NoticeKind::Unknown)
 }
 
 /// All known keys, except wildcard patterns.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    [ACTS, UNPROTECTED, NOT_BUILT, NO_SUCH_PART].into_iter().flatten().copied().filter(|key| !key.ends_with('*'))
+    [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().copied().filter(|key| !key.ends_with('*'))
 }
 
 /// Keys that `load` reads. A test checks that it reads exactly these.
-pub(super) const ACTS: &[&str] = &[
+pub(super) const APPLIED: &[&str] = &[
     // Keys of Apache's server.
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
@@ -246,7 +246,7 @@ const NOT_BUILT: &[&str] = &[
     "throttled_op_wait_time",
 ];
 
-const NO_SUCH_PART: &[&str] = &[
+const APACHE_ONLY: &[&str] = &[
     "admin.httpVersion",
     "bitHashCacheSize",
     "commitProcessor.*",
@@ -353,12 +353,13 @@ mod tests {
 
     #[test]
     fn each_key_appears_in_only_one_list() {
-        let mut all: Vec<_> = [ACTS, UNPROTECTED, NOT_BUILT, NO_SUCH_PART].into_iter().flatten().collect();
+        let mut all: Vec<_> = [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().collect();
         all.sort();
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
-    /// These keys have an effect, but `ACTS` does not list them. The function `effect` handles them as special cases.
+    /// These keys have an effect, but `APPLIED` does not list them. The function `effect` handles them as special
+    /// cases.
     const FAMILIES: &[&str] = &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N"];
 
     /// The first column of every table in the configuration guide.
@@ -370,7 +371,7 @@ mod tests {
     #[test]
     fn the_guide_lists_every_key_with_an_effect_once() {
         let documented = documented_keys();
-        for key in ACTS.iter().chain(FAMILIES) {
+        for key in APPLIED.iter().chain(FAMILIES) {
             let rows = documented.iter().filter(|other| *other == key).count();
             assert_eq!(rows, 1, "src/guide/configuration.md needs exactly one row for {key}");
         }
@@ -379,7 +380,7 @@ mod tests {
     #[test]
     fn the_guide_lists_only_keys_with_an_effect() {
         for key in documented_keys() {
-            assert_eq!(effect(key), Effect::Acts, "src/guide/configuration.md lists {key}, which has no effect");
+            assert_eq!(effect(key), Effect::Applied, "src/guide/configuration.md lists {key}, which has no effect");
         }
     }
 

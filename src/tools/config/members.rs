@@ -27,7 +27,7 @@ pub(super) struct MemberLines {
     /// Whether `file` is in `dataDir`. If so, the members in zoo.cfg are out of date.
     is_in_data_dir: bool,
     /// Whether any members are listed on the command line or in the environment.
-    is_said_elsewhere: bool,
+    has_overrides: bool,
 }
 
 /// This server's own `server.N` entry. It normally comes from the committed configuration. If that configuration does
@@ -52,12 +52,12 @@ impl MemberLines {
         zoo_cfg: Option<&Path>,
         my_id: Option<i64>,
     ) -> Result<Self, ConfigError> {
-        let is_said_elsewhere =
+        let has_overrides =
             lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment));
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
-        let mut read = Self { committed, in_zoo_cfg, file, is_said_elsewhere, ..Self::default() };
+        let mut read = Self { committed, in_zoo_cfg, file, has_overrides, ..Self::default() };
         let in_data_dir = dynamic::in_data_dir(data_dir, zoo_cfg);
         let is_enabled = settings.boolean("reconfigEnabled", false)?;
         let is_foreign = |file: &Path| read.is_foreign(file, my_id);
@@ -126,7 +126,7 @@ impl MemberLines {
     /// rewritten zoo.cfg would contradict the command line at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
-            (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
+            (Some(file), None) if !self.has_overrides => ConfigFiles::Static(file),
             (Some(file), Some(dynamic)) if !matches!(dynamic.place, Location::CommandLine | Location::Environment) => {
                 ConfigFiles::Dynamic(file)
             }
@@ -235,8 +235,8 @@ fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,
 ) -> Result<Vec<MemberLine>, ConfigError> {
-    let held = ensemble::version_of(committed)?;
-    let mut newest = (held, Vec::new());
+    let committed_version = ensemble::version_of(committed)?;
+    let mut newest = (committed_version, Vec::new());
     for file in places.map(dynamic::next_file).filter(|file| file.exists()) {
         let (entries, _) = read_properties(&file)?;
         let lines = entries.into_iter().map(|entry| MemberLine {
@@ -246,7 +246,7 @@ fn proposed<'a>(
         });
         let lines: Vec<_> = lines.filter(|line| is_member_key(&line.key)).collect();
         let version = ensemble::version_of(&lines)?;
-        let is_change = held != 0 || Membership::is_reconfiguration(version);
+        let is_change = committed_version != 0 || Membership::is_reconfiguration(version);
         if version > newest.0 && is_change {
             newest = (version, lines);
         }

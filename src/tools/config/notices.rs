@@ -19,7 +19,7 @@ pub enum NoticeKind {
     /// The key applies only to an ensemble, and this server is standalone.
     EnsembleOnly,
     /// The key tunes a component that only Apache's server has.
-    NoSuchPart,
+    ApacheOnly,
     /// Neither this server nor Apache's knows the key. It may be misspelled.
     Unknown,
 }
@@ -51,7 +51,7 @@ impl Notices {
             (NoticeKind::Different, "behaves differently in this server"),
             (NoticeKind::NotBuilt, "ignored, not supported yet"),
             (NoticeKind::EnsembleOnly, "ignored on a standalone server"),
-            (NoticeKind::NoSuchPart, "ignored, does not apply to this server"),
+            (NoticeKind::ApacheOnly, "ignored, does not apply to this server"),
             (NoticeKind::Unknown, "ignored, unknown key"),
         ] {
             let (plain, particular): (Vec<_>, Vec<_>) =

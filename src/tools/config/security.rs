@@ -117,15 +117,15 @@ fn unprotected(setting: &Setting, problem: impl Into<String>, advice: impl Into<
 
 fn providers(settings: &mut Settings) -> Vec<Provider> {
     let mut found = Vec::new();
-    let mut strangers = Vec::new();
+    let mut unknown = Vec::new();
     for (_, setting) in settings.iter().filter(|(key, _)| key.starts_with("authProvider.")) {
         let name = setting.value.strip_prefix("org.apache.zookeeper.server.auth.");
         match PROVIDERS.iter().find(|(known, _)| name == Some(*known)) {
             Some((_, provider)) => found.push(*provider),
-            None => strangers.push(setting.clone()),
+            None => unknown.push(setting.clone()),
         }
     }
-    for setting in strangers {
+    for setting in unknown {
         let text =
             format!("cannot load the Java class \"{}\": no client can authenticate with its scheme", setting.value);
         settings.notice(NoticeKind::Unprotected, &setting, text);
@@ -395,20 +395,20 @@ pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, Config
         return Ok(vec![Protocol::Tls13, Protocol::Tls12]);
     };
     let mut protocols = Vec::new();
-    let mut strangers = Vec::new();
+    let mut unknown = Vec::new();
     for name in setting.value.split(',').map(str::trim) {
         match name {
             "TLSv1.3" => protocols.push(Protocol::Tls13),
             "TLSv1.2" => protocols.push(Protocol::Tls12),
-            _ => strangers.push(name.to_owned()),
+            _ => unknown.push(name.to_owned()),
         }
     }
     if protocols.is_empty() {
         let problem = format!("none of \"{}\" is supported", setting.value);
         return Err(setting.refuse(problem, "use TLSv1.2, TLSv1.3 or both"));
     }
-    if !strangers.is_empty() {
-        settings.adjusted(&setting, format!("{} is not supported and is ignored", strangers.join(", ")));
+    if !unknown.is_empty() {
+        settings.adjusted(&setting, format!("{} is not supported and is ignored", unknown.join(", ")));
     }
     Ok(protocols)
 }
@@ -416,14 +416,14 @@ pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, Config
 pub(super) fn suites(settings: &mut Settings) -> Result<Option<Vec<String>>, ConfigError> {
     let Some(setting) = settings.text("ssl.ciphersuites") else { return Ok(None) };
     let known = cipher_suites();
-    let (suites, strangers): (Vec<String>, Vec<String>) =
+    let (suites, unknown): (Vec<String>, Vec<String>) =
         setting.value.split(',').map(|name| name.trim().to_owned()).partition(|name| known.contains(name));
     if suites.is_empty() {
         let problem = format!("none of \"{}\" is supported", setting.value);
         return Err(setting.refuse(problem, format!("choose from {}", known.join(","))));
     }
-    if !strangers.is_empty() {
-        settings.adjusted(&setting, format!("{} is not supported and is ignored", strangers.join(", ")));
+    if !unknown.is_empty() {
+        settings.adjusted(&setting, format!("{} is not supported and is ignored", unknown.join(", ")));
     }
     Ok(Some(suites))
 }

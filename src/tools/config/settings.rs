@@ -94,10 +94,10 @@ impl Settings {
     }
 
     /// Parses a number with Java's radix prefixes, like `Integer.getInteger` and `Long.getLong`. Falls back to
-    /// `default` if the value is missing, invalid or outside `least..=most`.
-    fn lenient(&mut self, key: &'static str, default: i64, least: i64, most: i64) -> i64 {
+    /// `default` if the value is missing, invalid or outside `min..=max`.
+    fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
         let Some(setting) = self.text(key) else { return default };
-        match decode(&setting.value).filter(|number| (least..=most).contains(number)) {
+        match decode(&setting.value).filter(|number| (min..=max).contains(number)) {
             Some(number) => number,
             None => {
                 let text = format!("\"{}\" is not a number in the valid range, using {default}", setting.value);
@@ -132,7 +132,7 @@ impl Settings {
         let mut notices = Vec::new();
         for (key, setting) in self.iter() {
             let kind = match keys::effect(key) {
-                Effect::Acts => continue,
+                Effect::Applied => continue,
                 // Java's syntax allows an empty key. Skip it, because the notice would have no key to show.
                 Effect::None(_) if key.is_empty() => continue,
                 Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,

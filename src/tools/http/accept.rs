@@ -17,11 +17,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use zoo_runtime::admin::figures::Counter;
+use zoo_runtime::admin::metrics::Counter;
 use zoo_runtime::rt::limits;
 use zoo_runtime::tls::{self, Acceptor, TLS_HANDSHAKE};
 
-use super::connections::{Activity, Connections, Watched};
+use super::connections::{Activity, Connections, TrackedSocket};
 use super::context::Context;
 use super::exchange::{Interface, Peer, WithHeader};
 use super::options::Transport;
@@ -43,7 +43,7 @@ const REQUESTS_MAX: u32 = 1000;
 
 /// The pause before each TLS handshake. It limits the rate of these expensive handshakes, so that a flood cannot keep
 /// the thread too busy to accept connections. During a flood, connections queue up for their handshake, and the server
-/// closes most of the waiting ones to make room for new connections.
+/// closes most of the waiting ones to make space for new connections.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The number of file descriptors that HTTP connections must leave free for the transaction log. The server stops if
@@ -132,18 +132,18 @@ async fn negotiate(
     socket.set_nodelay(true)?;
     let acceptor = match transport {
         Transport::Plain => None,
-        Transport::Either(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
-        Transport::Either(_) => {
+        Transport::Unified(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
+        Transport::Unified(_) => {
             context.count(Counter::InsecureAdmin);
             None
         }
         Transport::Secure(acceptor) if starts_with_tls(&socket).await? => Some(acceptor),
         Transport::Secure(_) => return Err(io::Error::other("plain HTTP on a port that requires HTTPS")),
     };
-    let socket = Watched::new(socket, activity.clone());
+    let socket = TrackedSocket::new(socket, activity.clone());
     match acceptor {
-        None => speak_http(socket, peer, activity, context).await,
-        Some(acceptor) => speak_https(socket, &acceptor, peer, activity, context).await,
+        None => serve_http(socket, peer, activity, context).await,
+        Some(acceptor) => serve_https(socket, &acceptor, peer, activity, context).await,
     }
 }
 
@@ -155,24 +155,24 @@ async fn starts_with_tls(socket: &TcpStream) -> io::Result<bool> {
     }
 }
 
-async fn speak_https(
-    socket: Watched,
+async fn serve_https(
+    socket: TrackedSocket,
     acceptor: &Acceptor,
     peer: Peer,
     activity: Arc<Activity>,
     context: Arc<Context>,
 ) -> io::Result<()> {
-    let turn = context.handshakes.lock().await;
+    let guard = context.handshakes.lock().await;
     sleep(HANDSHAKE_PAUSE).await;
-    drop(turn);
+    drop(guard);
     let handshake = TlsAcceptor::from(acceptor.config()).accept(socket);
     let stream = timeout(context.options.idle_timeout, handshake).await??;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let certificate_subject = certificates.first().and_then(|certificate| tls::subject(certificate));
-    speak_http(stream, Peer { is_secure: true, certificates, certificate_subject, ..peer }, activity, context).await
+    serve_http(stream, Peer { is_secure: true, certificates, certificate_subject, ..peer }, activity, context).await
 }
 
-async fn speak_http(
+async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     peer: Peer,
     activity: Arc<Activity>,

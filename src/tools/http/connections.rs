@@ -40,7 +40,7 @@ struct Connection {
 
 impl Connections {
     /// Starts the task that serves a new connection. If the port has reached its connection limit, an older connection
-    /// is closed first to make room.
+    /// is closed first to make space.
     pub(super) fn spawn<F>(&mut self, address: IpAddr, files_max: u64, serve: impl FnOnce(Arc<Activity>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -55,12 +55,12 @@ impl Connections {
         self.open.push(Connection { address, activity, task });
     }
 
-    /// Closes one connection to make room for a new one. This function picks the client address that has the most
+    /// Closes one connection to make space for a new one. This function picks the client address that has the most
     /// connections. Among the connections from that address, it prefers the one that has been idle longest.
     ///
     /// The newer half of all open connections is exempt. A new connection needs this protection, because it looks idle
     /// until the server has read its request. Otherwise, if all older connections were busy, each new connection would
-    /// be closed to make room for the next one.
+    /// be closed to make space for the next one.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);
@@ -121,12 +121,12 @@ impl Drop for Handling<'_> {
 }
 
 /// A socket that records its transfers in an [`Activity`].
-pub(super) struct Watched {
+pub(super) struct TrackedSocket {
     socket: TcpStream,
     activity: Arc<Activity>,
 }
 
-impl Watched {
+impl TrackedSocket {
     pub(super) const fn new(socket: TcpStream, activity: Arc<Activity>) -> Self {
         Self { socket, activity }
     }
@@ -140,13 +140,13 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for TrackedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.record(|socket| socket.poll_read(cx, buffer))
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for TrackedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.record(|socket| socket.poll_write(cx, bytes))
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
-use zoo_runtime::admin::figures::{Counter, Figures, Measure};
+use zoo_runtime::admin::metrics::{Counter, Measure, Metrics};
 use zoo_runtime::admin::{self, FourLetterCommand};
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
-use zoo_runtime::server::{Gathering, Observation};
+use zoo_runtime::server::{Inspection, StatusReports};
 
 use super::budget::Budget;
 use super::commands::state::State as CommandState;
@@ -47,7 +47,7 @@ pub(super) struct Context {
     pub(super) console: Console,
     pub(super) commands: CommandState,
     /// The metrics that the HTTP interfaces record. The server reports them together with its other metrics.
-    figures: Arc<Mutex<Figures>>,
+    metrics: Arc<Mutex<Metrics>>,
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that a flood of one kind does not delay the others.
     queues: Mutex<Vec<(FourLetterCommand, Arc<Queue<()>>)>>,
@@ -65,7 +65,7 @@ impl Context {
             budget: Budget::default(),
             console: Console::default(),
             commands: CommandState::default(),
-            figures: Arc::default(),
+            metrics: Arc::default(),
             inspector: Mutex::default(),
             queues: Mutex::default(),
             listings: Arc::default(),
@@ -73,7 +73,7 @@ impl Context {
     }
 
     pub(super) fn attach(&self, inspector: Inspector) {
-        inspector.include_figures(self.figures.clone());
+        inspector.include_metrics(self.metrics.clone());
         *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = Some(inspector);
     }
 
@@ -82,11 +82,11 @@ impl Context {
     }
 
     pub(super) fn count(&self, counter: Counter) {
-        self.figures.lock().unwrap_or_else(PoisonError::into_inner).add(counter, 1);
+        self.metrics.lock().unwrap_or_else(PoisonError::into_inner).add(counter, 1);
     }
 
     pub(super) fn record(&self, measure: Measure, took: Duration) {
-        self.figures.lock().unwrap_or_else(PoisonError::into_inner).record(measure, took.as_micros() as u64);
+        self.metrics.lock().unwrap_or_else(PoisonError::into_inner).record(measure, took.as_micros() as u64);
     }
 
     /// The handle of the server, once it has started.
@@ -95,12 +95,12 @@ impl Context {
     }
 
     /// Like [`Self::gather`], for a caller that needs no list of connections, sessions or watches.
-    pub(super) async fn observe<T: Send + 'static>(
+    pub(super) async fn inspect<T: Send + 'static>(
         &self,
         command: FourLetterCommand,
-        render: impl FnOnce(Observation) -> T + Send + 'static,
+        render: impl FnOnce(Inspection) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        self.gather(command, |gathering| render(gathering.finish())).await
+        self.gather(command, |reports| render(reports.finish())).await
     }
 
     /// Collects the status that `command` needs, and passes it to `render`. The status is always fresh: it never dates
@@ -111,33 +111,31 @@ impl Context {
     pub(super) async fn gather<T: Send + 'static>(
         &self,
         command: FourLetterCommand,
-        render: impl FnOnce(Gathering) -> T + Send + 'static,
+        render: impl FnOnce(StatusReports) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        let turn = async {
+        let guard = async {
             let own = self.queue(command).lock_owned().await;
             (own, if is_listing(command) { Some(self.listings.clone().lock_owned().await) } else { None })
         };
-        let turn = timeout(QUEUE_TIMEOUT, turn).await.map_err(|_| Unavailable::Unresponsive)?;
+        let guard = timeout(QUEUE_TIMEOUT, guard).await.map_err(|_| Unavailable::Unresponsive)?;
         let pause_max = if is_listing(command) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. If `gather`
+        // Do the work in a separate task, which holds the queue's lock (`guard`) until the pause has ended. If `gather`
         // held the lock itself, an HTTP client that disconnects would cancel `gather` and release the lock early. The
         // next call would then start without the pause.
         tokio::spawn(async move {
             let begun = clock::now();
-            let gathering = timeout(GATHER_TIMEOUT, inspector.gather(command)).await;
+            let reports = timeout(GATHER_TIMEOUT, inspector.gather(command)).await;
             let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
-            let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
-                Ok(gathering) => {
-                    tokio::task::spawn_blocking(|| render(gathering)).await.map_err(|_| Unavailable::Stopping)
-                }
+            let result = match reports.unwrap_or(Err(Unavailable::Unresponsive)) {
+                Ok(reports) => tokio::task::spawn_blocking(|| render(reports)).await.map_err(|_| Unavailable::Stopping),
                 Err(reason) => Err(reason),
             };
             // Ignore the result: the send fails only if the client has disconnected.
             drop(reply.send(result));
             pause.await;
-            drop(turn);
+            drop(guard);
         });
         answer.await.unwrap_or(Err(Unavailable::Stopping))
     }

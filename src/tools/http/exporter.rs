@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use zoo_core::replica::message::{EnsembleReport, LearnerReport, Standing};
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::Status;
-use zoo_runtime::admin::figures::{Counter, Figures, Latency, Measure};
-use zoo_runtime::admin::prometheus::{self, Disk, Facts, Format, Learner, Process, Progress, Voting, Window};
+use zoo_runtime::admin::metrics::{Counter, Latency, Measure, Metrics};
+use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progress, ScrapeData, Voting, Window};
 use zoo_runtime::rt::memory::{self, Memory};
 use zoo_runtime::rt::{clock, limits, process};
-use zoo_runtime::server::Observation;
+use zoo_runtime::server::Inspection;
 
 /// The state that lasts from one scrape to the next.
 pub(super) struct Exporter {
@@ -33,19 +33,19 @@ impl Exporter {
     /// The response body for a server that is still loading its data. Its counters are zero.
     pub(super) fn of_starting(&self, format: &Format) -> Vec<u8> {
         let mut status = Status::default();
-        status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
+        status.monitor.metrics = Metrics::of(Counter::ALL, Measure::ALL, Latency::ALL);
         status.monitor.open_files = process::open_files();
         status.monitor.open_files_max = limits::open_files().ok().map(|limit| limit.soft);
         self.encode(&status, None, Vec::new(), format)
     }
 
     /// The response body for a server that has started. This may block on file access.
-    pub(super) fn of_running(&self, observation: Observation, format: &Format) -> Vec<u8> {
-        let Observation { mut status, standing, is_serving, replica, .. } = observation;
+    pub(super) fn of_running(&self, inspection: Inspection, format: &Format) -> Vec<u8> {
+        let Inspection { mut status, serving_state, is_serving, replica, .. } = inspection;
         status.monitor.undo_resets();
         let replica = replica.unwrap_or_default();
         let progress = Progress {
-            role: (standing != Standing::Looking).then_some(status.server.mode),
+            role: (serving_state != ServingState::Looking).then_some(status.server.mode),
             is_serving,
             transactions: replica.txn_count,
             snapshots: replica.snapshot_count,
@@ -57,7 +57,7 @@ impl Exporter {
     }
 
     /// Moves the sliding window of the summaries forward, using the newly observed status. See [`Window::advance`].
-    pub(super) fn advance(&self, Observation { mut status, .. }: Observation) {
+    pub(super) fn advance(&self, Inspection { mut status, .. }: Inspection) {
         status.monitor.undo_resets();
         self.window().advance(&status, clock::now());
     }
@@ -67,8 +67,8 @@ impl Exporter {
             let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
             Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
         });
-        let facts = Facts { progress, process, disks, memory_limit: Some(self.memory.most()) };
-        let families = prometheus::families(status, &facts, &self.window(), clock::now());
+        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()) };
+        let families = prometheus::families(status, &data, &self.window(), clock::now());
         format.encode(&families)
     }
 

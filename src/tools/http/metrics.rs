@@ -22,9 +22,9 @@ pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Respons
     let format = Arc::new(Format::negotiate(accept, names.collect()));
     let render = {
         let (context, format) = (context.clone(), format.clone());
-        move |observation| context.exporter.of_running(observation, &format)
+        move |inspection| context.exporter.of_running(inspection, &format)
     };
-    let body = match context.observe(FourLetterCommand::Mntr, render).await {
+    let body = match context.inspect(FourLetterCommand::Mntr, render).await {
         Ok(body) => body,
         Err(Unavailable::Starting) => context.exporter.of_starting(&format),
         Err(reason) => return unavailable(reason),
@@ -39,6 +39,6 @@ pub(super) async fn slide_window(context: Arc<Context>) {
         tokio::time::sleep(Window::STEP).await;
         let shared = context.clone();
         // Ignore a failure, because the next iteration advances the window again.
-        let _ = context.observe(FourLetterCommand::Mntr, move |observation| shared.exporter.advance(observation)).await;
+        let _ = context.inspect(FourLetterCommand::Mntr, move |inspection| shared.exporter.advance(inspection)).await;
     }
 }

@@ -83,7 +83,7 @@ pub enum Transport {
     /// HTTP only.
     Plain,
     /// HTTP and HTTPS (`admin.portUnification`).
-    Either(Acceptor),
+    Unified(Acceptor),
     /// HTTPS only (`admin.forceHttps`).
     Secure(Acceptor),
 }

@@ -9,7 +9,7 @@ use site::{Apache, Site, State, small_segments};
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::apache::folder;
 use zoo_core::storage::apache::import::{Import, epochs_of, install};
-use zoo_core::storage::apache::origin::{self, Decision, OwnEnd, Standing};
+use zoo_core::storage::apache::origin::{self, Decision, FolderSummary, OwnEnd};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{StorageError, recovery};
@@ -81,7 +81,7 @@ fn torn_writes_leave_all_data_or_none() {
     const IMAGES_PER_OPERATION: u64 = 4;
     let Apache { files, state } = Apache::through(6).with_epochs(4, 3);
     let source = SimDisk::with_files(files);
-    let apache = Standing::of(&mut source.clone(), &mut source.clone()).expect("valid").expect("data");
+    let apache = FolderSummary::of(&mut source.clone(), &mut source.clone()).expect("valid").expect("data");
     let import = |disk: &mut SimDisk, log_ids| -> Result<(), StorageError> {
         let found = folder::read(&mut source.clone(), &mut source.clone(), &folder::Options::default(), &mut |_| {});
         let import = Import {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::pipeline::auth::{self, add_identity, authenticate, ip_identity};
-use zoo_core::pipeline::read::{Asker, answer, is_read};
+use zoo_core::pipeline::read::{Requester, answer, is_read};
 use zoo_core::pipeline::{self, Done, Options, Pipeline, Reopened, Request, Sink};
 use zoo_core::session::{Owner, Sessions, check_password, first_id};
 use zoo_core::time::{Instant, WallTime};
@@ -308,7 +308,7 @@ impl World {
     }
 
     fn read(&mut self, slot: usize, session: SessionId, header: RequestHeader, body: &[u8]) {
-        let asker = Asker {
+        let requester = Requester {
             watcher: Watcher(slot as u32),
             session,
             identities: &self.connections[slot].identities,
@@ -316,7 +316,7 @@ impl World {
         };
         let mut out = Vec::new();
         let (view, options) = (self.pipeline.view(), &self.pipeline.options().auth);
-        let err = answer(view, options, &mut self.watches, &asker, header.xid, header.op, body, &mut out);
+        let err = answer(view, options, &mut self.watches, &requester, header.xid, header.op, body, &mut out);
         let zxid = view.zxid();
         let reply = self.check_reply(&out, header.xid, header.op);
         assert_eq!((reply.err, reply.zxid), (err, zxid));
@@ -363,13 +363,13 @@ impl World {
 
     fn fire(&mut self, changes: &[Change]) {
         for change in changes {
-            let mut heard = Vec::new();
-            pipeline::fire(&mut self.watches, change, |watcher| heard.push(watcher));
-            for (at, watcher) in heard.iter().enumerate() {
-                assert!(!heard[..at].contains(watcher), "{watcher:?} is notified twice of one change");
+            let mut notified = Vec::new();
+            pipeline::fire(&mut self.watches, change, |watcher| notified.push(watcher));
+            for (at, watcher) in notified.iter().enumerate() {
+                assert!(!notified[..at].contains(watcher), "{watcher:?} is notified twice of one change");
                 let connection = &self.connections[watcher.0 as usize];
                 assert!(connection.session.is_some(), "a watch fired without a session");
-                if !pipeline::may_hear(change, &connection.identities, &self.pipeline.options().auth) {
+                if !pipeline::may_notify(change, &connection.identities, &self.pipeline.options().auth) {
                     continue;
                 }
                 let mut out = Vec::new();

@@ -156,7 +156,7 @@ impl World {
 
     /// Performs the pending actions of one server's election.
     fn perform(&mut self, place: usize) {
-        self.servers[place].election.turn_ended();
+        self.servers[place].election.try_decide_early();
         while let Some(action) = self.servers[place].election.poll() {
             match action {
                 ElectionAction::Send { to, notification } => {
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    fn look(&mut self, place: usize) {
+    fn start_election(&mut self, place: usize) {
         let now = self.instant();
         let server = &mut self.servers[place];
         (server.outcome, server.established) = (None, false);
@@ -186,13 +186,13 @@ impl World {
     }
 
     /// Injects crashes and link cuts, and restarts crashed servers.
-    fn happen(&mut self) {
+    fn inject_faults(&mut self) {
         for place in 0..self.servers.len() {
             if !self.servers[place].up && self.now >= self.servers[place].back_at {
                 let options = self.servers[place].election.options.clone();
                 self.servers[place].election = Election::new(options);
                 self.servers[place].up = true;
-                self.look(place);
+                self.start_election(place);
             } else if self.servers[place].up && self.faulty() && self.random.below(10_000) < 15 {
                 self.note(0xdead + place as u64);
                 self.servers[place].up = false;
@@ -245,12 +245,12 @@ impl World {
             let torn = self.servers[place].established && self.servers[place].joined != self.servers[leader].term;
             if torn {
                 self.note(0xf1 + place as u64);
-                self.look(place);
+                self.start_election(place);
             } else if leads && reachable && !refused {
                 followers.entry(leader).or_default().insert(ServerId(place as i64 + 1));
             } else if self.now - since > PATIENCE_MS || (leads && refused) {
                 self.note(0xf0 + place as u64);
-                self.look(place);
+                self.start_election(place);
             }
         }
         for (leader, set) in followers {
@@ -258,7 +258,7 @@ impl World {
             if !self.membership.contains_quorum(set.iter().copied()) {
                 if self.now - since > PATIENCE_MS {
                     self.note(0xf00 + leader as u64);
-                    self.look(leader);
+                    self.start_election(leader);
                 }
                 continue;
             }
@@ -317,7 +317,7 @@ impl World {
             }
         }
         if self.now == next_step {
-            self.happen();
+            self.inject_faults();
             self.act_on_outcomes();
             if self.now == FAULTS_MS {
                 for place in 0..self.servers.len() {

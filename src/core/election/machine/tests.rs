@@ -39,7 +39,7 @@ fn started(options: Options) -> Election {
 
 /// Builds a notification that votes for `leader` in the election round `round`. The vote's zxid has epoch 1 and this
 /// `counter`.
-fn says(state: ServerState, leader: i64, counter: u32, round: i64) -> Notification {
+fn notification_of(state: ServerState, leader: i64, counter: u32, round: i64) -> Notification {
     Notification {
         state,
         leader: ServerId(leader),
@@ -67,7 +67,7 @@ fn sent(election: &mut Election) -> Vec<(i64, ServerState, i64, i64)> {
 }
 
 fn outcome(election: &mut Election) -> Option<(i64, ServerState)> {
-    election.turn_ended();
+    election.try_decide_early();
     actions(election).into_iter().find_map(|action| match action {
         ElectionAction::Elected(outcome) => Some((outcome.leader.0, outcome.role)),
         _ => None,
@@ -80,16 +80,16 @@ use ServerState::{Following, Leading, Looking, Observing};
 fn a_server_starts_by_sending_its_own_vote_to_all_voters() {
     let mut election = Election::new(options(1, plain(3, 1)));
     assert_eq!((election.timer(), election.poll()), (None, None));
-    election.handle(at(0), ServerId(2), &says(Looking, 2, 5, 1));
+    election.handle(at(0), ServerId(2), &notification_of(Looking, 2, 5, 1));
     assert_eq!(election.poll(), None, "an election sends nothing before it starts");
 
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
-    let told = actions(&mut election);
+    let emitted = actions(&mut election);
     let expected = |to| ElectionAction::Send {
         to: ServerId(to),
-        notification: Notification { config: Some(plain(3, 1).to_text()), ..says(Looking, 1, 5, 1) },
+        notification: Notification { config: Some(plain(3, 1).to_text()), ..notification_of(Looking, 1, 5, 1) },
     };
-    assert_eq!(told, [expected(2), expected(3)]);
+    assert_eq!(emitted, [expected(2), expected(3)]);
     assert_eq!(election.timer(), Some(at(200)));
 }
 
@@ -97,20 +97,20 @@ fn a_server_starts_by_sending_its_own_vote_to_all_voters() {
 fn a_better_vote_is_adopted_and_broadcast_and_a_worse_one_is_not() {
     let mut election = looking(2);
     sent(&mut election);
-    election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 5, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 2, 1)], "server 1 may have missed the first vote");
-    election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 5, 1));
     assert_eq!(sent(&mut election), [], "the vote is resent only once");
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 3, 1), (3, Looking, 3, 1)]);
-    election.handle(at(2), ServerId(1), &says(Looking, 1, 6, 1));
+    election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 6, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 1, 1), (3, Looking, 1, 1)]);
 }
 
 #[test]
 fn a_quorum_decides_after_finalize_wait() {
     let mut election = looking(2);
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(210)));
     election.tick(at(209));
     assert_eq!(outcome(&mut election), None);
@@ -123,8 +123,8 @@ fn a_quorum_decides_after_finalize_wait() {
 #[test]
 fn a_better_vote_during_finalize_wait_cancels_the_decision() {
     let mut election = looking(2);
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
-    election.handle(at(209), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
+    election.handle(at(209), ServerId(3), &notification_of(Looking, 3, 5, 1));
     election.tick(at(210));
     assert_eq!(outcome(&mut election), None, "candidate 3 restarts finalizeWait");
     assert_eq!(election.timer(), Some(at(409)));
@@ -135,9 +135,9 @@ fn a_better_vote_during_finalize_wait_cancels_the_decision() {
 #[test]
 fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
     let mut election = looking(2);
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     sent(&mut election);
-    election.handle(at(100), ServerId(3), &says(Looking, 3, 4, 2));
+    election.handle(at(100), ServerId(3), &notification_of(Looking, 3, 4, 2));
     assert_eq!((election.round(), sent(&mut election)), (1, vec![]));
     election.tick(at(210));
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
@@ -150,12 +150,12 @@ fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
 fn the_outcome_is_sent_to_all_voters() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
     assert_eq!(sent(&mut election), [(1, Looking, 3, 1), (2, Looking, 3, 1)]);
-    election.handle(at(1), ServerId(1), &says(Following, 2, 0, 1));
-    election.handle(at(2), ServerId(2), &says(Leading, 2, 0, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Following, 2, 0, 1));
+    election.handle(at(2), ServerId(2), &notification_of(Leading, 2, 0, 1));
     assert_eq!(outcome(&mut election), Some((2, Following)));
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
-    election.handle(at(1), ServerId(1), &says(Following, 2, 0, 1));
-    election.handle(at(2), ServerId(2), &says(Leading, 2, 0, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Following, 2, 0, 1));
+    election.handle(at(2), ServerId(2), &notification_of(Leading, 2, 0, 1));
     assert_eq!(sent(&mut election), [(1, Following, 2, 1), (2, Following, 2, 1)]);
 }
 
@@ -164,7 +164,7 @@ fn finalize_wait_is_skipped_once_every_reachable_voter_has_voted() {
     let early = || started(Options::new(ServerId(2), plain(3, 0)));
     // The election waits for server 3's vote until server 3 is reported as unreachable.
     let mut election = early();
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     assert_eq!(outcome(&mut election), None);
     election.disconnected(at(11), ServerId(3));
     assert_eq!(outcome(&mut election), Some((2, Leading)));
@@ -172,13 +172,13 @@ fn finalize_wait_is_skipped_once_every_reachable_voter_has_voted() {
     let mut election = early();
     election.disconnected(at(0), ServerId(3));
     election.connected(at(1), ServerId(3));
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     assert_eq!(outcome(&mut election), None, "3 is back");
-    election.handle(at(11), ServerId(3), &says(Looking, 2, 5, 1));
+    election.handle(at(11), ServerId(3), &notification_of(Looking, 2, 5, 1));
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 
     let mut election = early();
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     election.disconnected(at(11), ServerId(3));
     election.connected(at(11), ServerId(3));
     assert_eq!(outcome(&mut election), None, "3 was away for a moment only");
@@ -186,31 +186,31 @@ fn finalize_wait_is_skipped_once_every_reachable_voter_has_voted() {
     // Votes of several rounds arrive at once. The server handles all of them before it decides.
     let mut election = early();
     election.disconnected(at(0), ServerId(3));
-    election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
-    election.handle(at(10), ServerId(1), &says(Looking, 1, 6, 2));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
+    election.handle(at(10), ServerId(1), &notification_of(Looking, 1, 6, 2));
     assert_eq!(outcome(&mut election), Some((1, Following)), "in the second round");
 
     // If the candidate itself is unreachable, the election does not end early. It waits the full 200 ms for a better
     // vote.
     let mut election = early();
-    election.handle(at(10), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(10), ServerId(3), &notification_of(Looking, 3, 5, 1));
     election.disconnected(at(11), ServerId(3));
-    election.handle(at(12), ServerId(1), &says(Looking, 3, 5, 1));
+    election.handle(at(12), ServerId(1), &notification_of(Looking, 3, 5, 1));
     assert_eq!((outcome(&mut election), election.timer()), (None, Some(at(210))));
 }
 
 #[test]
 fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     let mut election = started(options(2, plain(5, 0)));
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, 1));
     sent(&mut election);
     // Server 1 sends a vote for itself in round 7. This server (server 2) joins that round and drops its vote for
     // server 3. Server 2 is a better candidate than server 1, so server 2 votes for itself.
-    election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
+    election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
     assert_eq!(election.votes().keys().map(|id| id.0).collect::<Vec<_>>(), [1, 2]);
-    election.handle(at(3), ServerId(1), &says(Looking, 3, 9, 8));
+    election.handle(at(3), ServerId(1), &notification_of(Looking, 3, 9, 8));
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 3, 8)));
 }
 
@@ -219,10 +219,10 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
 fn a_quorum_lost_during_finalize_wait_elects_no_leader() {
     let mut election = started(options(3, plain(5, 0)));
     for from in [1, 2] {
-        election.handle(at(1), ServerId(from), &says(Looking, 3, 5, 1));
+        election.handle(at(1), ServerId(from), &notification_of(Looking, 3, 5, 1));
     }
     assert_eq!(election.timer(), Some(at(201)));
-    election.handle(at(2), ServerId(1), &says(Following, 4, 5, 1));
+    election.handle(at(2), ServerId(1), &notification_of(Following, 4, 5, 1));
     assert_eq!(election.timer(), Some(at(200)), "only the resend timer is left");
     election.tick(at(201));
     assert_eq!(outcome(&mut election), None);
@@ -231,9 +231,9 @@ fn a_quorum_lost_during_finalize_wait_elects_no_leader() {
 #[test]
 fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     let mut election = looking(2);
-    election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 7));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 5, 7));
     sent(&mut election);
-    election.handle(at(2), ServerId(3), &says(Looking, 3, 9, 6));
+    election.handle(at(2), ServerId(3), &notification_of(Looking, 3, 9, 6));
     assert_eq!(sent(&mut election), [(3, Looking, 2, 7)]);
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
@@ -282,17 +282,17 @@ fn a_lagging_peer_is_answered_again_after_a_new_round_or_reconnect() {
     let mut election = looking(2);
     election.start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
     election.start(at(2), Zxid::new(Epoch(1), 5), Epoch(1));
-    let mut tell = |round| {
+    let mut send = |round| {
         sent(&mut election);
-        election.handle(at(3), ServerId(1), &says(Looking, 1, 5, round));
+        election.handle(at(3), ServerId(1), &notification_of(Looking, 1, 5, round));
         sent(&mut election).len()
     };
-    assert_eq!([tell(1), tell(1), tell(2)], [1, 0, 1], "a peer is answered once per round");
+    assert_eq!([send(1), send(1), send(2)], [1, 0, 1], "a peer is answered once per round");
     sent(&mut election);
     election.disconnected(at(4), ServerId(1));
     election.connected(at(4), ServerId(1));
     sent(&mut election);
-    election.handle(at(5), ServerId(1), &says(Looking, 1, 5, 2));
+    election.handle(at(5), ServerId(1), &notification_of(Looking, 1, 5, 2));
     assert_eq!(sent(&mut election), [(1, Looking, 2, 3)], "the peer may have restarted");
 }
 
@@ -300,7 +300,7 @@ fn a_lagging_peer_is_answered_again_after_a_new_round_or_reconnect() {
 fn abstaining_cancels_a_pending_decision() {
     let mut election = started(Options { decide_early: true, ..options(1, plain(1, 0)) });
     election.abstain();
-    assert!(!election.turn_ended());
+    assert!(!election.try_decide_early());
     assert_eq!((election.timer(), election.poll()), (None, None));
 }
 
@@ -309,17 +309,17 @@ fn a_server_that_lost_its_data_counts_no_votes_and_its_vote_is_ignored_2325() {
     let mut election = Election::new(options(2, plain(3, 0)));
     election.start(at(0), Zxid(-1), Epoch(0));
     for from in [1, 3] {
-        election.handle(at(1), ServerId(from), &says(Looking, 3, 5, 1));
+        election.handle(at(1), ServerId(from), &notification_of(Looking, 3, 5, 1));
     }
     assert!(election.votes().is_empty());
     assert_eq!(election.timer(), Some(at(200)), "no quorum, so only the resend timer is set");
     // The server may still join a leader that the others follow.
-    election.handle(at(2), ServerId(1), &says(Following, 3, 5, 1));
-    election.handle(at(2), ServerId(3), &says(Leading, 3, 5, 1));
+    election.handle(at(2), ServerId(1), &notification_of(Following, 3, 5, 1));
+    election.handle(at(2), ServerId(3), &notification_of(Leading, 3, 5, 1));
     assert_eq!(outcome(&mut election), Some((3, Following)));
 
     let mut election = looking(2);
-    let lost = Notification { zxid: Zxid(-1), peer_epoch: 9, ..says(Looking, 3, 0, 5) };
+    let lost = Notification { zxid: Zxid(-1), peer_epoch: 9, ..notification_of(Looking, 3, 0, 5) };
     election.handle(at(1), ServerId(3), &lost);
     assert_eq!((election.round(), election.vote().leader), (1, ServerId(2)));
 }
@@ -330,17 +330,18 @@ fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
     sent(&mut election);
     // Server 4 is an observer and server 9 is unknown. This server answers both with its vote.
     for from in [4, 9] {
-        let observer = Notification { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), ..says(Looking, 0, 0, 50) };
+        let observer =
+            Notification { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), ..notification_of(Looking, 0, 0, 50) };
         election.handle(at(1), ServerId(from), &observer);
         assert_eq!(sent(&mut election), [(from, Looking, 2, 1)]);
-        election.handle(at(1), ServerId(from), &says(Leading, 4, 5, 1));
+        election.handle(at(1), ServerId(from), &notification_of(Leading, 4, 5, 1));
         assert_eq!(sent(&mut election), [], "only looking peers are answered");
     }
-    election.handle(at(1), ServerId(3), &says(Looking, 4, 900, 50));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 4, 900, 50));
     assert_eq!((election.round(), election.vote().leader), (1, ServerId(2)));
-    election.handle(at(1), ServerId(2), &says(Looking, 3, 900, 50));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 3, 900, 50));
     assert_eq!(election.round(), 1, "a server ignores notifications with its own id");
-    election.handle(at(1), ServerId(3), &says(Observing, 3, 900, 50));
+    election.handle(at(1), ServerId(3), &notification_of(Observing, 3, 900, 50));
     assert_eq!(election.round(), 1);
 }
 
@@ -348,12 +349,12 @@ fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
 fn weight_0_cannot_be_elected() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\ngroup.1=1:2:3\nweight.3=0";
     let mut election = started(options(2, members(text)));
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 900, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 900, 1));
     assert_eq!(election.vote().leader, ServerId(2));
     // Server 3's vote adds no weight. Servers 2 and 3 together hold only half of the weight, which is not a quorum.
-    election.handle(at(1), ServerId(3), &says(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(200)));
-    election.handle(at(1), ServerId(1), &says(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(201)));
     election.tick(at(201));
     assert_eq!(outcome(&mut election), Some((2, Leading)));
@@ -366,14 +367,14 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
     let ElectionAction::Send { notification, .. } = &first[0] else { panic!("{first:?}") };
     assert_eq!(first.len(), 3);
     assert_eq!((notification.leader.0, notification.zxid.0, notification.peer_epoch), (i64::MIN, i64::MIN, i64::MIN));
-    election.handle(at(1), ServerId(1), &says(Following, 3, 5, 6));
-    election.handle(at(1), ServerId(3), &says(Leading, 3, 5, 6));
+    election.handle(at(1), ServerId(1), &notification_of(Following, 3, 5, 6));
+    election.handle(at(1), ServerId(3), &notification_of(Leading, 3, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Observing)));
     assert_eq!((election.state(), election.round()), (Observing, 6));
     // The observer also accepts a leader chosen by a quorum of looking servers. Its own vote does not count.
     let mut election = looking(4);
     for (from, ms) in [(1, 1), (2, 2)] {
-        election.handle(at(ms), ServerId(from), &says(Looking, 2, 5, 1));
+        election.handle(at(ms), ServerId(from), &notification_of(Looking, 2, 5, 1));
     }
     election.tick(at(202));
     assert_eq!(outcome(&mut election), Some((2, Observing)));
@@ -384,15 +385,15 @@ fn a_server_that_has_decided_answers_looking_peers() {
     for (my_id, role) in [(3, Leading), (2, Following), (4, Observing)] {
         let mut election = looking(my_id);
         for from in [1, 2, 3].into_iter().filter(|id| *id != my_id) {
-            election.handle(at(1), ServerId(from), &says(Looking, 3, 5, 1));
+            election.handle(at(1), ServerId(from), &notification_of(Looking, 3, 5, 1));
         }
         election.tick(at(300));
         assert_eq!(outcome(&mut election), Some((3, role)));
-        election.handle(at(400), ServerId(1), &says(Looking, 1, 900, 44));
+        election.handle(at(400), ServerId(1), &notification_of(Looking, 1, 900, 44));
         assert_eq!(sent(&mut election), [(1, role, 3, 1)]);
-        election.handle(at(400), ServerId(9), &says(Looking, 1, 900, 44));
+        election.handle(at(400), ServerId(9), &notification_of(Looking, 1, 900, 44));
         assert_eq!(sent(&mut election), [(9, role, 3, 1)]);
-        election.handle(at(401), ServerId(1), &says(Following, 1, 900, 44));
+        election.handle(at(401), ServerId(1), &notification_of(Following, 1, 900, 44));
         assert_eq!((sent(&mut election), election.round()), (vec![], 1));
     }
 }
@@ -402,12 +403,12 @@ fn a_server_that_has_decided_answers_looking_peers() {
 #[test]
 fn a_leader_is_notified_of_looking_voters_3109() {
     let mut election = looking(3);
-    election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 3, 5, 1));
     election.tick(at(201));
     actions(&mut election);
-    election.handle(at(300), ServerId(1), &says(Looking, 1, 5, 2));
-    election.handle(at(300), ServerId(1), &says(Looking, 1, 5, 2));
-    election.handle(at(300), ServerId(4), &says(Looking, 1, 5, 2));
+    election.handle(at(300), ServerId(1), &notification_of(Looking, 1, 5, 2));
+    election.handle(at(300), ServerId(1), &notification_of(Looking, 1, 5, 2));
+    election.handle(at(300), ServerId(4), &notification_of(Looking, 1, 5, 2));
     let reported: Vec<_> =
         actions(&mut election).into_iter().filter(|it| matches!(it, ElectionAction::VoterLooking(_))).collect();
     assert_eq!(reported, [ElectionAction::VoterLooking(ServerId(1))]);
@@ -418,19 +419,19 @@ fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
     // There are 5 voters. Server 1 is looking in round 1, and the others chose their leader in round 9.
     let mut election = started(options(1, plain(5, 0)));
     for from in [2, 3, 4] {
-        election.handle(at(1), ServerId(from), &says(Following, 5, 9, 9));
+        election.handle(at(1), ServerId(from), &notification_of(Following, 5, 9, 9));
         assert_eq!(outcome(&mut election), None, "server 5 has not confirmed that it leads");
     }
-    election.handle(at(1), ServerId(5), &says(Following, 5, 9, 9));
+    election.handle(at(1), ServerId(5), &notification_of(Following, 5, 9, 9));
     assert_eq!(outcome(&mut election), None, "5 follows");
-    election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 9));
+    election.handle(at(1), ServerId(5), &notification_of(Leading, 5, 9, 9));
     assert_eq!(outcome(&mut election), Some((5, Following)));
     assert_eq!(election.round(), 9);
 
     // The leader's own claim is not enough without a quorum.
     let mut election = started(options(1, plain(5, 0)));
-    election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 9));
-    election.handle(at(1), ServerId(4), &says(Following, 5, 9, 9));
+    election.handle(at(1), ServerId(5), &notification_of(Leading, 5, 9, 9));
+    election.handle(at(1), ServerId(4), &notification_of(Following, 5, 9, 9));
     assert_eq!(outcome(&mut election), None);
 }
 
@@ -438,8 +439,8 @@ fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
 #[test]
 fn looking_and_decided_votes_of_the_same_round_count_together() {
     let mut election = started(options(1, plain(5, 0)));
-    election.handle(at(1), ServerId(2), &says(Looking, 5, 9, 1));
-    election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 5, 9, 1));
+    election.handle(at(1), ServerId(5), &notification_of(Leading, 5, 9, 1));
     // Servers 2 and 5 vote for server 5, and this server (id 1) has adopted that vote. Three of five votes are a
     // quorum, so server 5 leads.
     assert_eq!(outcome(&mut election), Some((5, Following)));
@@ -450,7 +451,7 @@ fn looking_and_decided_votes_of_the_same_round_count_together() {
 /// all report the leader's established epoch (ZOOKEEPER-1732, ZOOKEEPER-1805, ZOOKEEPER-1818).
 #[test]
 fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
-    let established = |state, zxid, round| Notification { peer_epoch: 7, ..says(state, 3, zxid, round) };
+    let established = |state, zxid, round| Notification { peer_epoch: 7, ..notification_of(state, 3, zxid, round) };
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &established(Leading, 9, 4));
     election.handle(at(1), ServerId(2), &established(Following, 5, 6));
@@ -460,12 +461,12 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     // the quorum.
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &established(Leading, 9, 4));
-    election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
+    election.handle(at(1), ServerId(2), &notification_of(Following, 3, 5, 6));
     assert_eq!(outcome(&mut election), None);
 
     // An old release sends notifications without a format version. The election ignores the epoch in such a
     // notification, so the vote of server 2 now counts.
-    let old = Notification { version: 0, ..says(Following, 3, 5, 6) };
+    let old = Notification { version: 0, ..notification_of(Following, 3, 5, 6) };
     election.handle(at(2), ServerId(2), &old);
     assert_eq!(outcome(&mut election), Some((3, Following)));
 }
@@ -475,7 +476,7 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
 fn the_established_epoch_is_reported_1732() {
     let mut election = looking(3);
     election.established(Epoch(2));
-    election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 3, 5, 1));
     election.tick(at(201));
     assert_eq!(election.vote().peer_epoch, 1);
     actions(&mut election);
@@ -487,11 +488,13 @@ fn the_established_epoch_is_reported_1732() {
         _ => None,
     });
     assert_eq!(epochs.collect::<Vec<_>>(), [(1, 2), (2, 2)]);
-    election.handle(at(400), ServerId(2), &says(Looking, 2, 5, 3));
-    let told = actions(&mut election);
+    election.handle(at(400), ServerId(2), &notification_of(Looking, 2, 5, 3));
+    let emitted = actions(&mut election);
     assert!(
-        told.iter().any(|it| matches!(it, ElectionAction::Send { notification, .. } if notification.peer_epoch == 2)),
-        "{told:?}"
+        emitted
+            .iter()
+            .any(|it| matches!(it, ElectionAction::Send { notification, .. } if notification.peer_epoch == 2)),
+        "{emitted:?}"
     );
     // A new election starts a new round with the values from disk.
     election.start(at(500), Zxid::new(Epoch(2), 1), Epoch(2));
@@ -502,7 +505,7 @@ fn the_established_epoch_is_reported_1732() {
 #[test]
 fn a_new_voter_is_told_the_established_epoch() {
     let mut election = looking(3);
-    election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 3, 5, 1));
     election.tick(at(201));
     election.established(Epoch(2));
     actions(&mut election);
@@ -518,11 +521,11 @@ fn a_new_voter_is_told_the_established_epoch() {
 fn a_server_leads_if_its_peers_follow_it_in_its_current_round() {
     let mut election = looking(3);
     for from in [1, 2] {
-        election.handle(at(1), ServerId(from), &says(Following, 3, 5, 9));
+        election.handle(at(1), ServerId(from), &notification_of(Following, 3, 5, 9));
     }
     assert_eq!(outcome(&mut election), None, "the peers follow this server in a different round");
     for from in [1, 2] {
-        election.handle(at(1), ServerId(from), &says(Following, 3, 5, 1));
+        election.handle(at(1), ServerId(from), &notification_of(Following, 3, 5, 1));
     }
     assert_eq!(outcome(&mut election), Some((3, Leading)));
 }
@@ -557,7 +560,7 @@ fn a_server_resends_its_vote_soon_after_a_peer_reports_a_leader() {
         election.tick(due);
     }
     let now = at(52_000);
-    election.handle(now, ServerId(2), &says(Following, 3, 5, 7));
+    election.handle(now, ServerId(2), &notification_of(Following, 3, 5, 7));
     assert_eq!(outcome(&mut election), None, "one follower is not a quorum");
     assert_eq!(election.timer(), Some(at(53_000)));
 }
@@ -565,11 +568,11 @@ fn a_server_resends_its_vote_soon_after_a_peer_reports_a_leader() {
 #[test]
 fn the_newest_message_to_a_peer_replaces_the_queued_one() {
     let mut election = looking(1);
-    election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, 1));
     assert_eq!(sent(&mut election), [(2, Looking, 3, 1), (3, Looking, 3, 1)]);
     for unknown in 0..2 * SENDS_MAX as i64 {
-        election.handle(at(2), ServerId(1000 + unknown), &says(Looking, 3, 5, 1));
+        election.handle(at(2), ServerId(1000 + unknown), &notification_of(Looking, 3, 5, 1));
     }
     assert_eq!(sent(&mut election).len(), SENDS_MAX);
 }
@@ -596,7 +599,7 @@ fn a_single_voter_elects_itself() {
 
 #[test]
 fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_with_reconfig() {
-    let newer = |text: &str| Notification { config: Some(text.to_owned()), ..says(Looking, 3, 9, 4) };
+    let newer = |text: &str| Notification { config: Some(text.to_owned()), ..notification_of(Looking, 3, 9, 4) };
     let four = "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nserver.3=h3:2888:3888\nserver.5=h5:2888:3888\nversion=9";
     let seen = |election: &mut Election| {
         actions(election).into_iter().any(|it| matches!(it, ElectionAction::MembershipSeen(_)))
@@ -613,11 +616,11 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     let mut election = with_reconfig();
     sent(&mut election);
     election.handle(at(1), ServerId(3), &newer(four));
-    let told = actions(&mut election);
-    assert_eq!(told[0], ElectionAction::MembershipSeen(members(four)));
+    let emitted = actions(&mut election);
+    assert_eq!(emitted[0], ElectionAction::MembershipSeen(members(four)));
     // A new round starts among the new members. The vote that carried the configuration is dropped.
-    assert_eq!((told.len(), election.round(), election.membership().version), (4, 2, 9));
-    election.handle(at(2), ServerId(5), &says(Looking, 5, 9, 2));
+    assert_eq!((emitted.len(), election.round(), election.membership().version), (4, 2, 9));
+    election.handle(at(2), ServerId(5), &notification_of(Looking, 5, 9, 2));
     assert_eq!(election.vote().leader, ServerId(5));
 
     // If a vote carries a newer configuration with the same members, no new round starts, and the vote counts.
@@ -635,7 +638,7 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     }
 
     let mut election = with_reconfig();
-    election.handle(at(1), ServerId(2), &says(Looking, 1, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 1, 5, 1));
     election.tick(at(201));
     actions(&mut election);
     election.handle(at(300), ServerId(3), &newer(four));
@@ -652,7 +655,7 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
         let mut election = Election::new(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
         election.start(at(0), Zxid::new(Epoch(own), 5), Epoch(own));
         let config = Some(Membership { version, ..(*plain(3, 1)).clone() }.to_text());
-        election.handle(at(1), ServerId(3), &Notification { config, ..says(Looking, 3, 9, 4) });
+        election.handle(at(1), ServerId(3), &Notification { config, ..notification_of(Looking, 3, 9, 4) });
         election.membership().version == version
     };
     assert!(takes(1, version(1 + Epoch::LEAP_MAX)));
@@ -668,7 +671,7 @@ fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
     let reported = |votes: &[(i64, ServerState, i64, i32)]| {
         let mut election = started(options(1, plain(3, 0)));
         for (from, state, peer_epoch, version) in votes {
-            let vote = Notification { peer_epoch: *peer_epoch, version: *version, ..says(*state, 3, 9, 1) };
+            let vote = Notification { peer_epoch: *peer_epoch, version: *version, ..notification_of(*state, 3, 9, 1) };
             election.handle(at(1), ServerId(*from), &vote);
         }
         election.tick(at(500));
@@ -689,9 +692,9 @@ fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(0), plain(3, 0), Some(Arc::clone(&next)));
     assert_eq!(election.round(), 1, "the members that count are the same");
-    election.handle(at(1), ServerId(2), &says(Looking, 1, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 1, 5, 1));
     assert_eq!(election.timer(), Some(at(200)), "no quorum of the next configuration");
-    election.handle(at(2), ServerId(4), &says(Looking, 1, 5, 1));
+    election.handle(at(2), ServerId(4), &notification_of(Looking, 1, 5, 1));
     assert_eq!(election.timer(), Some(at(202)));
     election.tick(at(202));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
@@ -700,17 +703,17 @@ fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(1), next, None);
     assert_eq!(election.round(), 2);
-    election.handle(at(2), ServerId(2), &says(Looking, 1, 5, 2));
+    election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, 2));
     assert!(!election.votes().contains_key(&ServerId(2)));
 }
 
 #[test]
 fn no_round_number_is_too_large() {
     let mut election = looking(1);
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 5, i64::MAX));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, i64::MAX));
     assert_eq!(election.round(), i64::MAX);
     election.start(at(2), Zxid(1), Epoch(1));
-    election.handle(at(3), ServerId(3), &says(Looking, 3, 5, i64::MAX));
+    election.handle(at(3), ServerId(3), &notification_of(Looking, 3, 5, i64::MAX));
     assert_eq!(election.round(), i64::MAX);
 }
 
@@ -731,7 +734,7 @@ fn a_designated_leader_needs_no_election_unless_it_fails() {
         election.established(Epoch(2));
         actions(&mut election);
         let other = if my_id == 1 { 2 } else { 1 };
-        election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
+        election.handle(at(0), ServerId(other), &notification_of(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);
         assert_eq!(election.vote().peer_epoch, 2);
         // If the designated leader fails to establish its epoch, a normal election begins.
@@ -747,12 +750,12 @@ fn both_configurations_decide_while_one_is_proposed() {
     election.set_membership(at(0), plain(3, 1), Some(next));
     actions(&mut election);
     // Servers 3 and 1 are a quorum of the committed configuration, but not of the proposed one.
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, 1));
     let is_decided =
         |election: &mut Election| actions(election).iter().any(|one| matches!(one, ElectionAction::Elected(_)));
     election.tick(at(300));
     assert!(!is_decided(&mut election));
-    election.handle(at(301), ServerId(4), &says(Looking, 3, 5, 1));
+    election.handle(at(301), ServerId(4), &notification_of(Looking, 3, 5, 1));
     election.tick(at(301));
     election.tick(at(600));
     assert!(is_decided(&mut election));
@@ -775,9 +778,9 @@ fn growing(my_id: i64) -> Election {
 #[test]
 fn joins_the_later_round_of_a_voter_without_a_candidate() {
     let mut election = growing(1);
-    election.handle(at(1), ServerId(2), &says(Looking, i64::MIN, 5, 7));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, i64::MIN, 5, 7));
     assert_eq!(sent(&mut election), [(2, Looking, 1, 7)]);
-    election.handle(at(2), ServerId(2), &says(Looking, 1, 5, 7));
+    election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, 7));
     election.tick(at(300));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
@@ -789,17 +792,17 @@ fn joins_the_later_round_of_a_voter_without_a_candidate() {
 fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     let mut observer = started(Options::new(ServerId(2), plain(1, 1)));
     actions(&mut observer);
-    observer.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
-    assert!(observer.turn_ended());
+    observer.handle(at(1), ServerId(1), &notification_of(Looking, 1, 5, 1));
+    assert!(observer.try_decide_early());
     assert_eq!(sent(&mut observer), [(1, Observing, 1, 1)], "the observer sends its outcome instead of a vote");
 
     let mut election = Election::new(options(1, plain(1, 1)));
     election.set_membership(at(0), plain(1, 1), Some(members("server.1=h1:1:2\nserver.2=h2:1:2\nversion=9")));
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
-    election.handle(at(1), ServerId(2), &says(Observing, 1, 5, 0));
+    election.handle(at(1), ServerId(2), &notification_of(Observing, 1, 5, 0));
     election.tick(at(201));
     assert_eq!(outcome(&mut election), None, "the observer's vote is from an earlier round");
-    election.handle(at(202), ServerId(2), &says(Observing, 1, 5, 1));
+    election.handle(at(202), ServerId(2), &notification_of(Observing, 1, 5, 1));
     election.tick(at(402));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
@@ -812,7 +815,7 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
     election.start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
     actions(&mut election);
-    election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 1));
+    election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
@@ -823,13 +826,13 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
     assert_eq!(election.vote().leader, ServerId(i64::MIN));
-    election.handle(at(1), ServerId(1), &says(Looking, 1, 4, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 4, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 1, 1)], "server 1 may win without a new candidate");
     election.start(at(2), Zxid::new(Epoch(1), 5), Epoch(1));
     actions(&mut election);
-    election.handle(at(3), ServerId(1), &says(Looking, 1, 4, 2));
+    election.handle(at(3), ServerId(1), &notification_of(Looking, 1, 4, 2));
     assert_eq!(sent(&mut election), [(1, Looking, 2, 2)]);
-    election.handle(at(4), ServerId(1), &says(Looking, 2, 5, 2));
+    election.handle(at(4), ServerId(1), &notification_of(Looking, 2, 5, 2));
     election.tick(at(300));
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 }
@@ -841,7 +844,7 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
     election.set_membership(at(0), plain(3, 0), Some(members("server.1=h1:1:2\nserver.4=h4:1:2\nversion=300000000")));
-    election.handle(at(1), ServerId(4), &says(Looking, 4, 6, 2));
+    election.handle(at(1), ServerId(4), &notification_of(Looking, 4, 6, 2));
     assert_eq!((election.vote().leader, election.round()), (ServerId(4), 2));
     election.tick(at(300));
     assert_eq!((election.vote().leader, election.round()), (ServerId(1), 3));
@@ -856,9 +859,9 @@ fn empty(my_id: i64, voters: i64, knows_of_data: bool) -> Election {
 
 /// The vote of a server without data. If `is_listening` is true, the server is still collecting the others' votes, and
 /// its own vote must not count.
-fn says_empty(leader: i64, is_listening: bool) -> Notification {
+fn empty_notification(leader: i64, is_listening: bool) -> Notification {
     let (zxid, election_epoch) = if is_listening { (LOST, 0) } else { (Zxid::ZERO, 1) };
-    Notification { zxid, election_epoch, peer_epoch: 0, ..says(Looking, leader, 0, 1) }
+    Notification { zxid, election_epoch, peer_epoch: 0, ..notification_of(Looking, leader, 0, 1) }
 }
 
 fn candidate(election: &Election) -> (i64, Zxid) {
@@ -871,12 +874,12 @@ fn an_empty_server_votes_when_a_quorum_reports_no_data() {
         let mut election = empty(1, 5, false);
         assert_eq!(candidate(&election), (1, LOST), "a listening server's vote does not count");
         sent(&mut election);
-        election.handle(at(1), ServerId(2), &says_empty(2, is_listening));
+        election.handle(at(1), ServerId(2), &empty_notification(2, is_listening));
         assert_eq!(candidate(&election), (1, LOST), "two of five are no quorum");
         assert_eq!(sent(&mut election).len(), 1, "the listening server announces itself to the peer");
-        election.handle(at(2), ServerId(2), &says_empty(2, is_listening));
+        election.handle(at(2), ServerId(2), &empty_notification(2, is_listening));
         assert_eq!(sent(&mut election), [], "listening servers must not answer each other forever");
-        election.handle(at(3), ServerId(3), &says_empty(3, is_listening));
+        election.handle(at(3), ServerId(3), &empty_notification(3, is_listening));
         assert_eq!(candidate(&election), (1, LOST), "the others may start later, with data");
         sent(&mut election);
         let mut last = 0;
@@ -904,26 +907,26 @@ fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.listen(at(0), Zxid::ZERO, [Epoch(0), Epoch(1)], false);
     for (state, peer_epoch) in [(Leading, 0), (Looking, 1)] {
-        let vote = Notification { zxid: Zxid::ZERO, election_epoch: 1, peer_epoch, ..says(state, 2, 0, 1) };
+        let vote = Notification { zxid: Zxid::ZERO, election_epoch: 1, peer_epoch, ..notification_of(state, 2, 0, 1) };
         election.handle(at(1), ServerId(2), &vote);
-        assert!(!election.has_heard_history(), "{state:?}");
+        assert!(!election.has_seen_history(), "{state:?}");
     }
     election.tick(at(2001));
     assert_ne!(candidate(&election).1, LOST, "two of three are enough");
     let mut election = empty(1, 3, false);
-    election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
     election.disconnected(at(2), ServerId(2));
-    election.handle(at(3), ServerId(3), &says_empty(3, true));
+    election.handle(at(3), ServerId(3), &empty_notification(3, true));
     election.tick(at(9000));
-    assert!(election.has_heard_history() && candidate(&election).1 == LOST, "a history is not forgotten");
+    assert!(election.has_seen_history() && candidate(&election).1 == LOST, "a history is not forgotten");
 }
 
 #[test]
 fn empty_servers_vote_for_a_former_standalone_server_with_data() {
     let mut election = empty(1, 3, false);
-    let alone = Notification { zxid: Zxid(0x65), peer_epoch: 0, ..says(Looking, 2, 0, 1) };
+    let alone = Notification { zxid: Zxid(0x65), peer_epoch: 0, ..notification_of(Looking, 2, 0, 1) };
     election.handle(at(1), ServerId(2), &alone);
-    election.handle(at(1), ServerId(3), &says_empty(3, true));
+    election.handle(at(1), ServerId(3), &empty_notification(3, true));
     assert_eq!(candidate(&election), (2, Zxid(0x65)), "all have answered, and only server 2 has data");
     election.handle(at(2), ServerId(2), &Notification { election_epoch: election.round(), ..alone });
     assert_eq!(candidate(&election), (2, Zxid(0x65)), "server 2 has the best history");
@@ -932,42 +935,42 @@ fn empty_servers_vote_for_a_former_standalone_server_with_data() {
 #[test]
 fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes() {
     let mut election = empty(1, 3, false);
-    election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
     assert_eq!(candidate(&election), (1, LOST));
     // The answer of server 2 no longer counts after it disconnects.
     election.disconnected(at(2), ServerId(2));
-    election.handle(at(3), ServerId(3), &says(Looking, 3, 9, 1));
+    election.handle(at(3), ServerId(3), &notification_of(Looking, 3, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
-    election.handle(at(4), ServerId(2), &says(Looking, 2, 5, 1));
+    election.handle(at(4), ServerId(2), &notification_of(Looking, 2, 5, 1));
     assert_eq!(candidate(&election).0, 3, "all have answered, so the best history gets the vote");
     // Even in a later round, the server does not switch its vote to a candidate with a shorter history.
     let round = election.round();
-    election.handle(at(5), ServerId(2), &says(Looking, 2, 5, round + 4));
+    election.handle(at(5), ServerId(2), &notification_of(Looking, 2, 5, round + 4));
     assert_eq!((candidate(&election).0, election.round()), (3, round + 4));
-    election.handle(at(6), ServerId(2), &says(Looking, 2, 10, round + 4));
+    election.handle(at(6), ServerId(2), &notification_of(Looking, 2, 10, round + 4));
     assert_eq!(candidate(&election).0, 2, "a longer history gets the vote");
 }
 
 #[test]
 fn a_wiped_server_follows_an_existing_leader() {
     let mut election = empty(1, 3, false);
-    election.handle(at(1), ServerId(2), &says(Following, 3, 5, 4));
+    election.handle(at(1), ServerId(2), &notification_of(Following, 3, 5, 4));
     assert_eq!(outcome(&mut election), None);
-    election.handle(at(2), ServerId(3), &says(Leading, 3, 5, 4));
+    election.handle(at(2), ServerId(3), &notification_of(Leading, 3, 5, 4));
     assert_eq!(outcome(&mut election), Some((3, Following)));
-    election.handle(at(3), ServerId(2), &says(Looking, 2, 5, 5));
+    election.handle(at(3), ServerId(2), &notification_of(Looking, 2, 5, 5));
     assert_eq!(sent(&mut election), [(2, Following, 3, 4)], "the follower now answers looking peers");
 }
 
 #[test]
 fn an_empty_server_that_knows_data_existed_waits_for_all_voters() {
     let mut election = empty(1, 3, true);
-    election.handle(at(1), ServerId(2), &says_empty(2, true));
+    election.handle(at(1), ServerId(2), &empty_notification(2, true));
     assert_eq!(candidate(&election), (1, LOST));
     // A vote for this server is ignored, because it dates from before this server lost its disk.
-    election.handle(at(2), ServerId(3), &says(Looking, 1, 9, 1));
+    election.handle(at(2), ServerId(3), &notification_of(Looking, 1, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
-    election.handle(at(3), ServerId(3), &says_empty(3, true));
+    election.handle(at(3), ServerId(3), &empty_notification(3, true));
     assert_eq!(candidate(&election), (1, Zxid::ZERO), "no server has data");
 }
 
@@ -984,23 +987,23 @@ fn an_empty_single_voter_elects_itself() {
 fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
     let newer =
         "server.1=h1:1:2\nserver.2=h2:1:2\nserver.3=h3:1:2\nserver.4=h4:1:2\nserver.5=h5:1:2\nversion=200000000";
-    let told = |election: &mut Election| {
-        let vote = Notification { config: Some(members(newer).to_text()), ..says(Looking, 1, 5, 1) };
+    let emitted = |election: &mut Election| {
+        let vote = Notification { config: Some(members(newer).to_text()), ..notification_of(Looking, 1, 5, 1) };
         election.handle(at(1), ServerId(1), &vote);
     };
     let proposed = |election: &mut Election| election.set_membership(at(1), plain(3, 1), Some(members(newer)));
-    for gains_vote in [&told as &dyn Fn(&mut Election), &proposed] {
+    for gains_vote in [&emitted as &dyn Fn(&mut Election), &proposed] {
         let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });
         election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
         gains_vote(&mut election);
         let round = election.round();
-        election.handle(at(2), ServerId(1), &says(Looking, 1, 5, round));
-        election.handle(at(2), ServerId(2), &says(Looking, 1, 5, round));
+        election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, round));
+        election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, round));
         election.tick(at(5000));
         assert_eq!(outcome(&mut election), None, "servers 3 and 5 may have longer histories");
         assert!(!election.votes().contains_key(&ServerId(4)));
-        election.handle(at(5001), ServerId(3), &says(Looking, 3, 9, round));
-        election.handle(at(5001), ServerId(5), &says(Looking, 1, 5, round));
+        election.handle(at(5001), ServerId(3), &notification_of(Looking, 3, 9, round));
+        election.handle(at(5001), ServerId(5), &notification_of(Looking, 1, 5, round));
         assert_eq!(candidate(&election).0, 3, "all have answered");
     }
 }
@@ -1014,7 +1017,7 @@ fn a_listening_server_starts_a_new_round_when_it_loses_its_proposed_vote() {
     election.set_membership(at(1), plain(3, 1), Some(Arc::new(Membership { version: 5, ..(*plain(4, 0)).clone() })));
     let round = election.round();
     let config = Some(Membership { version: 9, ..(*plain(3, 1)).clone() }.to_text());
-    election.handle(at(2), ServerId(1), &Notification { config, ..says(Looking, 1, 5, 1) });
+    election.handle(at(2), ServerId(1), &Notification { config, ..notification_of(Looking, 1, 5, 1) });
     assert_eq!((election.round(), election.membership().version), (round + 1, 9));
 }
 
@@ -1022,8 +1025,8 @@ fn a_listening_server_starts_a_new_round_when_it_loses_its_proposed_vote() {
 fn an_observer_without_data_counts_the_votes_of_others() {
     let mut election = Election::new(options(4, plain(3, 1)));
     election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
-    election.handle(at(1), ServerId(1), &says(Looking, 2, 5, 1));
-    election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
     election.tick(at(300));
     assert_eq!(outcome(&mut election), Some((2, Observing)));
 }
@@ -1034,7 +1037,7 @@ fn an_observer_without_data_counts_the_votes_of_others() {
 fn a_server_with_possibly_incomplete_data_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.listen(at(0), Zxid::new(Epoch(1), 9), [Epoch(1); 2], true);
-    election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
-    election.handle(at(1), ServerId(3), &says(Looking, 3, 7, 1));
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 7, 1));
     assert_eq!(candidate(&election), (1, Zxid::new(Epoch(1), 9)));
 }

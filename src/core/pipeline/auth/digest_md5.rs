@@ -111,7 +111,7 @@ impl DigestMd5 {
     ///
     /// # Errors
     /// If authentication fails.
-    pub fn take(
+    pub fn evaluate(
         &mut self,
         message: &[u8],
         users: &Users,
@@ -314,7 +314,8 @@ mod tests {
         digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,response=52d8f804d33bede3ca226a008592758f,qop=auth";
 
     fn java(message: &str) -> Result<Step, Refused> {
-        DigestMd5::Challenged(JAVA_NONCE.to_owned()).take(message.as_bytes(), &users(), || unreachable!("no challenge"))
+        DigestMd5::Challenged(JAVA_NONCE.to_owned())
+            .evaluate(message.as_bytes(), &users(), || unreachable!("no challenge"))
     }
 
     #[test]
@@ -389,7 +390,7 @@ mod tests {
     }
 
     fn challenge(exchange: &mut DigestMd5) -> Vec<u8> {
-        match exchange.take(b"", &users(), || [7; NONCE_BYTES]) {
+        match exchange.evaluate(b"", &users(), || [7; NONCE_BYTES]) {
             Ok(Step::Challenge(challenge)) => challenge,
             other => panic!("{other:?}"),
         }
@@ -401,19 +402,19 @@ mod tests {
         let first = challenge(&mut exchange);
         assert!(first.starts_with(b"realm=\"zk-sasl-md5\",nonce=\"0707"), "{first:?}");
         let right = answer(&first, "jack", "pw", None);
-        let proved = exchange.take(&right, &users(), || unreachable!("no second challenge"));
+        let proved = exchange.evaluate(&right, &users(), || unreachable!("no second challenge"));
         assert!(matches!(proved, Ok(Step::Proved { user, .. }) if user == "jack"));
-        assert_eq!(exchange.take(b"", &users(), || [0; NONCE_BYTES]), Err(Refused::Over), "no restart is allowed");
-        assert_eq!(exchange.take(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
+        assert_eq!(exchange.evaluate(b"", &users(), || [0; NONCE_BYTES]), Err(Refused::Over), "no restart is allowed");
+        assert_eq!(exchange.evaluate(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
         // After a failure the client cannot retry with the same nonce.
         let mut exchange = DigestMd5::default();
         let first = challenge(&mut exchange);
         let wrong = answer(&first, "jack", "no", None);
-        assert_eq!(exchange.take(&wrong, &users(), || [0; NONCE_BYTES]), Err(Refused::WrongPassword));
+        assert_eq!(exchange.evaluate(&wrong, &users(), || [0; NONCE_BYTES]), Err(Refused::WrongPassword));
         let right = answer(&first, "jack", "pw", None);
-        assert_eq!(exchange.take(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
+        assert_eq!(exchange.evaluate(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
         let long = vec![b' '; MESSAGE_BYTES_MAX + 1];
-        assert_eq!(DigestMd5::Begun.take(&long, &users(), || [0; NONCE_BYTES]), Err(Refused::TooLong(4097)));
+        assert_eq!(DigestMd5::Begun.evaluate(&long, &users(), || [0; NONCE_BYTES]), Err(Refused::TooLong(4097)));
     }
 
     #[test]
@@ -422,7 +423,7 @@ mod tests {
             let mut exchange = DigestMd5::default();
             let first = challenge(&mut exchange);
             let response = answer(&first, user, password, None);
-            let proved = exchange.take(&response, &users(), || unreachable!("no second challenge"));
+            let proved = exchange.evaluate(&response, &users(), || unreachable!("no second challenge"));
             assert!(matches!(proved, Ok(Step::Proved { user: proved, .. }) if proved == user), "{user}");
         }
         assert_eq!(charset("bj\u{f6}rn"), b"bj\xf6rn");
@@ -434,7 +435,7 @@ mod tests {
         let mut exchange = DigestMd5::default();
         let first = challenge(&mut exchange);
         let response = answer(&first, "jack", "pw", Some("super"));
-        let proved = exchange.take(&response, &users(), || unreachable!("no second challenge"));
+        let proved = exchange.evaluate(&response, &users(), || unreachable!("no second challenge"));
         assert!(matches!(proved, Ok(Step::Proved { user, .. }) if user == "jack"));
     }
 

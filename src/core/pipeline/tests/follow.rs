@@ -3,7 +3,7 @@
 
 use super::random::{Dice, assert_same_tree};
 use super::*;
-use crate::session::Duty;
+use crate::session::Mode;
 use crate::wire::multi::create2s_of;
 
 const MONO: Instant = Instant(0);
@@ -384,7 +384,7 @@ fn apaches_close_session_record_with_a_digest_but_no_path_list_is_decoded() {
 fn learners_report_touched_sessions_and_never_expire_them() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
-    assert_eq!(pipeline.sessions().duty(), Duty::Learner);
+    assert_eq!(pipeline.sessions().mode(), Mode::Learner);
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     assert_eq!(pipeline.take_touched(), [(bench.session, 10_000)], "a new session counts as touched");
     assert_eq!(pipeline.take_touched(), []);

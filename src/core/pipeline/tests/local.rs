@@ -227,7 +227,7 @@ fn a_learners_client_gets_its_session_from_the_leader() {
     let mut bench = Bench::new();
     bench.pipeline.join(MemberOptions::default());
     assert!(!bench.pipeline.creates_local_sessions());
-    let (session, timeout_ms) = bench.pipeline.ask_session(1, TWO);
+    let (session, timeout_ms) = bench.pipeline.prepare_session(1, TWO);
     assert_eq!((timeout_ms, session.0 >> 56), (4000, 1));
     assert!(!bench.pipeline.sessions().is_live(session), "the session is not live before the commit");
     let mut log = Vec::new();

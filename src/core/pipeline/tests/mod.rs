@@ -14,7 +14,7 @@ mod sessions;
 mod writes;
 
 use super::auth;
-use super::read::{Asker, answer};
+use super::read::{Requester, answer};
 use super::*;
 use crate::ids::{Epoch, ServerId};
 use crate::session::first_id;
@@ -109,14 +109,14 @@ impl Bench {
         let xid = Xid(self.xid);
         let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let done = if read::is_read(op) {
-            let asker = Asker {
+            let requester = Requester {
                 watcher: Watcher(0),
                 session: self.session,
                 identities: &self.identities,
                 list_bytes_max: usize::MAX,
             };
             let options = &self.pipeline.options().auth;
-            let err = answer(self.pipeline.view(), options, &mut self.watches, &asker, xid, op, body, &mut reply);
+            let err = answer(self.pipeline.view(), options, &mut self.watches, &requester, xid, op, body, &mut reply);
             Done { zxid: self.pipeline.zxid(), err, logged: false, close: false, ended: None }
         } else {
             let request =

@@ -87,21 +87,21 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     assert_eq!(before.password, apaches(before.session), "no key is in use yet");
     follow(&mut learner, &record);
     assert_eq!(learner.pipeline.key_use(), KeyUse::Unused);
-    let (done, record) = logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
+    let (done, record) = logged(&mut leader, |pipeline, sink| pipeline.activate_key(NOW, sink));
     assert!(done.logged && record.len() <= leader.pipeline.create_len_bound());
     assert!(!follow(&mut learner, &record));
 
     // The learner chooses an id, and the leader creates the session.
-    let (session, timeout_ms) = learner.pipeline.ask_session(10_000, ONE);
+    let (session, timeout_ms) = learner.pipeline.prepare_session(10_000, ONE);
     let body = timeout_ms.to_be_bytes();
     let request =
         Request { session, xid: Xid(0), op: OpCode::CREATE_SESSION, body: &body, identities: &[], owner: LINK };
     let (_, record) = logged(&mut leader, |pipeline, sink| pipeline.process_forwarded(NOW, MONO, &request, sink));
     let created = learner.pipeline.follow(MONO, &record, &mut Vec::new()).expect("a record").created();
-    let told = created.expect("a session").password;
-    assert_ne!(told, apaches(session));
+    let password = created.expect("a session").password;
+    assert_ne!(password, apaches(session));
     for bench in [&leader, &learner] {
-        assert!(bench.pipeline.is_password_of(session, &told));
+        assert!(bench.pipeline.is_password_of(session, &password));
         assert!(!bench.pipeline.is_password_of(session, &apaches(session)));
     }
 
@@ -115,14 +115,15 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     assert_eq!(leader.pipeline.owners_by_key(), [LINK]);
     for bench in [&leader, &learner] {
         assert_eq!(bench.pipeline.password_of(session), apaches(session));
-        assert!(bench.pipeline.is_password_of(session, &told));
+        assert!(bench.pipeline.is_password_of(session, &password));
     }
 
     // When the leader brings a key into use again, the key protects only new sessions. The old session still accepts
     // both its original password and the one that Apache would compute.
-    logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
+    logged(&mut leader, |pipeline, sink| pipeline.activate_key(NOW, sink));
     assert!(
-        leader.pipeline.is_password_of(session, &told) && leader.pipeline.is_password_of(session, &apaches(session))
+        leader.pipeline.is_password_of(session, &password)
+            && leader.pipeline.is_password_of(session, &apaches(session))
     );
     let created = create(&mut leader).0;
     assert!(!leader.pipeline.is_password_of(created.session, &apaches(created.session)));
@@ -132,7 +133,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
 fn an_uncommitted_key_activation_is_rolled_back() {
     let mut leader = leader();
     let before = leader.pipeline.create_version();
-    logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
+    logged(&mut leader, |pipeline, sink| pipeline.activate_key(NOW, sink));
     assert_eq!(leader.pipeline.key_use(), KeyUse::InUse);
     leader.pipeline.rewind(&before);
     assert_eq!(leader.pipeline.key_use(), KeyUse::Unused);
@@ -141,7 +142,7 @@ fn an_uncommitted_key_activation_is_rolled_back() {
 #[test]
 fn a_learner_lets_the_leader_check_a_password_whose_key_it_lacks() {
     let mut leader = leader();
-    logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
+    logged(&mut leader, |pipeline, sink| pipeline.activate_key(NOW, sink));
     let Created { session, password, .. } = create(&mut leader).0;
     let mut late = member(2, SECRET);
     let mut reopen = |session, password: &[u8]| late.pipeline.reopen_as_learner(MONO, session, password, 10_000, TWO);

@@ -19,18 +19,18 @@ fn bench_with(paths: &[&str]) -> Bench {
 }
 
 /// Fires the watches for the changes in `outcome`, and returns the events that the test's only watcher receives.
-fn heard(bench: &mut Bench, outcome: &Outcome) -> Vec<(EventType, String)> {
-    let mut heard = Vec::new();
+fn events(bench: &mut Bench, outcome: &Outcome) -> Vec<(EventType, String)> {
+    let mut events = Vec::new();
     for change in &outcome.changes {
         let (identities, options) = (&bench.identities, &bench.pipeline.options.auth);
         fire(&mut bench.watches, change, |watcher| {
             assert_eq!(watcher, Watcher(0));
-            if may_hear(change, identities, options) {
-                heard.push((change.event, change.path.to_string()));
+            if may_notify(change, identities, options) {
+                events.push((change.event, change.path.to_string()));
             }
         });
     }
-    heard
+    events
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn exists_sets_a_watch_on_a_missing_znode() {
     assert_eq!(bench.read(OpCode::EXISTS, "/a\0", true).err(), ErrorCode::BAD_ARGUMENTS);
     assert_eq!(bench.watches.len(), 1);
     let outcome = bench.create("/a", 0);
-    assert_eq!(heard(&mut bench, &outcome), [(EventType::NodeCreated, "/a".to_owned())]);
+    assert_eq!(events(&mut bench, &outcome), [(EventType::NodeCreated, "/a".to_owned())]);
     assert_eq!(bench.read(OpCode::EXISTS, "/a", false).stat().czxid, outcome.done.zxid);
 }
 
@@ -242,7 +242,7 @@ fn add_check_and_remove_watches() {
     assert_eq!(send(&mut bench, OpCode::CHECK_WATCHES, 5).err(), ErrorCode::OK);
     assert_eq!(send(&mut bench, OpCode::CHECK_WATCHES, 4).err(), ErrorCode::NO_WATCHER);
     let outcome = bench.create("/a/b", 0);
-    assert_eq!(heard(&mut bench, &outcome), [(EventType::NodeCreated, "/a/b".to_owned())]);
+    assert_eq!(events(&mut bench, &outcome), [(EventType::NodeCreated, "/a/b".to_owned())]);
     assert_eq!(send(&mut bench, OpCode::REMOVE_WATCHES, 3).err(), ErrorCode::OK);
     assert_eq!(send(&mut bench, OpCode::REMOVE_WATCHES, 3).err(), ErrorCode::NO_WATCHER);
     assert!(bench.watches.is_empty());
@@ -256,7 +256,7 @@ fn a_deletion_fires_one_event_for_the_znode_and_a_child_event_for_its_parent() {
     bench.read(OpCode::GET_CHILDREN, "/a", true);
     let outcome = bench.delete("/a/b", -1);
     assert_eq!(
-        heard(&mut bench, &outcome),
+        events(&mut bench, &outcome),
         [(EventType::NodeDeleted, "/a/b".to_owned()), (EventType::NodeChildrenChanged, "/a".to_owned())]
     );
     assert!(bench.watches.is_empty());
@@ -269,9 +269,9 @@ fn cve_2024_23944_events_are_only_for_readers() {
     let secret = acl(&[(Perms::ALL, "digest", "x:y")]);
     let outcome = bench.create_as(OpCode::CREATE, "/a/secret", 0, -1, secret);
     assert_eq!(outcome.changes.len(), 2);
-    assert_eq!(heard(&mut bench, &outcome), [], "the event must not leak the path");
+    assert_eq!(events(&mut bench, &outcome), [], "the event must not leak the path");
     let outcome = bench.create("/a/open", 0);
-    assert_eq!(heard(&mut bench, &outcome), [(EventType::NodeCreated, "/a/open".to_owned())]);
+    assert_eq!(events(&mut bench, &outcome), [(EventType::NodeCreated, "/a/open".to_owned())]);
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn set_watches_catches_up() {
     let mut body = Vec::new();
     request.encode(&mut body);
     let mut out = Vec::new();
-    let asker = Asker {
+    let requester = Requester {
         watcher: Watcher(0),
         session: bench.session,
         identities: &bench.identities,
@@ -300,7 +300,7 @@ fn set_watches_catches_up() {
     let options = auth::Options::default();
     let view = bench.pipeline.view();
     let watches = &mut bench.watches;
-    answer(view, &options, watches, &asker, Xid::SET_WATCHES, OpCode::SET_WATCHES2, &body, &mut out);
+    answer(view, &options, watches, &requester, Xid::SET_WATCHES, OpCode::SET_WATCHES2, &body, &mut out);
     let frames = frames(&out);
     let events: Vec<(i32, String)> = frames[..frames.len() - 1]
         .iter()
@@ -386,7 +386,7 @@ fn a_request_whose_long_watch_is_refused_fails() {
     };
     for (persistent, err) in [(vec!["/p".into()], ErrorCode::OK), (vec![long(19).into()], ErrorCode::BAD_ARGUMENTS)] {
         let mut out = Vec::new();
-        let asker = Asker {
+        let requester = Requester {
             watcher: Watcher(0),
             session: bench.session,
             identities: &bench.identities,
@@ -395,7 +395,7 @@ fn a_request_whose_long_watch_is_refused_fails() {
         let (view, options) = (bench.pipeline.view(), auth::Options::default());
         let mut body = Vec::new();
         request(persistent).encode(&mut body);
-        answer(view, &options, &mut bench.watches, &asker, Xid::SET_WATCHES, OpCode::SET_WATCHES2, &body, &mut out);
+        answer(view, &options, &mut bench.watches, &requester, Xid::SET_WATCHES, OpCode::SET_WATCHES2, &body, &mut out);
         let frames = frames(&out);
         let events = frames[..frames.len() - 1].iter().map(|frame| {
             let mut reader = Reader::new(frame);

@@ -139,22 +139,22 @@ fn expired_sessions_are_closed_through_the_log() {
 }
 
 /// Runs one step of closing a session that has many ephemerals. Returns the step's result and log record.
-fn continue_end(bench: &mut Bench) -> (Done, Vec<u8>) {
+fn close_next_step(bench: &mut Bench) -> (Done, Vec<u8>) {
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
-    let done = bench.pipeline.continue_end(NOW, bench.session, &mut sink);
+    let done = bench.pipeline.close_next_step(NOW, bench.session, &mut sink);
     assert!(done.logged && reply.is_empty());
     (done, log)
 }
 
 #[test]
 fn a_multi_step_session_close_uses_only_standard_transactions() {
-    let mut bench = Bench::with(Options { ending_step: 2, ..Options::default() });
+    let mut bench = Bench::with(Options { close_step_ephemerals: 2, ..Options::default() });
     for path in ["/a", "/b", "/c", "/d", "/e"] {
         bench.create(path, 1);
     }
-    assert!(bench.pipeline.is_long_end(bench.session));
-    let (done, log) = continue_end(&mut bench);
+    assert!(bench.pipeline.needs_stepwise_close(bench.session));
+    let (done, log) = close_next_step(&mut bench);
     assert_eq!(done.ended, Some(ONE));
     let record = TxnRecord::decode(&log).expect("a record");
     assert_eq!((record.header.session, record.txn), (bench.session, Txn::CreateSession { timeout_ms: 0 }));
@@ -163,29 +163,29 @@ fn a_multi_step_session_close_uses_only_standard_transactions() {
     let again = bench.pipeline.reopen_session(Instant(0), bench.session, &password(bench.session), 10_000, TWO);
     assert_eq!(again, Reopened::Refused);
     for left in [3, 1] {
-        let (_, log) = continue_end(&mut bench);
+        let (_, log) = close_next_step(&mut bench);
         let record = TxnRecord::decode(&log).expect("a record");
         assert_eq!(record.header.session, SessionId::NONE);
         let Txn::Multi(subs) = record.txn else { panic!("no multi: {:?}", record.txn) };
         assert!(subs.len() == 2 && subs.iter().all(|sub| matches!(sub.txn, Txn::Delete { .. })), "{subs:?}");
         assert_eq!(bench.pipeline.view().ephemeral_count_of(bench.session), left);
     }
-    assert!(!bench.pipeline.is_long_end(bench.session), "closeSession deletes the remaining ephemeral");
+    assert!(!bench.pipeline.needs_stepwise_close(bench.session), "closeSession deletes the remaining ephemeral");
     assert_eq!(bench.pipeline.sessions().iter().collect::<Vec<_>>(), [(bench.session, 0)], "as saved in a snapshot");
 }
 
 #[test]
 fn a_leader_that_steps_down_rolls_back_uncommitted_steps_of_a_session_close() {
     for has_begun in [false, true] {
-        let mut bench = Bench::with(Options { ending_step: 1, ..Options::default() });
+        let mut bench = Bench::with(Options { close_step_ephemerals: 1, ..Options::default() });
         bench.create("/a", 1);
         bench.create("/b", 1);
         bench.pipeline.join(MemberOptions::default());
         bench.pipeline.begin_epoch(Epoch(1), Instant(0));
         let before = bench.pipeline.create_version();
-        continue_end(&mut bench);
+        close_next_step(&mut bench);
         let begun = bench.pipeline.create_version();
-        continue_end(&mut bench);
+        close_next_step(&mut bench);
         bench.pipeline.rewind(if has_begun { &begun } else { &before });
         assert_eq!(bench.pipeline.sessions().is_live(bench.session), !has_begun);
         assert_eq!(bench.pipeline.view().ephemeral_count(), 2);

@@ -18,12 +18,12 @@ fn quoted(path: &Path) -> String {
 
 /// Returns a shell command that renames this server's data folders to `*.discarded`.
 pub(super) fn discard_command(folders: &[PathBuf]) -> String {
-    let moves = folders.iter().map(|folder| {
+    let commands = folders.iter().map(|folder| {
         let mut aside = folder.clone().into_os_string();
         aside.push(".discarded");
         format!("mv {} {}", quoted(folder), quoted(Path::new(&aside)))
     });
-    moves.collect::<Vec<_>>().join(" && ")
+    commands.collect::<Vec<_>>().join(" && ")
 }
 
 /// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced that data. The

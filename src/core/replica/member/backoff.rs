@@ -6,12 +6,12 @@ use super::options::MemberOptions;
 
 /// How many ticks an elected leader initially waits for a quorum to connect. The wait doubles after each failure, up to
 /// `initLimit`.
-const EPOCH_PATIENCE_TICKS: u64 = 2;
+const EPOCH_TIMEOUT_TICKS: u64 = 2;
 
 /// After this many consecutive failures to join a leader, the server waits for `DIAL_PAUSE` before it connects again.
 /// Each further failure doubles the pause. The doubling stops after `DIAL_DOUBLINGS_MAX` steps. The pause never exceeds
 /// an eighth of `initLimit`.
-const FAILED_JOINS_FREE: u32 = 3;
+const IMMEDIATE_RETRIES: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const DIAL_DOUBLINGS_MAX: u32 = 6;
 
@@ -38,9 +38,8 @@ impl Backoff {
     }
 
     /// How long an elected leader waits for a quorum to connect, in milliseconds.
-    pub(super) fn epoch_patience_ms(&self, options: &MemberOptions) -> u64 {
-        (EPOCH_PATIENCE_TICKS * u64::from(options.zab().tick_ms))
-            .saturating_mul(2_u64.saturating_pow(self.failed_terms))
+    pub(super) fn epoch_timeout_ms(&self, options: &MemberOptions) -> u64 {
+        (EPOCH_TIMEOUT_TICKS * u64::from(options.zab().tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
     }
 
     /// Returns the backoff before connecting to a leader. The first retries are immediate, because the leader may still
@@ -51,7 +50,7 @@ impl Backoff {
     /// attempt, until that leader's term ends. Without backoff, the learner would retry a hundred times per second,
     /// flooding the leader and the log output.
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
-        let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
+        let doublings = self.failed_joins.checked_sub(IMMEDIATE_RETRIES)?.min(DIAL_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.zab().init_timeout() / 8))
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::election::Election;
 use crate::ids::ServerId;
 use crate::quorum::{Member, Membership};
-use crate::replica::core::Core;
+use crate::replica::common::Common;
 use crate::replica::event::Action;
 
 /// The committed and the proposed configuration. Every change to them is passed to the election and saved to disk.
@@ -56,7 +56,13 @@ impl Configurations {
 
     /// If this server's own host is a wildcard, replaces it with its host in `text`, the configuration in a peer's vote.
     /// Returns whether it did. Nothing is saved, because the next start can learn the host in the same way.
-    pub(super) fn learn_own_host(&mut self, core: &Core, election: &mut Election, my_id: ServerId, text: &str) -> bool {
+    pub(super) fn learn_own_host(
+        &mut self,
+        common: &Common,
+        election: &mut Election,
+        my_id: ServerId,
+        text: &str,
+    ) -> bool {
         if !self.newest().members.get(&my_id).is_some_and(Member::has_wildcard) {
             return false;
         }
@@ -67,19 +73,19 @@ impl Configurations {
             has_changed |= Arc::make_mut(own).fill_wildcards(&theirs);
         }
         if has_changed {
-            election.set_membership(core.now().instant, self.active.clone(), self.last_seen.clone());
+            election.set_membership(common.now().instant, self.active.clone(), self.last_seen.clone());
         }
         has_changed
     }
 
     /// Stores `membership` as the proposed ("last seen") configuration. If `membership` is not newer than the active
     /// configuration, clears the proposed one instead (`QuorumPeer.setLastSeenQuorumVerifier`).
-    pub(super) fn set_last_seen(&mut self, core: &mut Core, election: &mut Election, membership: Arc<Membership>) {
+    pub(super) fn set_last_seen(&mut self, common: &mut Common, election: &mut Election, membership: Arc<Membership>) {
         let last_seen = Some(membership).filter(|newest| newest.version > self.active.version);
         let version = |membership: &Option<Arc<Membership>>| membership.as_ref().map(|membership| membership.version);
         if version(&last_seen) != version(&self.last_seen) {
             self.last_seen = last_seen;
-            self.announce_and_save(core, election);
+            self.announce_and_save(common, election);
         }
     }
 
@@ -87,11 +93,11 @@ impl Configurations {
     /// Returns the previous configuration if the members changed.
     pub(super) fn activate(
         &mut self,
-        core: &mut Core,
+        common: &mut Common,
         election: &mut Election,
         membership: &Arc<Membership>,
     ) -> Option<Arc<Membership>> {
-        if !core.pipeline().options().reconfig_enabled || membership.version <= self.active.version {
+        if !common.pipeline().options().reconfig_enabled || membership.version <= self.active.version {
             return None;
         }
         let before = std::mem::replace(&mut self.active, membership.clone());
@@ -103,18 +109,18 @@ impl Configurations {
             members = %membership.to_text().replace('\n', " "),
             "ensemble configuration activated"
         );
-        self.announce_and_save(core, election);
+        self.announce_and_save(common, election);
         is_changed.then_some(before)
     }
 
-    fn announce_and_save(&mut self, core: &mut Core, election: &mut Election) {
-        election.set_membership(core.now().instant, self.active.clone(), self.last_seen.clone());
-        self.save(core);
+    fn announce_and_save(&mut self, common: &mut Common, election: &mut Election) {
+        election.set_membership(common.now().instant, self.active.clone(), self.last_seen.clone());
+        self.save(common);
     }
 
-    fn save(&mut self, core: &mut Core) {
+    fn save(&mut self, common: &mut Common) {
         self.saving += 1;
-        core.emit(Action::Configure { committed: self.active.clone(), last_seen: self.last_seen.clone() });
+        common.emit(Action::Configure { committed: self.active.clone(), last_seen: self.last_seen.clone() });
     }
 
     pub(super) const fn is_saving(&self) -> bool {
@@ -122,9 +128,9 @@ impl Configurations {
     }
 
     /// Saves the configurations again if the last attempt failed.
-    pub(super) fn retry_failed_save(&mut self, core: &mut Core) {
+    pub(super) fn retry_failed_save(&mut self, common: &mut Common) {
         if self.has_failed && !self.is_saving() {
-            self.save(core);
+            self.save(common);
         }
     }
 

@@ -1,17 +1,17 @@
 //! The state that a role borrows from the member, and the error that a role returns in order to step down.
 
 use super::backoff::Backoff;
+use super::carryover::Carryover;
 use super::configurations::Configurations;
 use super::disk::Disk;
 use super::full_disk::FullDisk;
-use super::handover::Handover;
 use super::lease::Lease;
 use super::options::MemberOptions;
-use super::refusal::Refusal;
+use super::rejoin_backoff::RejoinBackoff;
 use super::stats::Stats;
 use crate::election::Election;
 use crate::ids::Epoch;
-use crate::replica::core::Core;
+use crate::replica::common::Common;
 use crate::replica::message::ConnectionId;
 use crate::time::Instant;
 use crate::zab::History;
@@ -48,34 +48,34 @@ impl StepDown {
 /// The part of a member's state that is kept when its role changes. The current role borrows this state while it
 /// handles one event.
 pub(crate) struct Context<'a> {
-    pub(super) core: &'a mut Core,
+    pub(super) common: &'a mut Common,
     pub(super) options: &'a MemberOptions,
     pub(super) election: &'a mut Election,
     /// The newest transaction records, up to the last applied one. They are kept in memory to synchronize learners.
     pub(super) history: &'a mut History,
     pub(super) disk: &'a mut Disk,
     pub(super) configurations: &'a mut Configurations,
-    pub(super) handover: &'a mut Handover,
+    pub(super) carryover: &'a mut Carryover,
     pub(super) backoff: &'a mut Backoff,
     pub(super) full_disk: &'a mut FullDisk,
-    pub(super) refusal: &'a mut Refusal,
+    pub(super) rejoin_backoff: &'a mut RejoinBackoff,
     pub(super) lease: &'a mut Lease,
     pub(super) stats: &'a mut Stats,
 }
 
 impl Context<'_> {
     pub(super) const fn now(&self) -> Instant {
-        self.core.now().instant
+        self.common.now().instant
     }
 
     /// `reconfigEnabled`: whether clients or other servers can change the configuration.
     pub(super) fn is_reconfig_enabled(&self) -> bool {
-        self.core.pipeline().options().reconfig_enabled
+        self.common.pipeline().options().reconfig_enabled
     }
 
     /// Publishes the batches that are ready, together with the time at which this member's lease ends.
     pub(super) fn publish_ready(&mut self) {
-        self.core.publish_ready(Some(self.lease.until()));
+        self.common.publish_ready(Some(self.lease.until()));
     }
 
     /// Records that this member starts serving clients under the leader of `epoch`.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::ids::Zxid;
-use crate::replica::core::Core;
+use crate::replica::common::Common;
 use crate::replica::event::Action;
 use crate::storage::core::Command;
 use crate::storage::epochs::{EpochChange, Epochs};
@@ -32,7 +32,7 @@ enum Work {
 
 /// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Requester {
+pub(super) enum RequestedBy {
     /// The member requested the operation after the most recent election ended. If the member is leading or following,
     /// the operation therefore belongs to its current role.
     LatestRole,
@@ -50,7 +50,7 @@ impl Disk {
     }
 
     /// The epochs that will be on disk once all pending saves have completed.
-    pub(super) fn epochs_to_be(&self) -> Epochs {
+    pub(super) fn pending_epochs(&self) -> Epochs {
         let asked = self.pending.iter().rev().find_map(|(work, _)| match work {
             Work::Save(epochs) => Some(*epochs),
             Work::Truncate { .. } | Work::Install(_) => None,
@@ -72,77 +72,77 @@ impl Disk {
         self.role_number += 1;
     }
 
-    pub(super) fn save_epochs(&mut self, core: &mut Core, change: EpochChange) {
-        let before = self.epochs_to_be();
+    pub(super) fn save_epochs(&mut self, common: &mut Common, change: EpochChange) {
+        let before = self.pending_epochs();
         let epochs = before.changed(change);
         assert!(
             epochs.accepted >= before.accepted && epochs.current >= before.current && epochs.accepted >= epochs.current,
             "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
         );
         self.pending.push_back((Work::Save(epochs), self.role_number));
-        core.emit(Action::Log(Command::SaveEpochs(change)));
+        common.emit(Action::Log(Command::SaveEpochs(change)));
     }
 
-    pub(super) fn truncate(&mut self, core: &mut Core, to: Zxid) {
-        if to < core.log_end() {
+    pub(super) fn truncate(&mut self, common: &mut Common, to: Zxid) {
+        if to < common.log_end() {
             tracing::warn!(
                 target: "ensemble",
-                from = %core.log_end(), %to, "truncating the log: its last records are not in the leader's history"
+                from = %common.log_end(), %to, "truncating the log: its last records are not in the leader's history"
             );
         }
         self.pending.push_back((Work::Truncate { to }, self.role_number));
-        core.emit(Action::Log(Command::Truncate { to }));
+        common.emit(Action::Log(Command::Truncate { to }));
     }
 
     /// Saves the leader's snapshot at `zxid`, and starts a new log after it.
-    pub(super) fn install(&mut self, core: &mut Core, zxid: Zxid, source: Box<ImageSource>, log_id: u64) {
+    pub(super) fn install(&mut self, common: &mut Common, zxid: Zxid, source: Box<ImageSource>, log_id: u64) {
         self.pending.push_back((Work::Install(zxid), self.role_number));
-        core.emit(Action::Log(Command::Install { source, log_id }));
+        common.emit(Action::Log(Command::Install { source, log_id }));
     }
 
     /// Tells the log core which log records the learners still need. Does nothing if `needed` is unchanged.
-    pub(super) fn keep_log(&mut self, core: &mut Core, needed: Option<Zxid>) {
+    pub(super) fn keep_log(&mut self, common: &mut Common, needed: Option<Zxid>) {
         if std::mem::replace(&mut self.log_kept, needed) != needed {
-            core.emit(Action::Log(Command::Keep(needed)));
+            common.emit(Action::Log(Command::Keep(needed)));
         }
     }
 
     /// Completes the oldest pending operation, which must be a request to save the epochs.
-    pub(super) fn complete_save(&mut self, is_saved: bool) -> Requester {
-        let (work, requester) = self.complete();
+    pub(super) fn complete_save(&mut self, is_saved: bool) -> RequestedBy {
+        let (work, requested_by) = self.complete();
         let Work::Save(epochs) = work else { panic!("the storage reported on the epochs, but was asked for {work:?}") };
         if is_saved {
             self.epochs = epochs;
         }
-        requester
+        requested_by
     }
 
     /// Completes the oldest operation, which must be a truncation. `end` is the last zxid of the truncated log, or
     /// `None` if the log could not be truncated.
-    pub(super) fn complete_truncation(&mut self, end: Option<Zxid>) -> Requester {
-        let (work, requester) = self.complete();
+    pub(super) fn complete_truncation(&mut self, end: Option<Zxid>) -> RequestedBy {
+        let (work, requested_by) = self.complete();
         let Work::Truncate { to } = work else {
             panic!("the storage reported a truncation, but was asked for {work:?}")
         };
         if let Some(end) = end {
             assert!(end <= to, "the storage was told to truncate to {to} but ends at {end}");
         }
-        requester
+        requested_by
     }
 
     /// Marks the oldest pending disk operation as complete, and returns its requester. That operation must be the
     /// installation of the snapshot at `zxid`.
-    pub(super) fn complete_install(&mut self, zxid: Zxid) -> Requester {
-        let (work, requester) = self.complete();
+    pub(super) fn complete_install(&mut self, zxid: Zxid) -> RequestedBy {
+        let (work, requested_by) = self.complete();
         assert!(
             matches!(work, Work::Install(asked) if asked == zxid),
             "the storage reported on the leader's snapshot {zxid}, but was asked for {work:?}"
         );
-        requester
+        requested_by
     }
 
-    fn complete(&mut self) -> (Work, Requester) {
+    fn complete(&mut self) -> (Work, RequestedBy) {
         let (work, role_number) = self.pending.pop_front().expect("a storage report must match a pending request");
-        (work, if role_number == self.role_number { Requester::LatestRole } else { Requester::EarlierRole })
+        (work, if role_number == self.role_number { RequestedBy::LatestRole } else { RequestedBy::EarlierRole })
     }
 }

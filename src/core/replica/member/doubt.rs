@@ -22,19 +22,19 @@ use crate::ids::{Epoch, Zxid};
 use crate::storage::epochs::{EpochChange, Epochs};
 
 /// Whether a member with this data may have lost acknowledged writes, so that its vote must not count.
-pub(super) fn is_doubtful(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
+pub(super) fn is_data_in_doubt(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
     // Ignore acceptedEpoch: even an empty member may have accepted an epoch, from a leader that then failed to start.
     let is_empty = epochs.current == Epoch(0) && log_end == Zxid::ZERO;
     !options.is_new() && (epochs.in_doubt || is_empty)
 }
 
 pub(super) fn is_in_doubt(cx: &Context<'_>) -> bool {
-    is_doubtful(cx.options, cx.disk.epochs(), cx.core.log_end())
+    is_data_in_doubt(cx.options, cx.disk.epochs(), cx.common.log_end())
 }
 
 /// Whether the leader's vote shows that the leader already has data, written either by an ensemble or by a standalone
 /// server.
-fn has_past(vote: &Vote) -> bool {
+fn has_data(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }
 
@@ -51,7 +51,7 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
             );
         }
         save_mark(cx, false);
-    } else if !is_leader && !is_marked && is_in_doubt(cx) && has_past(&outcome.vote) {
+    } else if !is_leader && !is_marked && is_in_doubt(cx) && has_data(&outcome.vote) {
         mark_empty_member(cx);
     }
 }
@@ -60,7 +60,7 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
 /// restarted member would no longer know that the ensemble has data. If all members with data were down, it could then
 /// elect another empty member as leader (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
-    if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
+    if cx.election.has_seen_history() && !cx.disk.pending_epochs().in_doubt {
         mark_empty_member(cx);
     }
 }
@@ -72,13 +72,13 @@ pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
 pub(super) fn mark_if_snapshot_has_history(cx: &mut Context<'_>, zxid: Zxid) {
     // The first leader of an ensemble starts at this zxid.
     let has_history = zxid > Zxid::new(Epoch(1), 0);
-    if has_history && is_in_doubt(cx) && !cx.disk.epochs_to_be().in_doubt {
+    if has_history && is_in_doubt(cx) && !cx.disk.pending_epochs().in_doubt {
         mark_empty_member(cx);
     }
 }
 
 fn mark_empty_member(cx: &mut Context<'_>) {
-    if !cx.disk.epochs_to_be().in_doubt {
+    if !cx.disk.pending_epochs().in_doubt {
         tracing::warn!(
             target: "ensemble",
             "this member has no data but the ensemble does; its vote does not count in elections until it has \
@@ -89,5 +89,5 @@ fn mark_empty_member(cx: &mut Context<'_>) {
 }
 
 pub(super) fn save_mark(cx: &mut Context<'_>, in_doubt: bool) {
-    cx.disk.save_epochs(cx.core, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() });
+    cx.disk.save_epochs(cx.common, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() });
 }

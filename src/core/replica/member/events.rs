@@ -1,9 +1,9 @@
 //! Dispatches events from the storage and from other servers to the current role.
 
 use super::context::{Context, Step, StepDown};
-use super::disk::Requester;
+use super::disk::RequestedBy;
 use super::role::Role;
-use super::{advice, doubt, replacing, transitions};
+use super::{advice, doubt, rebuild, transitions};
 use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
@@ -22,7 +22,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
         event => match (role, event) {
             (Role::Leading(leading), event) => return leading.handle_link_event(cx, event),
-            (_, Event::LinkOpened(link, _)) => cx.core.emit(Action::CloseLink(link)),
+            (_, Event::LinkOpened(link, _)) => cx.common.emit(Action::CloseLink(link)),
             (Role::Following(following), event) => return following.handle_leader_event(cx, event),
             // Ignore the event. It comes from an old connection, left over from when this server was a leader or a
             // learner.
@@ -40,7 +40,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
-        Report::Room { admit_through, full } => handle_room(role, cx, admit_through, full),
+        Report::Space { admit_through, full } => handle_space(role, cx, admit_through, full),
         Report::EpochsSaved => handle_epochs_saved(role, cx),
         Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
         Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
@@ -56,22 +56,22 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
 }
 
 fn handle_durable(role: &mut Role, cx: &mut Context<'_>, through: Zxid) {
-    cx.core.set_log_durable(through);
+    cx.common.set_log_durable(through);
     match role {
         Role::Settling | Role::Looking(_) => {}
-        Role::Leading(leading) => leading.handle_durable(cx.core, through),
+        Role::Leading(leading) => leading.handle_durable(cx.common, through),
         Role::Following(following) => following.handle_durable(cx, through),
     }
-    cx.core.start_snapshot_if_logged();
+    cx.common.start_snapshot_if_logged();
 }
 
-fn handle_room(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_disk_full: bool) {
-    cx.core.room_mut().update(admit_through, is_disk_full);
+fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_disk_full: bool) {
+    cx.common.space_mut().update(admit_through, is_disk_full);
     let has_backlog = match role {
         Role::Settling | Role::Looking(_) => false,
         Role::Following(following) => {
-            following.append_held(cx.core);
-            following.has_held()
+            following.append_backlog(cx.common);
+            following.has_backlog()
         }
         Role::Leading(leading) => match leading.resume_stalled(cx) {
             Ok(()) => leading.has_stalled(),
@@ -81,8 +81,8 @@ fn handle_room(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_dis
             }
         },
     };
-    cx.core.refuse_writes_if_full(has_backlog);
-    cx.full_disk.note_log(cx.now(), cx.core.room().is_exhausted());
+    cx.common.refuse_writes_if_full(has_backlog);
+    cx.full_disk.note_log(cx.now(), cx.common.space().is_exhausted());
 }
 
 fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
@@ -104,7 +104,7 @@ fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
     match role {
         Role::Settling => Ok(()),
         Role::Looking(looking) => {
-            looking.end_read_only(cx.core);
+            looking.end_read_only(cx.common);
             role.enter(Role::Settling);
             Ok(())
         }
@@ -114,14 +114,14 @@ fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
 
 fn handle_epochs_saved(role: &mut Role, cx: &mut Context<'_>) {
     match (cx.disk.complete_save(true), role) {
-        (Requester::LatestRole, Role::Leading(leading)) => leading.handle_epochs_saved(cx),
-        (Requester::LatestRole, Role::Following(following)) => following.handle_epochs_saved(cx),
+        (RequestedBy::LatestRole, Role::Leading(leading)) => leading.handle_epochs_saved(cx),
+        (RequestedBy::LatestRole, Role::Following(following)) => following.handle_epochs_saved(cx),
         _ => {}
     }
 }
 
 fn handle_epochs_failed(role: &Role, cx: &mut Context<'_>) -> Step {
-    if cx.disk.complete_save(false) == Requester::LatestRole && role.has_leader() {
+    if cx.disk.complete_save(false) == RequestedBy::LatestRole && role.has_leader() {
         cx.abstain();
         return Err(StepDown::because("no disk space to save the epoch"));
     }
@@ -130,26 +130,26 @@ fn handle_epochs_failed(role: &Role, cx: &mut Context<'_>) -> Step {
 
 fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, state: Reloaded) {
     let zxid = state.tree.view().zxid();
-    let requester = cx.disk.complete_truncation(Some(zxid));
-    replacing::take_truncated(cx, zxid, state);
-    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+    let requested_by = cx.disk.complete_truncation(Some(zxid));
+    rebuild::apply_truncated(cx, zxid, state);
+    if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
         following.handle_truncated(cx.now(), zxid);
     }
 }
 
 fn handle_truncate_impossible(role: &Role, cx: &mut Context<'_>) -> Step {
-    let requester = cx.disk.complete_truncation(None);
-    cx.core.snapshots_mut().cancel();
-    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+    let requested_by = cx.disk.complete_truncation(None);
+    cx.common.snapshots_mut().cancel();
+    if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
         return Err(following.request_snapshot(cx, "the log cannot be truncated as the leader requires"));
     }
     Ok(())
 }
 
 fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
-    let requester = cx.disk.complete_install(zxid);
-    cx.core.room_mut().restart();
-    if let (Requester::LatestRole, Role::Following(following)) = (requester, role) {
+    let requested_by = cx.disk.complete_install(zxid);
+    cx.common.space_mut().restart();
+    if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
         following.handle_installed(cx.now(), zxid);
     }
 }
@@ -157,14 +157,14 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 /// Handles a failure to save the leader's snapshot. The snapshot has already replaced the state in memory, so the
 /// member reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
-    if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
+    if cx.disk.complete_install(zxid) == RequestedBy::LatestRole && role.has_leader() {
         // Sit out the next election, because this server lacks the disk space to synchronize with any leader. Otherwise
         // a leader could win with this server's vote, and then time out while waiting for this server to synchronize.
         // The same would happen to every new leader (seed 757670 of the simulator).
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }
-    cx.disk.truncate(cx.core, Zxid::MAX);
+    cx.disk.truncate(cx.common, Zxid::MAX);
 }
 
 /// Handles another server's vote.
@@ -172,7 +172,7 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
     match Notification::decode(bytes) {
         Ok(notification) => {
             if let Some(text) = notification.config.as_ref().filter(|_| cx.is_reconfig_enabled())
-                && cx.configurations.learn_own_host(cx.core, cx.election, cx.options.my_id(), text)
+                && cx.configurations.learn_own_host(cx.common, cx.election, cx.options.my_id(), text)
                 && let Role::Leading(leading) = role
             {
                 leading.fill_wildcards(cx.configurations.newest());
@@ -190,12 +190,12 @@ pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: El
         ElectionAction::Send { to, notification } => {
             let mut bytes = Vec::new();
             notification.encode(&mut bytes);
-            cx.core.emit(Action::Notify { to, bytes: bytes.into() });
+            cx.common.emit(Action::Notify { to, bytes: bytes.into() });
         }
-        ElectionAction::Elected(outcome) => transitions::take_role(role, cx, &outcome),
+        ElectionAction::Elected(outcome) => transitions::enter_role(role, cx, &outcome),
         // A peer's vote carried a newer committed configuration. The election has already switched to it.
         ElectionAction::MembershipSeen(membership) => {
-            cx.configurations.activate(cx.core, cx.election, &membership);
+            cx.configurations.activate(cx.common, cx.election, &membership);
         }
         ElectionAction::VoterLooking(voter) => {
             if let Role::Leading(leading) = role {

@@ -16,10 +16,10 @@ use super::options::MemberOptions;
 use crate::time::Instant;
 
 /// The number of ticks that a leader with a full disk waits before it first steps down. Each time it steps down, the
-/// wait is multiplied by `PATIENCE_FACTOR`, up to `PATIENCE_TICKS_MAX`.
-const PATIENCE_TICKS: u32 = 2;
-const PATIENCE_FACTOR: u32 = 4;
-const PATIENCE_TICKS_MAX: u32 = 512;
+/// wait is multiplied by `STEP_DOWN_DELAY_FACTOR`, up to `STEP_DOWN_DELAY_TICKS_MAX`.
+const STEP_DOWN_DELAY_TICKS: u32 = 2;
+const STEP_DOWN_DELAY_FACTOR: u32 = 4;
+const STEP_DOWN_DELAY_TICKS_MAX: u32 = 512;
 
 /// The length of a member's first abstention (sitting out elections), in ticks. It gives the other members enough time
 /// to elect a leader. It is also short enough to delay them only briefly if they need this member's vote. Each further
@@ -73,9 +73,9 @@ impl FullDisk {
 
     /// Whether the disk has been full long enough for the leader to step down. `leads_since` is the start of its term.
     pub(super) fn is_step_down_due(&self, now: Instant, leads_since: Instant, options: &MemberOptions) -> bool {
-        let ticks = PATIENCE_TICKS.saturating_mul(PATIENCE_FACTOR.saturating_pow(self.step_downs));
-        let patience = options.ticks(ticks.min(PATIENCE_TICKS_MAX));
-        self.since.is_some_and(|since| now.since(since.max(leads_since)) >= patience)
+        let ticks = STEP_DOWN_DELAY_TICKS.saturating_mul(STEP_DOWN_DELAY_FACTOR.saturating_pow(self.step_downs));
+        let delay = options.ticks(ticks.min(STEP_DOWN_DELAY_TICKS_MAX));
+        self.since.is_some_and(|since| now.since(since.max(leads_since)) >= delay)
     }
 
     pub(super) const fn count_step_down(&mut self) {

@@ -47,12 +47,12 @@ impl Lease {
 
     /// Stores the lease that the current role has confirmed. Called at the end of each turn.
     ///
-    /// While a configuration is being saved, committed transactions are held back from the shards (`is_held_back`).
-    /// Some of these transactions may close sessions. The lease is not extended during that time, or the shards could
-    /// keep serving the closed sessions.
-    pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
+    /// While a configuration is being saved, committed transactions are held back from the shards. Some of these
+    /// transactions may close sessions. The lease is not extended during that time, or the shards could keep serving
+    /// the closed sessions.
+    pub(super) fn update(&mut self, confirmed: Option<Instant>, awaits_configuration: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
-        if confirmed <= self.until || !is_held_back() {
+        if confirmed <= self.until || !awaits_configuration() {
             self.until = confirmed;
         }
         if confirmed == Instant(0) {

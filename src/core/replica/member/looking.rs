@@ -8,14 +8,14 @@ use crate::election::LOST;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::pipeline::ReadOnlyReopened;
 use crate::replica::batch::ReplyKind;
-use crate::replica::core::{ClientRequest, Core, clients, request_of};
-use crate::replica::message::{Connect, Standing, Write};
+use crate::replica::common::{ClientRequest, Common, clients, request_of};
+use crate::replica::message::{Connect, ServingState, Write};
 use crate::time::Instant;
 
 /// The minimum time that a member must be without a leader before it serves read-only clients, as in Apache.
-const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
+const READ_ONLY_DELAY_MIN: Duration = Duration::from_secs(2);
 
-/// A member that is in doubt withholds its vote until other voters have answered. If it is still waiting after this
+/// A member that is in doubt does not vote until other voters have answered. If it is still waiting after this
 /// many ticks, it logs which voters have not answered.
 const WAIT_TICKS: u32 = 5;
 
@@ -30,13 +30,13 @@ pub(crate) struct Looking {
 impl Looking {
     /// Starts an election. There are two special cases.
     ///
-    /// This member may already know the next leader, for example from a reconfiguration (see `Handover`). It then
+    /// This member may already know the next leader, for example from a reconfiguration (see `Carryover`). It then
     /// accepts that leader without an election.
     ///
     /// This member may also have lost acknowledged writes. It then collects the other servers' votes before it casts
     /// its own.
     pub(super) fn start(cx: &mut Context<'_>) -> Self {
-        let (now, log_end, epochs) = (cx.now(), cx.core.log_end(), cx.disk.epochs());
+        let (now, log_end, epochs) = (cx.now(), cx.common.log_end(), cx.disk.epochs());
         assert_eq!(
             log_end,
             cx.history.last_record(),
@@ -50,7 +50,7 @@ impl Looking {
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);
-        } else if cx.refusal.has_refused() {
+        } else if cx.rejoin_backoff.has_refused() {
             cx.election.start(now, LOST, current);
         } else if doubt::is_in_doubt(cx) {
             cx.election.listen(now, log_end, [current, epochs.accepted], epochs.in_doubt);
@@ -71,9 +71,9 @@ impl Looking {
 
     pub(super) fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let waited = cx.now().since(self.since);
-        let patience = cx.options.ticks(1).max(READ_ONLY_PATIENCE_MIN);
-        if cx.options.read_only_mode() && !self.is_read_only && waited >= patience {
-            self.enter_read_only(cx.core);
+        let delay = cx.options.ticks(1).max(READ_ONLY_DELAY_MIN);
+        if cx.options.read_only_mode() && !self.is_read_only && waited >= delay {
+            self.enter_read_only(cx.common);
         }
         if !self.has_logged_wait && waited >= cx.options.ticks(WAIT_TICKS) {
             self.log_missing_voters(cx);
@@ -81,19 +81,19 @@ impl Looking {
     }
 
     /// Starts serving read-only clients, like Apache's `QuorumPeer.run` and `ReadOnlyZooKeeperServer`.
-    fn enter_read_only(&mut self, core: &mut Core) {
+    fn enter_read_only(&mut self, common: &mut Common) {
         self.is_read_only = true;
         tracing::warn!(target: "ensemble", "no leader found, serving read-only clients");
-        core.publish_head();
-        core.announce(Standing::ReadOnly);
+        common.publish_head();
+        common.announce(ServingState::ReadOnly);
     }
 
     /// Ends read-only mode if it is active. The server's clients then have to reconnect.
-    pub(super) fn end_read_only(&mut self, core: &mut Core) {
+    pub(super) fn end_read_only(&mut self, common: &mut Common) {
         if std::mem::take(&mut self.is_read_only) {
-            core.drop_batches();
-            core.pipeline_mut().forget_local();
-            core.announce(Standing::Looking);
+            common.drop_batches();
+            common.pipeline_mut().forget_local();
+            common.announce(ServingState::Looking);
         }
     }
 
@@ -113,11 +113,11 @@ impl Looking {
         );
     }
 
-    pub(super) fn handle_request(&self, core: &mut Core, bodies: &[u8], request: &ClientRequest) {
+    pub(super) fn handle_request(&self, common: &mut Common, bodies: &[u8], request: &ClientRequest) {
         match request {
-            _ if !self.is_read_only => core.turn_away(request.connection()),
-            ClientRequest::Connect(connect) => connect_read_only(core, connect),
-            ClientRequest::Write(write) => refuse_write(core, bodies, write),
+            _ if !self.is_read_only => common.disconnect(request.connection()),
+            ClientRequest::Connect(connect) => connect_read_only(common, connect),
+            ClientRequest::Write(write) => refuse_write(common, bodies, write),
         }
     }
 }
@@ -126,39 +126,39 @@ impl Looking {
 /// the designated server is not a voter. Also returns `None` if this server is the designated one and its history is in
 /// doubt.
 fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
-    let leader = cx.handover.take_designated()?;
+    let leader = cx.carryover.take_designated()?;
     // A member whose history is in doubt does not lead, even if a leader designates it.
     let may_lead = leader != cx.options.my_id() || !doubt::is_in_doubt(cx);
     (may_lead && cx.configurations.active().is_participant(leader)).then_some(leader)
 }
 
 /// Handles a client's handshake in read-only mode.
-fn connect_read_only(core: &mut Core, connect: &Connect) {
-    let Connect { connection, session, timeout_ms, handed, .. } = *connect;
-    core.open_mut().note_handed(handed);
-    if clients::close_if_ahead(core, connect, Zxid::ZERO) {
+fn connect_read_only(common: &mut Common, connect: &Connect) {
+    let Connect { connection, session, timeout_ms, enqueued_at, .. } = *connect;
+    common.open_mut().note_enqueued(enqueued_at);
+    if clients::close_if_ahead(common, connect, Zxid::ZERO) {
         return;
     }
     if session == SessionId::NONE {
-        return clients::open_local_session(core, connect);
+        return clients::open_local_session(common, connect);
     }
     let Some(password) = connect.password else {
-        return core.reply(connection, ReplyKind::Refused);
+        return common.reply(connection, ReplyKind::Refused);
     };
-    let now = core.now().instant;
-    match core.pipeline_mut().reopen_read_only(now, session, &password, timeout_ms, connection.owner()) {
-        ReadOnlyReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
-        ReadOnlyReopened::Close => core.reply(connection, ReplyKind::Close),
+    let now = common.now().instant;
+    match common.pipeline_mut().reopen_read_only(now, session, &password, timeout_ms, connection.owner()) {
+        ReadOnlyReopened::Here(reopened) => clients::reply_reopened(common, connection, session, reopened),
+        ReadOnlyReopened::Close => common.reply(connection, ReplyKind::Close),
     }
 }
 
 /// Handles a write in read-only mode. Every write is rejected, except a request to close a local session.
-fn refuse_write(core: &mut Core, bodies: &[u8], write: &Write) {
-    core.open_mut().note_handed(write.handed);
-    let frame_start = core.open().frames_len();
-    let done = core.with_sink(|pipeline, sink| pipeline.process_read_only(&request_of(bodies, write), sink.reply));
-    core.open_mut().reply_with_frame(write.connection, frame_start, done.close);
-    clients::close_ended(core, done.ended, Some(write.connection));
+fn refuse_write(common: &mut Common, bodies: &[u8], write: &Write) {
+    common.open_mut().note_enqueued(write.enqueued_at);
+    let frame_start = common.open().frames_len();
+    let done = common.with_sink(|pipeline, sink| pipeline.process_read_only(&request_of(bodies, write), sink.reply));
+    common.open_mut().reply_with_frame(write.connection, frame_start, done.close);
+    clients::close_ended(common, done.ended, Some(write.connection));
 }
 
 #[cfg(test)]

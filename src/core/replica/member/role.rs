@@ -3,7 +3,7 @@
 use super::following::Following;
 use super::leading::Leading;
 use super::looking::Looking;
-use crate::replica::message::Standing;
+use crate::replica::message::ServingState;
 
 /// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
@@ -50,12 +50,12 @@ impl Role {
     }
 
     /// The role as clients see it.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn serving_state(&self) -> ServingState {
         match self {
-            Self::Looking(looking) if looking.is_read_only() => Standing::ReadOnly,
-            Self::Settling | Self::Looking(_) => Standing::Looking,
-            Self::Leading(leading) => leading.standing(),
-            Self::Following(following) => following.standing(),
+            Self::Looking(looking) if looking.is_read_only() => ServingState::ReadOnly,
+            Self::Settling | Self::Looking(_) => ServingState::Looking,
+            Self::Leading(leading) => leading.serving_state(),
+            Self::Following(following) => following.serving_state(),
         }
     }
 }

@@ -5,25 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::backoff::Backoff;
+use super::carryover::Carryover;
 use super::configurations::Configurations;
 use super::context::{Context, Step, StepDown};
 use super::disk::Disk;
 use super::full_disk::FullDisk;
-use super::handover::Handover;
 use super::leading::Leading;
 use super::lease::Lease;
 use super::options::{EnsembleOptions, MemberOptions};
-use super::reconfiguring::{self, DataSource};
-use super::refusal::Refusal;
+use super::reconfig_common::{self, DataSource};
+use super::rejoin_backoff::RejoinBackoff;
 use super::role::Role;
 use super::stats::Stats;
 use super::{doubt, events, transitions};
 use crate::election::{self, Election};
 use crate::ids::SessionId;
 use crate::pipeline;
-use crate::replica::core::{ClientRequest, Core, Launch, clients};
+use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, LearnerRank, LinkId};
-use crate::replica::message::{ConnectionId, EnsembleReport, Standing};
+use crate::replica::message::{ConnectionId, EnsembleReport, ServingState};
 use crate::storage::epochs::Epochs;
 use crate::time::Instant;
 use crate::zab::{History, LearnerStatus};
@@ -33,7 +33,7 @@ use crate::zab::{History, LearnerStatus};
 /// disk sync.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// The state that an ensemble member needs in addition to the [`Core`].
+/// The state that an ensemble member needs in addition to the [`Common`].
 pub(crate) struct Member {
     role: Role,
     options: MemberOptions,
@@ -41,27 +41,33 @@ pub(crate) struct Member {
     history: History,
     disk: Disk,
     configurations: Configurations,
-    handover: Handover,
+    carryover: Carryover,
     backoff: Backoff,
     full_disk: FullDisk,
-    refusal: Refusal,
+    rejoin_backoff: RejoinBackoff,
     lease: Lease,
     stats: Stats,
 }
 
 /// Startup and event handling.
 impl Member {
-    /// Makes the server with this `core` a member, and starts its first election.
-    pub(crate) fn join(core: &mut Core, options: EnsembleOptions, seed: u64, epochs: Epochs, history: History) -> Self {
-        assert_eq!(history.last_processed(), core.log_end(), "the history ends where the tree does");
-        let now = core.now().instant;
-        core.pipeline_mut().join(pipeline::MemberOptions {
+    /// Makes the server with this `common` a member, and starts its first election.
+    pub(crate) fn join(
+        common: &mut Common,
+        options: EnsembleOptions,
+        seed: u64,
+        epochs: Epochs,
+        history: History,
+    ) -> Self {
+        assert_eq!(history.last_processed(), common.log_end(), "the history ends where the tree does");
+        let now = common.now().instant;
+        common.pipeline_mut().join(pipeline::MemberOptions {
             server_id: options.my_id,
             local_sessions: options.local_sessions,
             local_sessions_upgrading: options.local_session_upgrading,
         });
         let mut election = Election::new(election::Options {
-            reconfig_enabled: core.pipeline().options().reconfig_enabled,
+            reconfig_enabled: common.pipeline().options().reconfig_enabled,
             finalize_wait_ms: options.finalize_wait_ms,
             notification_interval_min_ms: options.notification_min_ms,
             notification_interval_max_ms: options.notification_max_ms,
@@ -75,31 +81,31 @@ impl Member {
             disk: Disk::new(epochs),
             configurations: Configurations::new(options.membership.clone(), options.last_seen.clone()),
             options: MemberOptions::new(options, seed),
-            handover: Handover::default(),
+            carryover: Carryover::default(),
             backoff: Backoff::default(),
             full_disk: FullDisk::default(),
-            refusal: Refusal::default(),
+            rejoin_backoff: RejoinBackoff::default(),
             lease: Lease::new(now),
             stats: Stats::default(),
         };
-        reconfiguring::reconcile_with_data(&mut member.split(core).1, DataSource::Disk);
-        core.publish_head();
-        member.settle(core);
+        reconfig_common::reconcile_with_data(&mut member.split(common).1, DataSource::Disk);
+        common.publish_head();
+        member.end_turn(common);
         member
     }
 
-    pub(super) const fn split<'a>(&'a mut self, core: &'a mut Core) -> (&'a mut Role, Context<'a>) {
+    pub(super) const fn split<'a>(&'a mut self, common: &'a mut Common) -> (&'a mut Role, Context<'a>) {
         let cx = Context {
-            core,
+            common,
             options: &self.options,
             election: &mut self.election,
             history: &mut self.history,
             disk: &mut self.disk,
             configurations: &mut self.configurations,
-            handover: &mut self.handover,
+            carryover: &mut self.carryover,
             backoff: &mut self.backoff,
             full_disk: &mut self.full_disk,
-            refusal: &mut self.refusal,
+            rejoin_backoff: &mut self.rejoin_backoff,
             lease: &mut self.lease,
             stats: &mut self.stats,
         };
@@ -107,8 +113,8 @@ impl Member {
     }
 
     /// Runs `work` on the current role, and steps down if `work` requests it.
-    fn run(&mut self, core: &mut Core, work: impl FnOnce(&mut Role, &mut Context<'_>) -> Step) {
-        let (role, mut cx) = self.split(core);
+    fn run(&mut self, common: &mut Common, work: impl FnOnce(&mut Role, &mut Context<'_>) -> Step) {
+        let (role, mut cx) = self.split(common);
         if let Err(step_down) = work(role, &mut cx) {
             transitions::step_down(role, &mut cx, step_down);
         }
@@ -129,63 +135,63 @@ impl Member {
 
     /// Handles an event from the storage or from another server. Call [`Self::drive`] afterwards, as after any other
     /// event.
-    pub(crate) fn handle(&mut self, core: &mut Core, event: Event) {
-        self.run(core, |role, cx| events::handle(role, cx, event));
+    pub(crate) fn handle(&mut self, common: &mut Common, event: Event) {
+        self.run(common, |role, cx| events::handle(role, cx, event));
     }
 
-    pub(crate) fn handle_request(&mut self, core: &mut Core, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
+    pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
         match &mut self.role {
-            Role::Settling => core.turn_away(request.connection()),
-            Role::Looking(looking) => looking.handle_request(core, bodies, &request),
-            Role::Following(following) => following.handle_request(core, bodies, &request),
-            Role::Leading(_) => self.run_leader(core, |leading, cx| leading.handle_request(cx, bodies, request)),
+            Role::Settling => common.disconnect(request.connection()),
+            Role::Looking(looking) => looking.handle_request(common, bodies, &request),
+            Role::Following(following) => following.handle_request(common, bodies, &request),
+            Role::Leading(_) => self.run_leader(common, |leading, cx| leading.handle_request(cx, bodies, request)),
         }
     }
 
     /// Like [`Self::run`], but does `work` only if this member is the leader.
-    fn run_leader(&mut self, core: &mut Core, work: impl FnOnce(&mut Leading, &mut Context<'_>) -> Step) {
-        self.run(core, |role, cx| if let Role::Leading(leading) = role { work(leading, cx) } else { Ok(()) });
+    fn run_leader(&mut self, common: &mut Common, work: impl FnOnce(&mut Leading, &mut Context<'_>) -> Step) {
+        self.run(common, |role, cx| if let Role::Leading(leading) = role { work(leading, cx) } else { Ok(()) });
     }
 
-    pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
+    pub(crate) fn touch(&self, common: &mut Common, connection: ConnectionId, session: SessionId, at: Instant) {
         // `clients::touch` normally closes the connection of an ended session. However, the client may still be waiting
         // for the response to its `closeSession`. The connection must stay open until that response is sent.
         //
         // The response may be delayed because it waits for the disk. For a local session on a learner, it may also wait
         // until the leader has answered earlier requests.
-        clients::touch(core, connection, session, at, || match &self.role {
+        clients::touch(common, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),
-            Role::Leading(leading) => !leading.is_deciding() || leading.owes_close(session, connection),
-            Role::Following(following) => !following.is_serving() || following.owes_answers(session),
+            Role::Leading(leading) => !leading.is_established() || leading.awaits_close(session, connection),
+            Role::Following(following) => !following.is_serving() || following.has_pending_requests(session),
         });
     }
 
-    pub(crate) fn tick(&mut self, core: &mut Core) {
-        let now = core.now().instant;
+    pub(crate) fn tick(&mut self, common: &mut Common) {
+        let now = common.now().instant;
         self.lease.log_if_expired(now);
-        self.run(core, |role, cx| match role {
+        self.run(common, |role, cx| match role {
             Role::Settling => Ok(()),
             Role::Looking(looking) => {
                 looking.check_deadlines(cx);
                 Ok(())
             }
-            Role::Leading(leading) => leading.leave_if_due(cx),
-            Role::Following(following) => following.leave_if_due(cx),
+            Role::Leading(leading) => leading.step_down_if_due(cx),
+            Role::Following(following) => following.step_down_if_due(cx),
         });
         self.election.tick(now);
         match &mut self.role {
             Role::Settling => {
                 self.full_disk.tick(now);
-                self.refusal.tick(now);
+                self.rejoin_backoff.tick(now);
             }
             Role::Looking(_) => {}
             Role::Leading(leading) => leading.tick(now, self.options.ticks(1), &self.history),
-            Role::Following(following) => following.tick(core),
+            Role::Following(following) => following.tick(common),
         }
-        self.drive(core);
-        clients::expire_local_sessions(core);
-        self.run_leader(core, Leading::maintain);
+        self.drive(common);
+        clients::expire_local_sessions(common);
+        self.run_leader(common, Leading::maintain);
     }
 
     /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
@@ -196,8 +202,8 @@ impl Member {
     ///
     /// A learner that is still synchronizing with the leader does not leave. It may be receiving a snapshot, and
     /// installing that snapshot frees the memory of its old state.
-    pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
-        self.run(core, |role, cx| match role {
+    pub(crate) fn handle_memory_exhausted(&mut self, common: &mut Common) {
+        self.run(common, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {
                 cx.full_disk.abstain_for_memory(cx.now(), cx.options);
                 cx.election.abstain();
@@ -207,30 +213,30 @@ impl Member {
         });
     }
 
-    pub(crate) fn offer_snapshot(&mut self, core: &mut Core) {
-        self.run(core, |role, cx| match role {
+    pub(crate) fn offer_snapshot(&mut self, common: &mut Common) {
+        self.run(common, |role, cx| match role {
             // A leader's tree already contains the open batch, which may be waiting for an acknowledgment from the log.
-            Role::Leading(leading) if cx.core.open().last().is_some() => {
-                leading.launch(cx.core);
+            Role::Leading(leading) if cx.common.open().last().is_some() => {
+                leading.submit_batch(cx.common);
                 Ok(())
             }
-            Role::Following(following) => following.leave_if_snapshot_is_blocked(cx.core),
+            Role::Following(following) => following.step_down_if_snapshot_is_blocked(cx.common),
             _ => Ok(()),
         });
         if !self.disk.is_rebuilding() {
-            core.offer_snapshot();
+            common.offer_snapshot();
         }
     }
 
     /// Performs the actions of the leader, the learner and the election until none remain.
-    pub(crate) fn drive(&mut self, core: &mut Core) {
+    pub(crate) fn drive(&mut self, common: &mut Common) {
         loop {
-            self.run(core, |role, cx| match role {
+            self.run(common, |role, cx| match role {
                 Role::Settling | Role::Looking(_) => Ok(()),
                 Role::Leading(leading) => leading.drive(cx),
                 Role::Following(following) => following.drive(cx),
             });
-            let (role, mut cx) = self.split(core);
+            let (role, mut cx) = self.split(common);
             if let Some(action) = cx.election.poll() {
                 events::perform_election(role, &mut cx, action);
             } else if !transitions::start_election_if_settled(role, &mut cx) {
@@ -241,39 +247,39 @@ impl Member {
 
     /// Ends an event loop turn: hands the open batch to the log, and sends the packets that were buffered during the
     /// turn.
-    pub(crate) fn settle(&mut self, core: &mut Core) {
-        self.run_leader(core, Leading::continue_endings);
-        if core.queue().len() < BATCHES_IN_FLIGHT_MAX && !core.open().is_empty() {
+    pub(crate) fn end_turn(&mut self, common: &mut Common) {
+        self.run_leader(common, Leading::process_close_queue);
+        if common.queue().len() < BATCHES_IN_FLIGHT_MAX && !common.open().is_empty() {
             match &mut self.role {
-                Role::Settling | Role::Looking(_) => core.launch(Launch::default()),
-                Role::Leading(leading) => leading.launch(core),
-                Role::Following(following) => following.launch(core, &self.configurations),
+                Role::Settling | Role::Looking(_) => common.submit_batch(SubmitOptions::default()),
+                Role::Leading(leading) => leading.submit_batch(common),
+                Role::Following(following) => following.submit_batch(common, &self.configurations),
             }
         }
         // Read-only clients are served without a lease.
-        core.publish_ready((self.standing() != Standing::ReadOnly).then(|| self.lease.until()));
-        self.drive(core);
+        common.publish_ready((self.serving_state() != ServingState::ReadOnly).then(|| self.lease.until()));
+        self.drive(common);
         // Every received vote has now been handled, so the election may be able to finish without waiting for
         // `finalizeWait`.
-        while self.election.turn_ended() {
-            self.drive(core);
+        while self.election.try_decide_early() {
+            self.drive(common);
         }
-        self.disk.keep_log(core, self.leading().and_then(Leading::log_needed));
-        self.run(core, |role, cx| match role {
+        self.disk.keep_log(common, self.leading().and_then(Leading::log_needed));
+        self.run(common, |role, cx| match role {
             Role::Settling | Role::Looking(_) => Ok(()),
             Role::Leading(leading) => {
-                leading.flush(cx.core);
+                leading.flush(cx.common);
                 Ok(())
             }
-            Role::Following(following) => following.flush(cx.core),
+            Role::Following(following) => following.flush(cx.common),
         });
-        core.meter_mut().end_turn();
+        common.meter_mut().end_turn();
         let confirmed = match &self.role {
             Role::Settling | Role::Looking(_) => None,
             Role::Leading(leading) => leading.lease(),
             Role::Following(following) => following.lease(),
         };
-        self.lease.update(confirmed, || core.queue().is_held_by_configuration());
+        self.lease.update(confirmed, || common.queue().awaits_configuration());
     }
 }
 
@@ -287,7 +293,7 @@ impl Member {
     /// The next deadline of the election or the current role.
     pub(crate) fn timer(&self) -> Option<Instant> {
         let of_role = match &self.role {
-            Role::Settling => self.full_disk.abstains_until().max(self.refusal.waits_until()),
+            Role::Settling => self.full_disk.abstains_until().max(self.rejoin_backoff.waits_until()),
             Role::Looking(_) => None,
             Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
@@ -295,16 +301,16 @@ impl Member {
         of_role.into_iter().chain(self.election.timer()).min()
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.role.standing()
+    pub(crate) fn serving_state(&self) -> ServingState {
+        self.role.serving_state()
     }
 
     pub(crate) const fn serves_until(&self) -> Instant {
         self.lease.until()
     }
 
-    pub(crate) fn is_drained(&self, core: &Core) -> bool {
-        self.leading().is_none_or(|leading| leading.is_drained(core))
+    pub(crate) fn is_drained(&self, common: &Common) -> bool {
+        self.leading().is_none_or(|leading| leading.is_drained(common))
     }
 
     pub(crate) fn read_pause(&self) -> Duration {
@@ -326,21 +332,21 @@ impl Member {
         self.leading().map_or(LearnerRank::Unknown, |leading| leading.rank(link))
     }
 
-    pub(crate) fn is_in_doubt(&self, core: &Core) -> bool {
-        doubt::is_doubtful(&self.options, self.disk.epochs(), core.log_end())
+    pub(crate) fn is_in_doubt(&self, common: &Common) -> bool {
+        doubt::is_data_in_doubt(&self.options, self.disk.epochs(), common.log_end())
     }
 
     pub(crate) const fn has_refused(&self) -> bool {
-        self.refusal.has_refused()
+        self.rejoin_backoff.has_refused()
     }
 
     pub(crate) const fn commits(&self) -> u64 {
         self.stats.commits()
     }
 
-    pub(crate) fn report(&self, core: &Core) -> EnsembleReport {
+    pub(crate) fn report(&self, common: &Common) -> EnsembleReport {
         let voters = self.configurations.active().participants().count() as u64;
-        let report = self.stats.report(self.standing(), voters, core.pipeline().digest_mismatches());
+        let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches());
         match &self.role {
             Role::Settling | Role::Looking(_) => report,
             Role::Leading(leading) => {

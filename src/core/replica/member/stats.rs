@@ -1,8 +1,8 @@
 //! A member's counters for monitoring.
 
 use crate::ids::Epoch;
-use crate::replica::core::SyncKind;
-use crate::replica::message::{EnsembleReport, Standing, SyncCounts};
+use crate::replica::common::SyncKind;
+use crate::replica::message::{EnsembleReport, ServingState, SyncCounts};
 
 /// The statistics in [`EnsembleReport`] that are kept when the member changes its role.
 #[derive(Default)]
@@ -53,9 +53,14 @@ impl Stats {
     }
 
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
-    pub(super) const fn report(&self, standing: Standing, voters: u64, digest_mismatches: u64) -> EnsembleReport {
+    pub(super) const fn report(
+        &self,
+        serving_state: ServingState,
+        voters: u64,
+        digest_mismatches: u64,
+    ) -> EnsembleReport {
         EnsembleReport {
-            standing,
+            serving_state,
             voters,
             leader: None,
             epoch: self.epoch,

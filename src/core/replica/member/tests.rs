@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::context::Context;
-use super::following::{HELD_SLOW_BYTES, LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE};
+use super::following::{BACKLOG_SLOW_BYTES, LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE};
 use super::role::Role;
 use super::{EnsembleOptions, Member};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
@@ -18,7 +18,7 @@ use crate::pipeline::{self, Pipeline};
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
 use crate::replica::event::{Action, DialId, Event, Now, Options};
-use crate::replica::message::{Connect, ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard, Write};
+use crate::replica::message::{Connect, ConnectionId, QueryKind, ServingState, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Epochs, Replica};
 use crate::session::{Sessions, first_id};
 use crate::storage::StorageError;
@@ -60,11 +60,11 @@ struct World {
     /// how often that learner has been disconnected.
     refused: BTreeMap<i64, u32>,
     events: VecDeque<(i64, Event)>,
-    told: BTreeMap<i64, Vec<ToShard>>,
+    to_shards: BTreeMap<i64, Vec<ToShard>>,
     /// If set, every truncation fails. This simulates logs that do not reach back to the truncation point.
     logs_begin_late: bool,
-    /// For each server: the last role (`Standing`) that it announced to its shards.
-    stood: BTreeMap<i64, Standing>,
+    /// For each server: the last role (`ServingState`) that it announced to its shards.
+    announced: BTreeMap<i64, ServingState>,
     /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
     /// If `Some`, the events that report an installed snapshot are stored here instead of being delivered. This
@@ -126,8 +126,8 @@ fn member(replica: &Replica) -> &Member {
 }
 
 fn split(replica: &mut Replica) -> (&mut Role, Context<'_>) {
-    let (member, core) = replica.member_mut().unwrap();
-    member.split(core)
+    let (member, common) = replica.member_mut().unwrap();
+    member.split(common)
 }
 
 /// The number of requests that wait for log space on a leader.
@@ -136,8 +136,8 @@ fn stalled(replica: &Replica) -> usize {
 }
 
 /// The number and total size in bytes of the batches that wait for log space on a learner.
-fn held(replica: &Replica) -> (usize, u64) {
-    if let Role::Following(following) = member(replica).role() { following.held() } else { (0, 0) }
+fn backlog(replica: &Replica) -> (usize, u64) {
+    if let Role::Following(following) = member(replica).role() { following.backlog_size() } else { (0, 0) }
 }
 
 /// Builds a create request. Returns its encoded body and the `ShardItem` with which a shard passes it to the replica.
@@ -145,7 +145,7 @@ fn creation(session: SessionId, xid: i32, path: &str, data: &[u8]) -> (Vec<u8>, 
     let mut body = Vec::new();
     let create = CreateRequest { path: path.into(), data: Some(data), acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
     create.encode(OpCode::CREATE, &mut body);
-    let write = Write::alone(CONNECTION, session, xid, OpCode::CREATE, &body);
+    let write = Write::single(CONNECTION, session, xid, OpCode::CREATE, &body);
     (body, ShardItem::Write(write))
 }
 
@@ -187,9 +187,9 @@ impl World {
             listening: BTreeSet::new(),
             refused: BTreeMap::new(),
             events: VecDeque::new(),
-            told: BTreeMap::new(),
+            to_shards: BTreeMap::new(),
             logs_begin_late: false,
-            stood: BTreeMap::new(),
+            announced: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             installing: None,
             has_apache_leader: false,
@@ -200,7 +200,7 @@ impl World {
         };
         for id in 1..=3 {
             let mut replica = replica(id, &membership, options.clone(), world.now());
-            replica.handle(world.now(), Event::room(u64::MAX / 2, false));
+            replica.handle(world.now(), Event::space(u64::MAX / 2, false));
             world.servers.insert(id, replica);
         }
         world
@@ -251,15 +251,15 @@ impl World {
     }
 
     /// Tells server `id` that its log has space for a total of `admit_through` bytes.
-    fn room(&mut self, id: i64, admit_through: u64, full: bool) {
+    fn space(&mut self, id: i64, admit_through: u64, full: bool) {
         self.logs.get_mut(&id).unwrap().1 = admit_through;
-        self.events.push_back((id, Event::room(admit_through, full)));
+        self.events.push_back((id, Event::space(admit_through, full)));
         self.run(50);
     }
 
     fn perform(&mut self, id: i64) {
         let now = self.now();
-        self.servers.get_mut(&id).unwrap().settle(now);
+        self.servers.get_mut(&id).unwrap().end_turn(now);
         while let Some(action) = self.servers.get_mut(&id).unwrap().poll_action() {
             match action {
                 Action::Log(command) => self.perform_log(id, command),
@@ -268,10 +268,10 @@ impl World {
                 }
                 Action::Configure { .. } => self.events.push_back((id, Event::Configured)),
                 Action::ToShard(_, message) => {
-                    if let ToShard::Standing(standing, _) = &message {
-                        self.stood.insert(id, *standing);
+                    if let ToShard::ServingState(serving_state, _) = &message {
+                        self.announced.insert(id, *serving_state);
                     }
-                    self.told.entry(id).or_default().push(message);
+                    self.to_shards.entry(id).or_default().push(message);
                 }
                 Action::Notify { to, bytes } => {
                     self.events.push_back((to.0, Event::Notification { from: ServerId(id), bytes: bytes.to_vec() }));
@@ -312,7 +312,7 @@ impl World {
                     let (learner, (dial, ..)) = self.links.iter().find(|(_, (.., other))| *other == link).unwrap();
                     self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
                 }
-                Action::TellWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
+                Action::ReportWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
                 Action::LogToLink { .. } => panic!("the history in memory is long enough here"),
             }
         }
@@ -321,9 +321,9 @@ impl World {
     fn perform_log(&mut self, id: i64, command: Command) {
         match command {
             Command::Append(batch) => {
-                let (given, room) = self.logs.get_mut(&id).unwrap();
+                let (given, space) = self.logs.get_mut(&id).unwrap();
                 *given += batch.cost();
-                if *given <= *room {
+                if *given <= *space {
                     self.events.push_back((id, Event::durable(batch.last())));
                 }
             }
@@ -337,12 +337,12 @@ impl World {
             Command::Keep(_) => {}
             Command::Install { source, .. } => {
                 let done = Event::Log(Report::Installed { zxid: source.info().zxid });
-                if let Some(held) = &mut self.installing {
-                    held.push(done);
+                if let Some(backlog) = &mut self.installing {
+                    backlog.push(done);
                     return;
                 }
                 self.events.push_back((id, done));
-                self.events.push_back((id, Event::room(u64::MAX / 2, false)));
+                self.events.push_back((id, Event::space(u64::MAX / 2, false)));
             }
             Command::Truncate { to } if self.logs_begin_late => {
                 let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
@@ -383,13 +383,13 @@ impl World {
         self.events.push_back((*learner, Event::LeaderBytes(*dial, tail.to_vec())));
     }
 
-    fn standings(&self) -> Vec<Standing> {
-        self.servers.values().map(Replica::standing).collect()
+    fn serving_states(&self) -> Vec<ServingState> {
+        self.servers.values().map(Replica::serving_state).collect()
     }
 
     /// Sends a client request to this server, and returns all responses.
     fn ask(&mut self, id: i64, item: ShardItem, bodies: Vec<u8>) -> Vec<(ReplyKind, Vec<u8>)> {
-        self.told.clear();
+        self.to_shards.clear();
         let now = self.now();
         self.servers.get_mut(&id).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
         self.perform(id);
@@ -400,10 +400,12 @@ impl World {
     /// Takes the responses that the shard of server `id` has received since the last call.
     fn answers(&mut self, id: i64) -> Vec<(ReplyKind, Vec<u8>)> {
         let mut replies = Vec::new();
-        for message in self.told.remove(&id).unwrap_or_default() {
+        for message in self.to_shards.remove(&id).unwrap_or_default() {
             if let ToShard::Published(published) = message {
-                for segment in &published.segments {
-                    replies.extend(segment.replies[0].iter().map(|reply| (reply.kind.clone(), segment.frames.clone())));
+                for sub_batch in &published.sub_batches {
+                    replies.extend(
+                        sub_batch.replies[0].iter().map(|reply| (reply.kind.clone(), sub_batch.frames.clone())),
+                    );
                 }
             }
         }
@@ -424,7 +426,7 @@ impl World {
 
     /// Cuts the leader, server 3, off from its followers, and gives it a request (`item`, with its bytes in `bodies`).
     /// Server 3 then goes down, and the other two servers elect server 2.
-    fn leave_behind(&mut self, bodies: Vec<u8>, item: ShardItem) {
+    fn log_without_commit(&mut self, bodies: Vec<u8>, item: ShardItem) {
         self.up = BTreeSet::from([3]);
         let now = self.now();
         self.servers.get_mut(&3).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
@@ -435,19 +437,19 @@ impl World {
             self.events.push_back((id, Event::LeaderLost(dial)));
         }
         self.run(5_000);
-        assert_eq!(self.standings()[1], Standing::Leading);
+        assert_eq!(self.serving_states()[1], ServingState::Leading);
     }
 
     /// Makes every log truncation fail from now on. Then stops all servers except server 2, which loses its quorum and
     /// steps down. Finally brings back server 3, which follows the re-elected server 2.
-    fn leave_two(&mut self) {
+    fn rejoin_without_truncation(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
         self.run(30_000);
-        assert_ne!(self.standings()[1], Standing::Leading, "the server has lost its followers");
+        assert_ne!(self.serving_states()[1], ServingState::Leading, "the server has lost its followers");
         self.up = BTreeSet::from([2, 3]);
         self.run(5_000);
-        assert_eq!(self.standings()[1..], [Standing::Leading, Standing::Following]);
+        assert_eq!(self.serving_states()[1..], [ServingState::Leading, ServingState::Following]);
     }
 
     fn create(&mut self, id: i64, session: SessionId, xid: i32, path: &str) {
@@ -466,34 +468,34 @@ impl World {
 fn three_servers_elect_a_leader_and_replicate_writes_sent_to_any_server() {
     let mut world = World::new();
     world.run(2_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
     for id in 1..=3 {
         let session = world.open_session(id);
         world.create(id, session, 1, &format!("/of-{id}"));
     }
     world.run(1_000);
     let count = |id: i64, stage| {
-        world.servers[&id].report(Question::Stats).stages.get(stage).map_or(0, |values| values.tally().count)
+        world.servers[&id].report(QueryKind::Stats).stages.get(stage).map_or(0, |values| values.tally().count)
     };
     let queued: Vec<_> = (1..=3).map(|id| count(id, Stage::Queue)).collect();
     assert_eq!(queued, [2; 3], "each server's client created a session and a znode");
     let quorum: Vec<_> = (1..=3).map(|id| count(id, Stage::Quorum)).collect();
     assert_eq!(quorum, [2, 2, 6], "followers measure their own clients' writes, the leader all writes");
     let reached = |id: i64, milestone| {
-        world.servers[&id].report(Question::Stats).milestones.get(milestone).map_or(0, |values| values.tally().count)
+        world.servers[&id].report(QueryKind::Stats).milestones.get(milestone).map_or(0, |values| values.tally().count)
     };
     for id in 1..=3 {
-        let told = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
+        let to_shards = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
         // Each number counts the transactions that reached one milestone. The milestones are, in order: proposal
         // received, written to the log, acknowledged by a quorum, commit received, and applied. Server 3 is the leader.
-        assert_eq!(told, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");
+        assert_eq!(to_shards, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");
     }
     let digests: Vec<_> = world.servers.values().map(|replica| replica.published_version().digest()).collect();
     let zxids: Vec<_> = world.servers.values().map(|replica| replica.published_version().zxid()).collect();
     assert_eq!(zxids, [Zxid::new(Epoch(1), 6); 3]);
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:x?}");
     for replica in world.servers.values() {
-        assert_eq!(replica.core().pipeline().sessions().len(), 3, "every server has all sessions");
+        assert_eq!(replica.common().pipeline().sessions().len(), 3, "every server has all sessions");
         for id in 1..=3 {
             assert!(replica.published_version().znode(&format!("/of-{id}")).is_some());
         }
@@ -505,32 +507,37 @@ fn zookeeper_3526_a_server_is_read_only_without_a_leader_and_accepts_writes_with
     let mut world = World::new();
     world.up = BTreeSet::from([1]);
     world.run(1_500);
-    assert_eq!(world.standings()[0], Standing::Looking, "the server looks for a leader first");
+    assert_eq!(world.serving_states()[0], ServingState::Looking, "the server looks for a leader first");
     world.run(1_500);
-    assert_eq!(world.standings()[0], Standing::ReadOnly);
+    assert_eq!(world.serving_states()[0], ServingState::ReadOnly);
     let session = world.open_session(1);
     let mut body = Vec::new();
     let create = CreateRequest { path: "/a".into(), data: None, acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
     create.encode(OpCode::CREATE, &mut body);
-    let write = Write::alone(CONNECTION, session, 1, OpCode::CREATE, &body);
+    let write = Write::single(CONNECTION, session, 1, OpCode::CREATE, &body);
     let replies = world.ask(1, ShardItem::Write(write), body);
     let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
     assert_eq!(frames[frame.clone()][16..20], (-119_i32).to_be_bytes(), "NOTREADONLY");
     // ZOOKEEPER-3526: read-only mode must leave no records that could reach a learner or affect a vote.
     let server = &world.servers[&1];
-    assert_eq!((member(server).history().last_record(), server.core().log_end()), (Zxid::ZERO, Zxid::ZERO));
+    assert_eq!((member(server).history().last_record(), server.common().log_end()), (Zxid::ZERO, Zxid::ZERO));
 
     world.up = BTreeSet::from([1, 2, 3]);
-    world.told.clear();
+    world.to_shards.clear();
     world.run(70_000);
-    assert_eq!(world.standings().iter().filter(|standing| **standing == Standing::Leading).count(), 1);
-    let told = &world.told[&1];
-    let stood: Vec<_> = told
+    assert_eq!(
+        world.serving_states().iter().filter(|serving_state| **serving_state == ServingState::Leading).count(),
+        1
+    );
+    let to_shards = &world.to_shards[&1];
+    let announced: Vec<_> = to_shards
         .iter()
-        .filter_map(|message| if let ToShard::Standing(standing, _) = message { Some(*standing) } else { None })
+        .filter_map(
+            |message| if let ToShard::ServingState(serving_state, _) = message { Some(*serving_state) } else { None },
+        )
         .collect();
-    assert_eq!(stood[0], Standing::Looking, "read-only clients are disconnected first: {stood:?}");
-    assert!(matches!(stood.last(), Some(Standing::Leading | Standing::Following)), "{stood:?}");
+    assert_eq!(announced[0], ServingState::Looking, "read-only clients are disconnected first: {announced:?}");
+    assert!(matches!(announced.last(), Some(ServingState::Leading | ServingState::Following)), "{announced:?}");
     let session = world.open_session(1);
     world.create(1, session, 1, "/a");
 }
@@ -570,17 +577,17 @@ fn a_snapshot_abandoned_on_step_down_does_not_block_the_next_snapshot() {
         let now = world.now();
         let replica = world.servers.get_mut(&3).unwrap();
         replica.handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
-        replica.settle(now);
-        if replica.core().snapshots().is_running() {
+        replica.end_turn(now);
+        if replica.common().snapshots().is_running() {
             break;
         }
     }
-    assert!(world.servers[&3].core().snapshots().is_running(), "a snapshot has started");
+    assert!(world.servers[&3].common().snapshots().is_running(), "a snapshot has started");
     world.run(20_000);
-    assert_eq!(world.servers[&3].standing(), Standing::ReadOnly);
-    assert!(!world.servers[&3].core().snapshots().is_running(), "the abandoned snapshot must not block the next one");
+    assert_eq!(world.servers[&3].serving_state(), ServingState::ReadOnly);
+    assert!(!world.servers[&3].common().snapshots().is_running(), "the abandoned snapshot must not block the next one");
     assert!(
-        world.servers[&3].core().snapshots().is_due(),
+        world.servers[&3].common().snapshots().is_due(),
         "the next snapshot is due at once, not after another full interval"
     );
 }
@@ -602,9 +609,9 @@ fn a_snapshot_waits_until_its_records_are_durable_in_the_local_log() {
             world.create(3, session, number, &format!("/{number}"));
         }
         let server = &world.servers[&id];
-        assert!(server.core().snapshots().is_waiting(), "server {id} has a pending snapshot");
+        assert!(server.common().snapshots().is_waiting(), "server {id} has a pending snapshot");
         assert_eq!(world.snapshots.get(&id), None, "server {id}");
-        let last = server.core().log_end();
+        let last = server.common().log_end();
         world.logs.get_mut(&id).unwrap().1 = u64::MAX / 2;
         world.events.push_back((id, Event::durable(last)));
         world.run(200);
@@ -623,7 +630,7 @@ fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     let sync = |xid| {
         let mut body = 1_i32.to_be_bytes().to_vec();
         body.extend_from_slice(b"/");
-        let write = Write::alone(CONNECTION, session, xid, OpCode::SYNC, &body);
+        let write = Write::single(CONNECTION, session, xid, OpCode::SYNC, &body);
         (ShardItem::Write(write), body)
     };
     let (item, body) = sync(1);
@@ -631,7 +638,7 @@ fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     world.paused = BTreeSet::from([1, 2]);
     let (item, body) = sync(2);
     assert_eq!(world.ask(3, item, body), [], "no quorum has confirmed the leader since the sync");
-    let pending = |world: &World| world.servers[&3].report(Question::Stats).ensemble.unwrap().pending_syncs;
+    let pending = |world: &World| world.servers[&3].report(QueryKind::Stats).ensemble.unwrap().pending_syncs;
     assert_eq!(pending(&world), 1, "the metric `pending_syncs` counts the sync");
     world.paused = BTreeSet::from([1]);
     world.run(200);
@@ -647,11 +654,14 @@ fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhausti
         world.run(2_000);
         let sessions: Vec<_> = (0..4).map(|_| world.open_session_for(3, 4_000)).collect();
         world.run(20_000);
-        assert_eq!(world.standings().iter().filter(|standing| **standing == Standing::Leading).count(), 1);
+        assert_eq!(
+            world.serving_states().iter().filter(|serving_state| **serving_state == ServingState::Leading).count(),
+            1
+        );
         for replica in world.servers.values() {
             assert!(replica.published_version().zxid() >= Zxid::new(Epoch(2), 1), "a new epoch has begun");
             let live =
-                sessions.iter().filter(|session| replica.core().pipeline().sessions().is_live(**session)).count();
+                sessions.iter().filter(|session| replica.common().pipeline().sessions().is_live(**session)).count();
             assert_eq!(live, 0, "with {left} zxids left, the other sessions expire in the next epoch");
         }
     }
@@ -663,25 +673,25 @@ fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhausti
 fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
-    assert_eq!(world.standings(), [Standing::Observing, Standing::Following, Standing::Leading]);
-    world.room(1, 0, true);
+    assert_eq!(world.serving_states(), [ServingState::Observing, ServingState::Following, ServingState::Leading]);
+    world.space(1, 0, true);
     let session = world.open_session(3);
     let data = vec![1; 900 << 10];
-    let mut held_max = 0;
+    let mut bytes_max = 0;
     for number in 1..=170 {
         let (body, item) = creation(session, number, &format!("/{number}"), &data);
         world.ask(3, item, body);
-        held_max = held_max.max(held(&world.servers[&1]).1);
+        bytes_max = bytes_max.max(backlog(&world.servers[&1]).1);
     }
-    assert!((100 << 20..=140 << 20).contains(&held_max), "the backlog reached {held_max} bytes");
-    assert_eq!(world.servers[&1].standing(), Standing::Looking, "no vote before the log is durable");
+    assert!((100 << 20..=140 << 20).contains(&bytes_max), "the backlog reached {bytes_max} bytes");
+    assert_eq!(world.servers[&1].serving_state(), ServingState::Looking, "no vote before the log is durable");
     let (given, _) = world.logs[&1];
-    assert!(given >= held_max, "all applied records are passed to the log");
-    world.room(1, u64::MAX / 2, false);
-    let last = world.servers[&1].core().log_end();
+    assert!(given >= bytes_max, "all applied records are passed to the log");
+    world.space(1, u64::MAX / 2, false);
+    let last = world.servers[&1].common().log_end();
     world.events.push_back((1, Event::durable(last)));
     world.run(5_000);
-    assert_eq!(world.servers[&1].standing(), Standing::Observing);
+    assert_eq!(world.servers[&1].serving_state(), ServingState::Observing);
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
 }
 
@@ -691,16 +701,16 @@ fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large()
 fn records_waiting_for_log_space_are_merged_into_few_batches() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
-    world.room(1, 0, true);
+    world.space(1, 0, true);
     let session = world.open_session(3);
     for number in 1..=100 {
         world.create(3, session, number, &format!("/{number}"));
     }
-    let held = held(&world.servers[&1]).0;
-    assert!(held <= 2, "{held} batches wait");
-    world.room(1, u64::MAX / 2, false);
+    let backlog = backlog(&world.servers[&1]).0;
+    assert!(backlog <= 2, "{backlog} batches wait");
+    world.space(1, u64::MAX / 2, false);
     world.run(1_000);
-    assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
+    assert_eq!(world.servers[&1].common().log_durable(), world.servers[&3].published_version().zxid());
 }
 
 /// Regression test: a learner must split a burst of records into batches that fit into the log. After a slow disk
@@ -725,16 +735,16 @@ fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
         _ => true,
     });
     assert!(sent.len() > 20 * (900 << 10));
-    let (before, room) = (world.logs[&1].0, 10 << 20);
-    world.room(1, before + room, false);
+    let (before, space) = (world.logs[&1].0, 10 << 20);
+    world.space(1, before + space, false);
     world.events.push_back((1, Event::LeaderBytes(world.links[&1].0, sent)));
     world.paused.clear();
     world.run(50);
     let given = world.logs[&1].0 - before;
-    assert!((room / 2..=room).contains(&given), "the log has room for {room} bytes and was given {given}");
-    world.room(1, u64::MAX / 2, false);
+    assert!((space / 2..=space).contains(&given), "the log has space for {space} bytes and was given {given}");
+    world.space(1, u64::MAX / 2, false);
     world.run(1_000);
-    assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
+    assert_eq!(world.servers[&1].common().log_durable(), world.servers[&3].published_version().zxid());
 }
 
 /// A member must accept the backlog of writes that builds up while it installs a snapshot. It gets the whole backlog at
@@ -762,21 +772,21 @@ fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     world.has_apache_leader = true;
     world.up.insert(1);
     world.run(5_000);
-    assert!(world.installing.as_ref().is_some_and(|held| !held.is_empty()), "the snapshot has arrived");
+    assert!(world.installing.as_ref().is_some_and(|backlog| !backlog.is_empty()), "the snapshot has arrived");
     write(&mut world, 2..=100);
     assert_eq!(world.servers[&1].read_pause(), STEP_READ_PAUSE);
     write(&mut world, 101..=181);
     assert_eq!(world.servers[&1].read_pause(), LONG_READ_PAUSE, "the backlog must grow slowly");
     let installed = world.installing.take().expect("a snapshot is being installed");
-    let (given, room) = (world.logs[&1].0, 120 << 20);
+    let (given, space) = (world.logs[&1].0, 120 << 20);
     world.events.extend(installed.into_iter().map(|event| (1, event)));
-    world.room(1, given + room, false);
-    let held = held(&world.servers[&1]).1;
-    assert!(held > HELD_SLOW_BYTES, "{held} bytes wait for log space");
+    world.space(1, given + space, false);
+    let backlog = backlog(&world.servers[&1]).1;
+    assert!(backlog > BACKLOG_SLOW_BYTES, "{backlog} bytes wait for log space");
     assert_eq!(world.servers[&1].read_pause(), SLOW_READ_PAUSE);
-    world.room(1, u64::MAX / 2, false);
+    world.space(1, u64::MAX / 2, false);
     world.run(1_000);
-    assert_eq!(world.servers[&1].standing(), Standing::Observing);
+    assert_eq!(world.servers[&1].serving_state(), ServingState::Observing);
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
     assert_eq!(world.servers[&1].read_pause(), Duration::ZERO);
 }
@@ -789,23 +799,23 @@ fn a_leader_pause_does_not_expire_sessions_that_are_active_on_a_follower() {
         let mut world = World::new();
         world.run(2_000);
         let session = world.open_session_for(1, 4_000);
-        let hear = |world: &mut World, ms: u64| {
+        let heartbeat = |world: &mut World, ms: u64| {
             for _ in 0..ms / 500 {
                 let at = world.now().instant;
-                let items = vec![ShardItem::Heard { connection: CONNECTION, session, at }];
+                let items = vec![ShardItem::Heartbeat { connection: CONNECTION, session, at }];
                 world.events.push_back((1, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
                 world.run(500);
             }
         };
-        hear(&mut world, 10_000);
+        heartbeat(&mut world, 10_000);
         world.paused.insert(3);
-        hear(&mut world, pause);
+        heartbeat(&mut world, pause);
         world.paused.clear();
-        hear(&mut world, 10_000);
-        assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
-        assert!(world.servers[&3].core().pipeline().sessions().is_live(session), "after {pause} ms");
+        heartbeat(&mut world, 10_000);
+        assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
+        assert!(world.servers[&3].common().pipeline().sessions().is_live(session), "after {pause} ms");
         world.run(10_000);
-        assert!(!world.servers[&3].core().pipeline().sessions().is_live(session), "a silent session expires");
+        assert!(!world.servers[&3].common().pipeline().sessions().is_live(session), "a silent session expires");
     }
 }
 
@@ -816,7 +826,7 @@ fn forwarded_requests_waiting_for_log_space_are_bounded() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(1);
-    world.room(3, 0, true);
+    world.space(3, 0, true);
     let (_, _, link) = world.links[&1];
     let body = Bytes::from(vec![0; 900 << 10]);
     let mut packet = Vec::new();
@@ -864,7 +874,7 @@ fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_ba
     };
     let now = world.now();
     for is_late in [true, false] {
-        world.room(3, 0, true);
+        world.space(3, 0, true);
         let leader = world.servers.get_mut(&3).unwrap();
         if is_late {
             leader.handle(now, Event::LinkBytes(second, revalidate()));
@@ -872,11 +882,11 @@ fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_ba
         leader.handle(now, Event::LinkBytes(first, late.clone()));
         assert_eq!(stalled(leader), 1, "the request waits for log space");
         leader.handle(now, Event::LinkBytes(first, revalidate()));
-        world.room(3, u64::MAX, false);
+        world.space(3, u64::MAX, false);
         world.run(500);
         let leader = &world.servers[&3];
         assert_eq!(stalled(leader), 0);
-        let is_done = leader.core().pipeline().view().znode("/late").is_some();
+        let is_done = leader.common().pipeline().view().znode("/late").is_some();
         assert_eq!(is_done, !is_late, "only a request that arrived before the move is executed");
     }
 }
@@ -890,17 +900,17 @@ fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows
     let session = world.open_session(3);
     world.create(3, session, 1, "/kept");
     let (bodies, item) = creation(session, 2, "/lost", b"data");
-    world.leave_behind(bodies, item);
-    assert!(world.servers[&3].core().pipeline().view().znode("/lost").is_some(), "applied by the leader");
+    world.log_without_commit(bodies, item);
+    assert!(world.servers[&3].common().pipeline().view().znode("/lost").is_some(), "applied by the leader");
     assert!(world.servers[&3].published_version().znode("/lost").is_none(), "not visible to clients");
     let session = world.open_session(2);
     world.create(2, session, 1, "/new");
     world.up = BTreeSet::from([1, 2, 3]);
     world.run(70_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Leading, Standing::Following]);
-    let tree = world.servers[&3].core().pipeline().view();
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Leading, ServingState::Following]);
+    let tree = world.servers[&3].common().pipeline().view();
     assert!(tree.znode("/lost").is_none() && tree.znode("/kept").is_some() && tree.znode("/new").is_some());
-    assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
+    assert_eq!(tree.digest(), world.servers[&2].common().pipeline().view().digest());
 }
 
 /// A server needs a snapshot if the leader orders a truncation to a point before the start of its log. To get one, the
@@ -916,11 +926,11 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     let session = world.open_session(3);
     world.create(3, session, 1, "/kept");
     let (bodies, item) = creation(session, 2, "/lost", b"data");
-    world.leave_behind(bodies, item);
-    world.leave_two();
-    let tree = world.servers[&3].core().pipeline().view();
+    world.log_without_commit(bodies, item);
+    world.rejoin_without_truncation();
+    let tree = world.servers[&3].common().pipeline().view();
     assert!(tree.znode("/lost").is_none() && tree.znode("/kept").is_some());
-    assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
+    assert_eq!(tree.digest(), world.servers[&2].common().pipeline().view().digest());
 }
 
 /// A learner whose log cannot be truncated must get a snapshot, even if the leader has no data. To request the
@@ -930,10 +940,10 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
 fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();
     world.run(2_000);
-    assert_eq!(world.standings()[2], Standing::Leading);
+    assert_eq!(world.serving_states()[2], ServingState::Leading);
     // The leader logs the ensemble's very first transaction, but no other server receives it.
-    world.leave_behind(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
-    world.leave_two();
+    world.log_without_commit(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
+    world.rejoin_without_truncation();
 }
 
 /// ZOOKEEPER-4541, ZOOKEEPER-4712, ZOOKEEPER-4502: a server that stops leading or following may have applied records
@@ -950,7 +960,7 @@ fn zookeeper_4541_4712_4502_a_server_does_not_vote_until_applied_records_are_dur
     world.create(3, session, 2, "/b");
     world.run(500);
     let server = &world.servers[&1];
-    assert!(server.core().pipeline().view().znode("/b").is_some(), "the other servers committed the write");
+    assert!(server.common().pipeline().view().znode("/b").is_some(), "the other servers committed the write");
     world.up = BTreeSet::from([1, 2]);
     for id in [1, 2] {
         let dial = world.links.remove(&id).unwrap().0;
@@ -959,13 +969,13 @@ fn zookeeper_4541_4712_4502_a_server_does_not_vote_until_applied_records_are_dur
     world.run(30_000);
     let server = &world.servers[&1];
     assert!(matches!(member(server).role(), Role::Settling), "the server sits out the election");
-    assert!(server.core().log_durable() < server.core().log_end());
-    assert_ne!(world.standings()[1], Standing::Leading, "no quorum without server 1's vote");
-    let last = server.core().log_end();
+    assert!(server.common().log_durable() < server.common().log_end());
+    assert_ne!(world.serving_states()[1], ServingState::Leading, "no quorum without server 1's vote");
+    let last = server.common().log_end();
     world.logs.get_mut(&1).unwrap().1 = u64::MAX / 2;
     world.events.push_back((1, Event::durable(last)));
     world.run(70_000);
-    assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states()[..2], [ServingState::Following, ServingState::Leading]);
 }
 
 /// Any peer on the quorum port can announce a packet of the maximum length. The leader must allocate memory only for
@@ -995,11 +1005,11 @@ fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
 
 mod admission;
 mod doubt;
-mod ending;
+mod foreign_history;
 mod full_disk;
 mod keys;
 mod reconfig;
-mod refusing;
+mod session_close;
 mod sessions;
 
 #[test]
@@ -1011,11 +1021,11 @@ fn a_learner_backs_off_when_the_leader_keeps_closing_its_connection() {
     world.events.extend([(1, Event::LeaderLost(dial)), (leader, Event::LinkClosed(link))]);
     world.refused.insert(1, 0);
     world.run(30_000);
-    assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Looking, ServingState::Following, ServingState::Leading]);
     let often = world.refused[&1];
     // Expect about one attempt per second, more at first. Without backoff there would be 600, one per test step.
     assert!((25..=60).contains(&often), "{often} connection attempts");
     world.refused.clear();
     world.run(2_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
 }

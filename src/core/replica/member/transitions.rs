@@ -8,7 +8,7 @@ use super::looking::Looking;
 use super::role::Role;
 use crate::election::Outcome;
 use crate::ids::{Epoch, Zxid};
-use crate::replica::message::Standing;
+use crate::replica::message::ServingState;
 use crate::wire::election::ServerState;
 use crate::zab;
 
@@ -18,12 +18,12 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
     if !matches!(role, Role::Settling) {
         return false;
     }
-    let is_settled = cx.disk.is_idle() && cx.core.log_durable() >= cx.core.log_end();
-    if !is_settled || cx.full_disk.abstains_until().is_some() || cx.refusal.waits_until().is_some() {
+    let is_settled = cx.disk.is_idle() && cx.common.log_durable() >= cx.common.log_end();
+    if !is_settled || cx.full_disk.abstains_until().is_some() || cx.rejoin_backoff.waits_until().is_some() {
         return false;
     }
     // Like the log, the ensemble configurations must be durable before the election starts.
-    cx.configurations.retry_failed_save(cx.core);
+    cx.configurations.retry_failed_save(cx.common);
     if cx.configurations.is_saving() {
         return false;
     }
@@ -32,18 +32,18 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
 }
 
 /// Starts leading or following after an election.
-pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome) {
+pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome) {
     let Role::Looking(looking) = role else { panic!("an election ended although this server was not looking") };
-    looking.end_read_only(cx.core);
+    looking.end_read_only(cx.common);
     let took_ms = u64::try_from(cx.now().since(looking.since()).as_millis()).unwrap_or(u64::MAX);
     cx.stats.record_election_ms(took_ms);
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
-    cx.handover.note_outcome(outcome, cx.options.my_id());
+    cx.carryover.note_outcome(outcome, cx.options.my_id());
     // A member that has refused to follow a leader must not help any leader to establish a new epoch. Such a member
     // therefore always requests a snapshot, which excludes it from the quorum for a new epoch.
-    let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
-    let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
+    let want_snapshot = cx.carryover.take_snapshot_request() || cx.rejoin_backoff.has_refused();
+    let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.common.log_end());
     role.enter(if outcome.role == ServerState::Leading {
         tracing::info!(target: "ensemble", took_ms, %zxid, "elected as leader");
         Role::Leading(Box::new(Leading::start(cx, options)))
@@ -57,20 +57,20 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
 fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab::Options {
     let mut options = zab::Options::new(cx.options.my_id(), *cx.options.zab(), cx.configurations.active().clone());
     options.last_seen = cx.configurations.last_seen().cloned();
-    options.epoch_patience_ms = cx.backoff.epoch_patience_ms(cx.options);
+    options.epoch_timeout_ms = cx.backoff.epoch_timeout_ms(cx.options);
     options.reconfig_enabled = cx.is_reconfig_enabled();
     let epochs = cx.disk.epochs();
     options.history = epochs.history;
     // A restored member has currentEpoch 0 until it joins a leader. But a member can also return to currentEpoch 0 by
     // losing records. That second case is recognizable: the member is in doubt although it has data.
-    let has_lost_records = epochs.in_doubt && cx.core.log_end() > Zxid::ZERO;
+    let has_lost_records = epochs.in_doubt && cx.common.log_end() > Zxid::ZERO;
     options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !has_lost_records;
     options.want_snapshot = want_snapshot;
-    options.key = cx.core.pipeline().key_use();
-    options.record_bytes_max = cx.core.pipeline().record_len_max();
+    options.key = cx.common.pipeline().key_use();
+    options.record_bytes_max = cx.common.pipeline().record_len_max();
     options.reported_epoch = outcome.reported_epoch;
     // Whether this member counts towards the quorum that establishes the leader's epoch.
-    options.is_counted = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id());
+    options.counts_in_quorum = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id());
     options
 }
 
@@ -78,10 +78,10 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
 /// commit them.
 pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDown) {
     let (why, rejected) = decision.into_parts();
-    let had_clients = role.standing() != Standing::Looking;
-    let next = match cx.handover.designated() {
+    let had_clients = role.serving_state() != ServingState::Looking;
+    let next = match cx.carryover.designated() {
         Some(leader) => format!("server {} is the leader without an election", leader.0),
-        None if cx.refusal.waits_until().is_some() => "waiting for the operator".to_owned(),
+        None if cx.rejoin_backoff.waits_until().is_some() => "waiting for the operator".to_owned(),
         None => "starting election".to_owned(),
     };
     match role.enter(Role::Settling) {
@@ -89,18 +89,18 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
         Role::Following(following) => following.stop(cx, &why, &next),
         Role::Settling | Role::Looking(_) => panic!("cannot step down during an election"),
     }
-    cx.core.end_role();
+    cx.common.end_role();
     if had_clients {
-        cx.core.announce(Standing::Looking);
+        cx.common.announce(ServingState::Looking);
     }
     // A voter with a full disk sits out the next election. If the next leader is already designated, there is no
     // election to sit out.
     let would_vote =
-        cx.configurations.active().is_participant(cx.options.my_id()) && cx.handover.designated().is_none();
+        cx.configurations.active().is_participant(cx.options.my_id()) && cx.carryover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
         cx.election.abstain();
     }
     if let Some(connection) = rejected {
-        cx.core.turn_away(connection);
+        cx.common.disconnect(connection);
     }
 }

@@ -1,4 +1,4 @@
-//! The queue of sessions being closed. [`super::ending`] works through it.
+//! The queue of sessions being closed. [`super::session_close`] works through it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,7 @@ use crate::wire::header::Xid;
 
 /// The sender of a pending `closeSession`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Asker {
+pub(crate) enum CloseRequester {
     /// A client of this server.
     Client(ConnectionId, Xid),
     /// A learner that forwarded the request for one of its clients. The value is the request's cxid, which the
@@ -21,35 +21,36 @@ pub(crate) enum Asker {
 /// The queue of sessions that are being closed. Closing a session can take several transactions. A session waits in
 /// this queue until the primary creates the next of those transactions.
 #[derive(Default)]
-pub(crate) struct Endings {
-    line: VecDeque<SessionId>,
+pub(crate) struct CloseQueue {
+    queue: VecDeque<SessionId>,
     /// Pending close requests per session, in arrival order.
-    askers: BTreeMap<SessionId, VecDeque<Asker>>,
+    requesters: BTreeMap<SessionId, VecDeque<CloseRequester>>,
     /// The zxid of the newest transaction that was created to close a session.
     last: Zxid,
     /// The number of ephemerals deleted by close requests that bypassed this queue. Only transactions after the zxid
-    /// `spent_after` count. The method `spend` uses this number to decide whether another request may bypass the queue.
-    spent: usize,
-    spent_after: Zxid,
+    /// `bypassed_after` count. The method `try_bypass` uses this number to decide whether another request may bypass
+    /// the queue.
+    bypassed: usize,
+    bypassed_after: Zxid,
     /// The cutoff time for session expiry. The server closes the sessions that had timed out by this time, one after
     /// another. Such a session survives if its client becomes active again before the server closes it.
-    due: Instant,
+    expiry_cutoff: Instant,
     /// Whether the last attempt to close a session failed for lack of log space. The next attempt follows when there is
     /// more space, or at the next tick.
-    waits_for_room: bool,
+    waits_for_space: bool,
 }
 
-impl Endings {
+impl CloseQueue {
     /// The local client that waits for this session to close.
     pub(super) fn client(&self, session: SessionId) -> Option<ConnectionId> {
-        self.askers.get(&session)?.iter().find_map(|asker| match asker {
-            Asker::Client(connection, _) => Some(*connection),
-            Asker::Learner(_) => None,
+        self.requesters.get(&session)?.iter().find_map(|requester| match requester {
+            CloseRequester::Client(connection, _) => Some(*connection),
+            CloseRequester::Learner(_) => None,
         })
     }
 
     /// Whether this connection waits for the response to its `closeSession`.
-    pub(crate) fn owes(&self, session: SessionId, connection: ConnectionId) -> bool {
+    pub(crate) fn is_waiting(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.client(session) == Some(connection)
     }
 
@@ -58,25 +59,25 @@ impl Endings {
     /// A clean shutdown waits until partly closed sessions are fully closed, because the operator may roll back to
     /// Apache next. Apache's server would keep those sessions alive instead of closing them.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
-        self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
+        self.requesters.is_empty() && !self.queue.iter().any(|session| sessions.is_partly_closed(*session))
     }
 
     /// Returns whether a session may bypass the queue and close at once. `ephemerals` is the number of its ephemeral
     /// znodes.
     ///
     /// Sessions that bypass the queue in quick succession form a group, and share a limit of `budget` ephemerals.
-    /// `self.spent` is how much of it the group has used. A new group starts once clients can see that the group's
+    /// `self.bypassed` is how much of it the group has used. A new group starts once clients can see that the group's
     /// first session has closed.
     ///
     /// The first session of a group may always bypass the queue, and so may a session without ephemerals. Any other
     /// session may do so only if its ephemerals fit into the rest of the budget.
     ///
     /// `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
-    pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
-        if self.spent == 0 || published > self.spent_after {
-            (self.spent, self.spent_after) = (ephemerals, last);
-        } else if ephemerals == 0 || self.spent + ephemerals <= budget {
-            self.spent += ephemerals;
+    pub(super) fn try_bypass(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
+        if self.bypassed == 0 || published > self.bypassed_after {
+            (self.bypassed, self.bypassed_after) = (ephemerals, last);
+        } else if ephemerals == 0 || self.bypassed + ephemerals <= budget {
+            self.bypassed += ephemerals;
         } else {
             return false;
         }
@@ -84,52 +85,52 @@ impl Endings {
     }
 
     /// Queues a close request.
-    pub(super) fn ask(&mut self, session: SessionId, asker: Asker) {
-        if !self.line.contains(&session) {
-            self.line.push_back(session);
+    pub(super) fn push_request(&mut self, session: SessionId, requester: CloseRequester) {
+        if !self.queue.contains(&session) {
+            self.queue.push_back(session);
         }
-        self.askers.entry(session).or_default().push_back(asker);
+        self.requesters.entry(session).or_default().push_back(requester);
     }
 
-    pub(super) fn is_asked(&self, session: SessionId) -> bool {
-        self.askers.contains_key(&session)
+    pub(super) fn is_requested(&self, session: SessionId) -> bool {
+        self.requesters.contains_key(&session)
     }
 
     /// Removes the oldest pending close request of this session.
-    pub(super) fn take_asker(&mut self, session: SessionId) -> Option<Asker> {
-        let askers = self.askers.get_mut(&session)?;
-        let asker = askers.pop_front();
-        if askers.is_empty() {
-            self.askers.remove(&session);
+    pub(super) fn take_requester(&mut self, session: SessionId) -> Option<CloseRequester> {
+        let requesters = self.requesters.get_mut(&session)?;
+        let requester = requesters.pop_front();
+        if requesters.is_empty() {
+            self.requesters.remove(&session);
         }
-        asker
+        requester
     }
 
     pub(super) fn len(&self) -> usize {
-        self.line.len()
+        self.queue.len()
     }
 
     pub(super) fn pop(&mut self) -> Option<SessionId> {
-        self.line.pop_front()
+        self.queue.pop_front()
     }
 
     /// Queues a session that needs another transaction to finish closing.
     pub(super) fn push(&mut self, session: SessionId) {
-        self.line.push_back(session);
+        self.queue.push_back(session);
     }
 
     /// Sets the cutoff for `expire_next`, which will return the sessions that have timed out by `now`.
-    pub(super) const fn set_due(&mut self, now: Instant) {
-        self.due = now;
+    pub(super) const fn set_expiry_cutoff(&mut self, now: Instant) {
+        self.expiry_cutoff = now;
     }
 
     /// Finds the next session that has timed out, marks it as closing, and returns it.
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
-            let session = sessions.expire_next(self.due)?;
+            let session = sessions.expire_next(self.expiry_cutoff)?;
             // `Sessions::expire_next` also returns any session that a former leader left partly closed. Skip that
             // session if a close request has already put it in the queue.
-            if !sessions.is_ending(session) || !self.line.contains(&session) {
+            if !sessions.is_partly_closed(session) || !self.queue.contains(&session) {
                 return Some(session);
             }
         }
@@ -139,7 +140,7 @@ impl Endings {
     /// closing transactions are published, which makes them visible to clients. It must also wait if its last attempt
     /// failed for lack of log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
-        !self.waits_for_room && self.last <= published
+        !self.waits_for_space && self.last <= published
     }
 
     pub(super) const fn note_transaction(&mut self, zxid: Zxid) {
@@ -147,14 +148,14 @@ impl Endings {
     }
 
     /// Records whether the log had space for the last attempt to close a session.
-    pub(super) const fn note_room(&mut self, has_room: bool) {
-        self.waits_for_room = !has_room;
+    pub(super) const fn note_space(&mut self, has_space: bool) {
+        self.waits_for_space = !has_space;
     }
 
     /// Lets the closing of sessions resume if it had stopped for lack of log space. Call this when the log may have
     /// more space.
     pub(crate) const fn retry(&mut self) {
-        self.waits_for_room = false;
+        self.waits_for_space = false;
     }
 }
 
@@ -164,11 +165,12 @@ mod tests {
 
     #[test]
     fn closes_share_a_budget_until_the_first_is_published() {
-        let mut endings = Endings::default();
-        let mut spend = |ephemerals, last, published| endings.spend(ephemerals, 1000, Zxid(last), Zxid(published));
-        assert!(spend(600, 5, 4) && spend(400, 6, 4));
-        assert!(!spend(1, 7, 5));
-        assert!(spend(0, 7, 5), "a session without ephemerals never waits");
-        assert!(spend(1000, 8, 6) && !spend(1, 9, 8));
+        let mut close_queue = CloseQueue::default();
+        let mut try_bypass =
+            |ephemerals, last, published| close_queue.try_bypass(ephemerals, 1000, Zxid(last), Zxid(published));
+        assert!(try_bypass(600, 5, 4) && try_bypass(400, 6, 4));
+        assert!(!try_bypass(1, 7, 5));
+        assert!(try_bypass(0, 7, 5), "a session without ephemerals never waits");
+        assert!(try_bypass(1000, 8, 6) && !try_bypass(1, 9, 8));
     }
 }

@@ -4,16 +4,16 @@
 //! between them.
 
 mod close_queue;
-mod ending;
+mod maintenance;
 mod requests;
-mod upkeep;
+mod session_close;
 
-pub(super) use close_queue::{Asker, Endings};
-pub(super) use ending::{continue_endings, defer_end};
-pub(super) use requests::{can_handle_now, handle_connect, handle_write, has_room_for_write};
-pub(super) use upkeep::{change_key, maintain};
+pub(super) use close_queue::{CloseQueue, CloseRequester};
+pub(super) use maintenance::{change_key, maintain};
+pub(super) use requests::{can_handle_now, handle_connect, handle_write, has_space_for_write};
+pub(super) use session_close::{defer_close, process_close_queue};
 
-use super::core::Core;
+use super::common::Common;
 use super::message::ConnectionId;
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Done, Pipeline, Sink};
@@ -27,17 +27,17 @@ pub(crate) trait Primary {
 
     /// Call this before each transaction. Submits the open batch to the log if the batch is full. Returns whether this
     /// server may create transactions now.
-    fn prepare_to_append(&mut self, core: &mut Core) -> Result<bool, Self::Stop>;
+    fn prepare_to_append(&mut self, common: &mut Common) -> Result<bool, Self::Stop>;
 
     /// The sessions being closed.
-    fn endings(&mut self) -> &mut Endings;
+    fn close_queue(&mut self) -> &mut CloseQueue;
 
     /// Checks whether the server should start or stop using the key from which session passwords are derived. If so,
     /// creates the transaction that makes this change.
-    fn update_key(&mut self, core: &mut Core) -> Result<(), Self::Stop>;
+    fn update_key(&mut self, common: &mut Common) -> Result<(), Self::Stop>;
 
     /// Whether a session may be closed in several transactions.
-    fn can_end_in_steps(&self) -> bool {
+    fn supports_stepwise_close(&self) -> bool {
         true
     }
 
@@ -45,25 +45,25 @@ pub(crate) trait Primary {
     fn on_record(&mut self, _zxid: Zxid, _record: &[u8]) {}
 
     /// Called when a local client's `sync` joins the open batch.
-    fn on_sync(&mut self, _core: &mut Core) {}
+    fn on_sync(&mut self, _core: &mut Common) {}
 
     /// Called when a session is resumed on a local connection, before the response is queued.
-    fn on_resumed(&mut self, _core: &mut Core, _session: SessionId, _at: ConnectionId, _previous: Option<Owner>) {}
+    fn on_resumed(&mut self, _core: &mut Common, _session: SessionId, _at: ConnectionId, _previous: Option<Owner>) {}
 
     /// Called after a session was closed, and after each step of a close that takes several transactions.
-    fn on_ending(&mut self, _core: &mut Core, _session: SessionId) {}
+    fn on_close_step(&mut self, _core: &mut Common, _session: SessionId) {}
 }
 
 /// Lets the pipeline create a transaction, and adds its record to the open batch. The pipeline also writes the encoded
 /// response to that batch. The caller must either address this response to a client or discard it.
 fn transact(
     primary: &mut impl Primary,
-    core: &mut Core,
+    common: &mut Common,
     make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done,
 ) -> Done {
-    let done = core.with_sink(make);
+    let done = common.with_sink(make);
     if done.logged {
-        add_record(primary, core, done.zxid);
+        add_record(primary, common, done.zxid);
     }
     done
 }
@@ -72,22 +72,22 @@ fn transact(
 /// result.
 pub(super) fn transact_unanswered(
     primary: &mut impl Primary,
-    core: &mut Core,
+    common: &mut Common,
     make: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> Done,
 ) -> Done {
-    let frame_start = core.open().frames_len();
-    let done = transact(primary, core, make);
-    core.open_mut().discard_frame(frame_start);
+    let frame_start = common.open().frames_len();
+    let done = transact(primary, common, make);
+    common.open_mut().discard_frame(frame_start);
     done
 }
 
-fn add_record(primary: &mut impl Primary, core: &mut Core, zxid: Zxid) {
-    primary.on_record(zxid, core.open().new_record());
-    core.add_record(zxid);
+fn add_record(primary: &mut impl Primary, common: &mut Common, zxid: Zxid) {
+    primary.on_record(zxid, common.open().new_record());
+    common.add_record(zxid);
 }
 
 /// Whether the log has space for a record that creates a session. Such a record may use the log space that is reserved
 /// for sessions.
-fn has_room_for_session(core: &Core) -> bool {
-    core.has_room_for(core.pipeline().create_len_bound(), 0)
+fn has_space_for_session(common: &Common) -> bool {
+    common.has_space_for(common.pipeline().create_len_bound(), 0)
 }

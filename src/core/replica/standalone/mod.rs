@@ -1,6 +1,6 @@
 //! A server without an ensemble. It commits a batch when its own log has synced it.
 
-mod gather;
+mod commit_delay;
 mod state;
 
 pub(super) use state::Standalone;

@@ -7,8 +7,8 @@ use crate::ids::{ServerId, SessionId, Zxid};
 use crate::latency::{Histogram, Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
 use crate::replica::batch::ReplyKind;
-use crate::replica::core::SESSION_RESERVE_BYTES;
-use crate::replica::message::{Ask, Connect, ConnectionId, Part, Question, ShardBatch, ShardItem, ToShard, Write};
+use crate::replica::common::SESSION_RESERVE_BYTES;
+use crate::replica::message::{Connect, ConnectionId, Part, Query, QueryKind, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Action, Event, Now, Options, Replica};
 use crate::session::{Sessions, first_id};
 use crate::storage::core::Command;
@@ -19,7 +19,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, SetDataRequest};
 
-mod ending;
+mod session_close;
 
 const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1 };
 
@@ -48,36 +48,36 @@ fn at(secs: u64) -> Now {
 
 /// Makes all pending records durable. Returns the messages that the replica sent to the shard.
 fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
-    let mut told = Vec::new();
-    replica.settle(now);
+    let mut to_shards = Vec::new();
+    replica.end_turn(now);
     while let Some(action) = replica.poll_action() {
         match action {
             Action::Log(Command::Append(batch)) => {
                 replica.handle(now, Event::durable(batch.last()));
-                replica.settle(now);
+                replica.end_turn(now);
             }
             Action::Log(Command::Snapshot(_)) => {}
-            Action::ToShard(_, message) => told.push(message),
+            Action::ToShard(_, message) => to_shards.push(message),
             _ => panic!("a standalone server has no peers"),
         }
     }
-    told
+    to_shards
 }
 
 fn items(items: Vec<ShardItem>, bodies: Vec<u8>) -> Event {
     Event::Shard(ShardBatch { bodies, items })
 }
 
-const fn heard(session: SessionId, now: Now) -> ShardItem {
-    ShardItem::Heard { connection: CONNECTION, session, at: now.instant }
+const fn heartbeat(session: SessionId, now: Now) -> ShardItem {
+    ShardItem::Heartbeat { connection: CONNECTION, session, at: now.instant }
 }
 
 fn open_session(replica: &mut Replica) -> SessionId {
     let connect = Connect::new_session(CONNECTION, 30_000);
     replica.handle(at(0), items(vec![ShardItem::Connect(connect)], Vec::new()));
-    let told = run(replica, at(0));
-    let opened = told.iter().find_map(|message| match message {
-        ToShard::Published(published) => match published.segments[0].replies[0][0].kind {
+    let to_shards = run(replica, at(0));
+    let opened = to_shards.iter().find_map(|message| match message {
+        ToShard::Published(published) => match published.sub_batches[0].replies[0][0].kind {
             ReplyKind::Opened { session, .. } => Some(session),
             _ => None,
         },
@@ -89,32 +89,32 @@ fn open_session(replica: &mut Replica) -> SessionId {
 #[test]
 fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
     let mut replica = replica();
-    replica.handle(at(0), Event::room(SESSION_RESERVE_BYTES + (64 << 10), false));
+    replica.handle(at(0), Event::space(SESSION_RESERVE_BYTES + (64 << 10), false));
     let session = open_session(&mut replica);
     let body = vec![0; 1 << 20];
-    let write = Write::alone(CONNECTION, session, 1, OpCode::SET_DATA, &body);
+    let write = Write::single(CONNECTION, session, 1, OpCode::SET_DATA, &body);
     replica.handle(at(1), items(vec![ShardItem::Write(write)], body));
     assert!(run(&mut replica, at(1)).is_empty() && !replica.is_drained(), "the write waits for log space");
     for secs in (5..=100).step_by(5) {
         let now = at(secs);
-        replica.handle(now, items(vec![heard(session, now)], Vec::new()));
+        replica.handle(now, items(vec![heartbeat(session, now)], Vec::new()));
         replica.handle(now, Event::Tick);
         run(&mut replica, now);
-        assert!(replica.core().pipeline().sessions().is_live(session), "expired after {secs} s");
+        assert!(replica.common().pipeline().sessions().is_live(session), "expired after {secs} s");
     }
     for secs in 200..=203 {
         replica.handle(at(secs), Event::Tick);
     }
-    assert!(!replica.core().pipeline().sessions().is_live(session), "a silent session expires");
+    assert!(!replica.common().pipeline().sessions().is_live(session), "a silent session expires");
 }
 
 #[test]
 fn a_client_that_waits_to_resume_keeps_its_session_alive_only_if_it_retries_with_the_right_password() {
     for (is_right, retries) in [(true, true), (false, true), (true, false)] {
         let mut replica = replica();
-        replica.handle(at(0), Event::room(u64::MAX / 2, false));
+        replica.handle(at(0), Event::space(u64::MAX / 2, false));
         let session = open_session(&mut replica);
-        let password = if is_right { replica.core().pipeline().password_of(session) } else { [7; 16] };
+        let password = if is_right { replica.common().pipeline().password_of(session) } else { [7; 16] };
         for secs in 1..=100 {
             let since = at(if retries { secs / 35 * 35 } else { 0 }).instant;
             let resuming = ShardItem::Resuming { session, password, timeout_ms: i32::MAX, since };
@@ -122,7 +122,7 @@ fn a_client_that_waits_to_resume_keeps_its_session_alive_only_if_it_retries_with
             replica.handle(at(secs), Event::Tick);
             run(&mut replica, at(secs));
         }
-        assert_eq!(replica.core().pipeline().sessions().is_live(session), is_right && retries);
+        assert_eq!(replica.common().pipeline().sessions().is_live(session), is_right && retries);
     }
 }
 
@@ -131,14 +131,14 @@ fn a_client_that_waits_to_resume_keeps_its_session_alive_only_if_it_retries_with
 #[test]
 fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();
-    replica.handle(at(0), Event::room(1 << 30, false));
+    replica.handle(at(0), Event::space(1 << 30, false));
     let session = open_session(&mut replica);
-    replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
+    replica.handle(at(1), items(vec![heartbeat(session, at(1))], Vec::new()));
     assert!(run(&mut replica, at(1)).is_empty(), "the session is alive");
-    replica.handle(at(2), items(vec![heard(SessionId(77), at(2))], Vec::new()));
-    let told = run(&mut replica, at(2));
-    let [ToShard::Published(published)] = told.as_slice() else { panic!("expected one Published message") };
-    let close = published.segments[0].replies[0].iter().map(|reply| (reply.connection, reply.kind.clone()));
+    replica.handle(at(2), items(vec![heartbeat(SessionId(77), at(2))], Vec::new()));
+    let to_shards = run(&mut replica, at(2));
+    let [ToShard::Published(published)] = to_shards.as_slice() else { panic!("expected one Published message") };
+    let close = published.sub_batches[0].replies[0].iter().map(|reply| (reply.connection, reply.kind.clone()));
     assert_eq!(close.collect::<Vec<_>>(), [(CONNECTION, ReplyKind::Close)]);
     // The session moves to another connection, so the first one no longer keeps it alive.
     let second = ConnectionId { slot: 1, ..CONNECTION };
@@ -147,23 +147,23 @@ fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     replica.handle(at(3), items(vec![ShardItem::Connect(connect)], Vec::new()));
     run(&mut replica, at(3));
     for secs in 4..=40 {
-        replica.handle(at(secs), items(vec![heard(session, at(secs))], Vec::new()));
+        replica.handle(at(secs), items(vec![heartbeat(session, at(secs))], Vec::new()));
         replica.handle(at(secs), Event::Tick);
-        let told = run(&mut replica, at(secs));
-        assert!(!told.is_empty(), "the old connection is not closed after {secs} s");
+        let to_shards = run(&mut replica, at(secs));
+        assert!(!to_shards.is_empty(), "the old connection is not closed after {secs} s");
     }
-    assert!(!replica.core().pipeline().sessions().is_live(session));
+    assert!(!replica.common().pipeline().sessions().is_live(session));
 }
 
 #[test]
 fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     let mut replica = replica();
-    replica.handle(at(0), Event::room(1 << 30, false));
+    replica.handle(at(0), Event::space(1 << 30, false));
     let session = open_session(&mut replica);
-    let write = |xid, handed| {
+    let write = |xid, enqueued_at| {
         let mut body = Vec::new();
         SetDataRequest { path: "/".into(), data: None, version: -1 }.encode(&mut body);
-        let write = Write { handed, ..Write::alone(CONNECTION, session, xid, OpCode::SET_DATA, &body) };
+        let write = Write { enqueued_at, ..Write::single(CONNECTION, session, xid, OpCode::SET_DATA, &body) };
         items(vec![ShardItem::Write(write)], body)
     };
     let append = |replica: &mut Replica| match replica.poll_action() {
@@ -175,26 +175,26 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     // waits there until write 1 is durable. The replica then holds write 2 a little longer, in case the client of write
     // 1 writes again.
     replica.handle(at(10), write(1, at(10).instant));
-    replica.settle(at(10));
+    replica.end_turn(at(10));
     let first = append(&mut replica);
     replica.handle(at(12), write(2, at(11).instant));
-    replica.settle(at(12));
+    replica.end_turn(at(12));
     assert!(replica.poll_action().is_none(), "only one batch is in flight at a time");
     replica.handle(at(15), Event::durable(first));
-    replica.settle(at(15));
+    replica.end_turn(at(15));
     let Some(Action::ToShard(0, ToShard::Published(published))) = replica.poll_action() else {
         panic!("the first batch must be published")
     };
     assert_eq!(published.decided, at(15).instant);
-    assert!(replica.poll_action().is_none(), "the second batch is held");
-    let held_until = replica.next_timer().expect("a held batch sets a timer");
-    assert!(held_until > at(15).instant && held_until < at(16).instant);
-    replica.settle(at(16));
+    assert!(replica.poll_action().is_none(), "the second batch is delayed");
+    let deadline = replica.next_timer().expect("a delayed batch sets a timer");
+    assert!(deadline > at(15).instant && deadline < at(16).instant);
+    replica.end_turn(at(16));
     let second = append(&mut replica);
     replica.handle(at(18), Event::durable(second));
-    replica.settle(at(18));
+    replica.end_turn(at(18));
 
-    let report = replica.report(Question::Stats);
+    let report = replica.report(QueryKind::Stats);
     let tally = |histogram: Option<&Histogram>| {
         let tally = *histogram.expect("recorded").tally();
         (tally.count, tally.sum / 1_000_000, tally.max() / 1_000_000)
@@ -205,9 +205,12 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
 
-    let ask = Ask { shard: 0, ticket: 1, question: Question::ResetStats };
-    replica.handle(at(19), items(vec![ShardItem::Ask(ask), ShardItem::Told(ask, Part(Arc::new(())))], Vec::new()));
-    let report = replica.report(Question::Stats);
+    let query = Query { shard: 0, ticket: 1, kind: QueryKind::ResetStats };
+    replica.handle(
+        at(19),
+        items(vec![ShardItem::Query(query), ShardItem::QueryPart(query, Part(Arc::new(())))], Vec::new()),
+    );
+    let report = replica.report(QueryKind::Stats);
     assert_eq!(tally(report.stages.get(Stage::Queue)), (0, 0, 0));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));
 }
@@ -223,7 +226,7 @@ impl Log {
     /// Runs the replica with this log. Returns the error codes of the responses to writes.
     fn run(&mut self, replica: &mut Replica, now: Now) -> Vec<i32> {
         let mut errors = Vec::new();
-        replica.settle(now);
+        replica.end_turn(now);
         while let Some(action) = replica.poll_action() {
             match action {
                 Action::Log(Command::Append(batch)) => {
@@ -231,13 +234,13 @@ impl Log {
                     let Self { admit_through, given } = *self;
                     assert!(given <= admit_through, "{given} bytes were given to a log that takes {admit_through}");
                     replica.handle(now, Event::durable(batch.last()));
-                    replica.settle(now);
+                    replica.end_turn(now);
                 }
                 Action::ToShard(_, ToShard::Published(published)) => {
-                    for segment in &published.segments {
-                        for reply in &segment.replies[0] {
+                    for sub_batch in &published.sub_batches {
+                        for reply in &sub_batch.replies[0] {
                             if let ReplyKind::Answer(frame) | ReplyKind::Last(frame) = &reply.kind {
-                                let err = &segment.frames[frame.clone()][16..20];
+                                let err = &sub_batch.frames[frame.clone()][16..20];
                                 errors.push(i32::from_be_bytes(err.try_into().expect("four bytes")));
                             }
                         }
@@ -250,17 +253,17 @@ impl Log {
     }
 
     /// Tells the replica that the log has space for `more` additional bytes, and whether the disk is full.
-    fn room(&mut self, replica: &mut Replica, now: Now, more: u64, full: bool) {
+    fn space(&mut self, replica: &mut Replica, now: Now, more: u64, full: bool) {
         self.admit_through = self.given + more;
-        replica.handle(now, Event::room(self.admit_through, full));
+        replica.handle(now, Event::space(self.admit_through, full));
     }
 }
 
 fn write(replica: &mut Replica, now: Now, session: SessionId, xid: i32, op: OpCode, body: Vec<u8>) {
     let write = Write {
         identities: vec![Id::new("digest", "a".repeat(200))].into(),
-        handed: now.instant,
-        ..Write::alone(CONNECTION, session, xid, op, &body)
+        enqueued_at: now.instant,
+        ..Write::single(CONNECTION, session, xid, op, &body)
     };
     replica.handle(now, items(vec![ShardItem::Write(write)], body));
 }
@@ -275,10 +278,10 @@ fn create(path: &str, data: &[u8], acl: AclList<'_>, flags: i32) -> Vec<u8> {
 fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
-    log.room(&mut replica, at(0), 1 << 40, false);
+    log.space(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
     // Opening the session has used log space. Add that space to the test log's count.
-    log.given = replica.core().room().given();
+    log.given = replica.common().space().consumed();
     for number in 0..count {
         let path = format!("/{}-{number:06}", "e".repeat(200));
         write(&mut replica, at(1), session, number as i32, OpCode::CREATE, create(&path, b"", AclList::OPEN, 1));
@@ -292,13 +295,13 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
 #[test]
 fn closing_a_session_with_many_ephemerals_waits_for_log_space_for_the_whole_record() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
-    log.room(&mut replica, at(2), 100 << 10, true);
+    log.space(&mut replica, at(2), 100 << 10, true);
     write(&mut replica, at(2), session, 9999, OpCode::CLOSE_SESSION, Vec::new());
     assert_eq!(log.run(&mut replica, at(2)), [ErrorCode::SYSTEM_ERROR.0], "no log space, and the disk is full");
-    log.room(&mut replica, at(2), 100 << 10, false);
+    log.space(&mut replica, at(2), 100 << 10, false);
     write(&mut replica, at(2), session, 10_000, OpCode::CLOSE_SESSION, Vec::new());
     assert!(log.run(&mut replica, at(2)).is_empty(), "the close waits for log space");
-    log.room(&mut replica, at(3), 300 << 10, false);
+    log.space(&mut replica, at(3), 300 << 10, false);
     assert_eq!(log.run(&mut replica, at(3)), [0]);
     assert_eq!(replica.published_version().ephemerals(session).count(), 0);
 }
@@ -309,10 +312,10 @@ fn expired_sessions_are_closed_as_log_space_becomes_available() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
     let others: Vec<SessionId> = (0..300).map(|_| open_session(&mut replica)).collect();
     log.run(&mut replica, at(1));
-    log.given = replica.core().room().given();
-    log.room(&mut replica, at(2), 8 << 10, true);
+    log.given = replica.common().space().consumed();
+    log.space(&mut replica, at(2), 8 << 10, true);
     let live = |replica: &Replica| {
-        let sessions = replica.core().pipeline().sessions();
+        let sessions = replica.common().pipeline().sessions();
         others.iter().chain([&session]).filter(|session| sessions.timeout_ms(**session).is_some()).count()
     };
     for secs in 100..=103 {
@@ -321,7 +324,7 @@ fn expired_sessions_are_closed_as_log_space_becomes_available() {
     }
     let left = live(&replica);
     assert!((1..301).contains(&left), "{left} are left");
-    log.room(&mut replica, at(104), 1 << 20, false);
+    log.space(&mut replica, at(104), 1 << 20, false);
     replica.handle(at(104), Event::Tick);
     log.run(&mut replica, at(104));
     assert_eq!(live(&replica), 0);
@@ -333,12 +336,12 @@ fn expired_sessions_are_closed_as_log_space_becomes_available() {
 fn the_log_space_check_includes_expanded_auth_acl_entries() {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
-    log.room(&mut replica, at(0), 1 << 40, false);
+    log.space(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    log.given = replica.core().room().given();
+    log.given = replica.common().space().consumed();
     let entries = vec![Acl { perms: Perms::ALL, id: Id::new("auth", "") }; 1000];
     let acl = AclList::from_entries(entries.iter());
-    log.room(&mut replica, at(1), SESSION_RESERVE_BYTES + (64 << 10), true);
+    log.space(&mut replica, at(1), SESSION_RESERVE_BYTES + (64 << 10), true);
     write(&mut replica, at(1), session, 1, OpCode::CREATE, create("/a", b"", acl, 0));
     let errors = log.run(&mut replica, at(1));
     assert_eq!(errors, [ErrorCode::SYSTEM_ERROR.0]);
@@ -354,14 +357,14 @@ fn writes_of_any_length_never_exceed_the_granted_log_space() {
     };
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
-    log.room(&mut replica, at(0), 1 << 40, false);
+    log.space(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    log.given = replica.core().room().given();
+    log.given = replica.common().space().consumed();
     let (mut done, mut refused, mut left_min) = (0, 0, u64::MAX);
     for xid in 0..2000 {
         if draw(4) == 0 {
             let more = SESSION_RESERVE_BYTES + draw(200 << 10);
-            log.room(&mut replica, at(1), more, true);
+            log.space(&mut replica, at(1), more, true);
         }
         let data = vec![7; draw(20_000) as usize];
         let body = create(&format!("/{xid}"), &data, AclList::OPEN, 0);
@@ -381,26 +384,26 @@ fn writes_of_any_length_never_exceed_the_granted_log_space() {
 
 /// The server must accept the writes that fit into the current segment, even if the disk has no space for another
 /// segment. For example, the disk may have only 90 MB free. The log counts as exhausted only when a write no longer
-/// fits into the current segment.
+/// fits into the current sub-batch.
 #[test]
 fn the_disk_is_reported_full_only_when_writes_are_refused() {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
-    log.room(&mut replica, at(0), 1 << 40, false);
+    log.space(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    log.given = replica.core().room().given();
-    log.room(&mut replica, at(1), 60 << 20, true);
+    log.given = replica.common().space().consumed();
+    log.space(&mut replica, at(1), 60 << 20, true);
     write(&mut replica, at(1), session, 1, OpCode::CREATE, create("/a", &[7; 1000], AclList::OPEN, 0));
     assert_eq!(log.run(&mut replica, at(1)), [0]);
-    assert!(!replica.core().room().is_exhausted());
-    log.room(&mut replica, at(2), SESSION_RESERVE_BYTES + 1000, true);
-    assert!(replica.core().room().is_exhausted(), "the next write will be refused");
-    log.room(&mut replica, at(3), SESSION_RESERVE_BYTES + (10 << 10), false);
-    assert!(!replica.core().room().is_exhausted());
-    log.room(&mut replica, at(4), SESSION_RESERVE_BYTES + (10 << 10), true);
+    assert!(!replica.common().space().is_exhausted());
+    log.space(&mut replica, at(2), SESSION_RESERVE_BYTES + 1000, true);
+    assert!(replica.common().space().is_exhausted(), "the next write will be refused");
+    log.space(&mut replica, at(3), SESSION_RESERVE_BYTES + (10 << 10), false);
+    assert!(!replica.common().space().is_exhausted());
+    log.space(&mut replica, at(4), SESSION_RESERVE_BYTES + (10 << 10), true);
     write(&mut replica, at(4), session, 2, OpCode::CREATE, create("/b", &[7; 20_000], AclList::OPEN, 0));
     assert_eq!(log.run(&mut replica, at(4)), [ErrorCode::SYSTEM_ERROR.0]);
-    assert!(replica.core().room().is_exhausted());
+    assert!(replica.common().space().is_exhausted());
 }
 
 #[test]
@@ -408,12 +411,12 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
     const GIB: u64 = 1 << 30;
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
-    log.room(&mut replica, at(0), 1 << 40, false);
+    log.space(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
     let mut number = 0;
     let mut create_at = |replica: &mut Replica, used: u64| {
         number += 1;
-        replica.measured_memory(at(1), used, GIB);
+        replica.report_memory(at(1), used, GIB);
         let body = create(&format!("/{number}"), b"data", AclList::OPEN, 0);
         write(replica, at(1), session, number, OpCode::CREATE, body);
         log.run(replica, at(1))
@@ -422,10 +425,10 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
     assert_eq!(create_at(&mut replica, GIB / 5 * 4), [ErrorCode::SYSTEM_ERROR.0]);
     assert_eq!(create_at(&mut replica, GIB / 10 * 7), [ErrorCode::SYSTEM_ERROR.0], "the limit has hysteresis");
     assert_eq!(create_at(&mut replica, GIB / 2), [0]);
-    assert!(!replica.wants_memory_measured());
+    assert!(!replica.is_memory_check_due());
     for xid in 100..130 {
         let body = create(&format!("/{xid}"), &vec![7; 1 << 20], AclList::OPEN, 0);
         write(&mut replica, at(1), session, xid, OpCode::CREATE, body);
     }
-    assert!(replica.wants_memory_measured(), "heavy writes trigger a measurement before the next tick");
+    assert!(replica.is_memory_check_due(), "heavy writes trigger a measurement before the next tick");
 }

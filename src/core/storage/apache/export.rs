@@ -206,7 +206,7 @@ fn copy_imported(
     }
     let options = folder::Options { tree: how.tree, damage: Damage::CutAt(last), trusts_empty: false };
     let found = folder::read(snapshots, logs, &options, progress).ok().flatten().filter(|found| {
-        found.doubts.is_empty() && (found.tree.view().zxid(), found.tree.view().digest()) == (last, digest)
+        found.loss_warnings.is_empty() && (found.tree.view().zxid(), found.tree.view().digest()) == (last, digest)
     });
     let Some((base, name)) = found.and_then(|found| found.snapshot) else { return Ok(None) };
     copy_snapshot(snapshots, &name, target)?;

@@ -2,7 +2,7 @@
 //!
 //! The result equals Apache's state after a restart on the same files (its `FileTxnSnapLog.restore`), including
 //! sessions and zxid. This module tolerates damage that loses no transaction, such as a torn tail, even if Apache would
-//! refuse to start. Where Apache would ignore missing data, this module reports the loss in [`Found::doubts`].
+//! refuse to start. Where Apache would ignore missing data, this module reports the loss in [`Found::loss_warnings`].
 
 mod error;
 mod replay;
@@ -56,7 +56,7 @@ pub struct Found {
     /// The number of log files that held those transactions.
     pub logs: usize,
     /// Problems that did not stop the import, but may mean that data is missing.
-    pub doubts: Vec<String>,
+    pub loss_warnings: Vec<String>,
     /// Descriptions of harmless damage, such as a torn write at the end of a log. No acknowledged transaction was lost
     /// to this damage.
     pub warnings: Vec<String>,
@@ -190,7 +190,7 @@ struct Start {
     /// than the zxid in the file name.
     newest: Zxid,
     /// The zxid of a newer snapshot that was skipped because it is damaged, and the error that describes the damage.
-    passed_over: Option<(Zxid, StorageError)>,
+    skipped: Option<(Zxid, StorageError)>,
 }
 
 impl Folder<'_> {
@@ -206,12 +206,12 @@ impl Folder<'_> {
             // epoch.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
-                let doubt = format!(
+                let warning = format!(
                     "the digests differ after {matched}: the end of that epoch may be missing. If all members report \
                      this, keep the later transactions with `zoo-server import --use version-2 --cut-at {last} ZOO_CFG`"
                 );
                 let mut found = self.read_through(matched)?;
-                found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
+                found.iter_mut().for_each(|found| found.loss_warnings.push(warning.clone()));
                 Ok(found)
             }
             // Accept the tree. Usually its digest matches the logged one.
@@ -233,7 +233,7 @@ impl Folder<'_> {
             return Err(ReadError::CutTooEarly { cut, oldest });
         }
         if let Ok(Some(exact)) = self.read(Damage::CutAt(cut), cut)
-            && exact.doubts.is_empty()
+            && exact.loss_warnings.is_empty()
             && Some(exact.tree.view().zxid()) >= newest
         {
             return Ok(Some(exact));
@@ -252,7 +252,7 @@ impl Folder<'_> {
         let mut followed_through = self.log_end.min(cut);
         loop {
             let Some((applied, start)) = self.start(cut, newest_max, followed_through)? else { return Ok(None) };
-            let mut replay = Replay::new(applied, damage, start.passed_over.as_ref().map(|(zxid, _)| *zxid));
+            let mut replay = Replay::new(applied, damage, start.skipped.as_ref().map(|(zxid, _)| *zxid));
             replay.run(self.logs, &self.log_names, self.progress)?;
             match replay.gap.filter(|gap| start.newest > *gap && followed_through > *gap) {
                 // This attempt skipped some of the snapshot's znodes and relied on the replay to create them. But the
@@ -276,23 +276,23 @@ impl Folder<'_> {
         newest_max: Zxid,
         followed_through: Zxid,
     ) -> Result<Option<(Applied, Start)>, StorageError> {
-        let mut passed_over = None;
+        let mut skipped = None;
         for (zxid, name) in self.snapshot_names.iter().rev().filter(|(zxid, _)| *zxid <= cut).cloned() {
             let len = self.snapshots.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
-            let mut tell = |read| (self.progress)(Progress::Snapshot { zxid, read, len });
-            match snap_file::read(self.snapshots, &name, (zxid, followed_through), self.options.tree, &mut tell) {
+            let mut report = |read| (self.progress)(Progress::Snapshot { zxid, read, len });
+            match snap_file::read(self.snapshots, &name, (zxid, followed_through), self.options.tree, &mut report) {
                 Ok(snapshot) if snapshot.newest > newest_max => {}
                 Ok(snapshot) => {
                     let mut applied = Applied::new(snapshot.tree, snapshot.sessions);
                     applied.compares_from = snapshot.newest;
-                    let start = Start { snapshot: Some((zxid, name)), newest: snapshot.newest, passed_over };
+                    let start = Start { snapshot: Some((zxid, name)), newest: snapshot.newest, skipped };
                     return Ok(Some((applied, start)));
                 }
                 Err(StorageError::Disk(error)) => return Err(error.into()),
-                Err(damage) => passed_over = passed_over.or(Some((zxid, damage))),
+                Err(damage) => skipped = skipped.or(Some((zxid, damage))),
             }
         }
-        if let Some((_, damage)) = passed_over {
+        if let Some((_, damage)) = skipped {
             return Err(damage);
         }
         let Some((first, name)) = self.log_names.first() else { return Ok(None) };
@@ -308,12 +308,12 @@ impl Folder<'_> {
 
     /// Builds the result, and lists every sign that the replayed state may be incomplete.
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
-        let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
-        if let Some((zxid, damage)) = start.passed_over {
+        let Replay { mut applied, dropped, mut loss_warnings, mut warnings, files_read, digests, awaited, .. } = replay;
+        if let Some((zxid, damage)) = start.skipped {
             // The newest snapshot is damaged, so the replay began at an older one. A standalone server then needs a log
             // without gaps after that older snapshot. An ensemble member tolerates a gap, because its leader sends the
             // missing records.
-            if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
+            if let Some(gap) = loss_warnings.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(
                     target: "import",
                     gap,
@@ -329,7 +329,7 @@ impl Folder<'_> {
             // There are two such proofs. The first is that the replay applied the transaction with the damaged
             // snapshot's zxid. The second is that a tree digest matched at or after that zxid.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
-            let list = if is_replaced { &mut warnings } else { &mut doubts };
+            let list = if is_replaced { &mut warnings } else { &mut loss_warnings };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
@@ -340,13 +340,14 @@ impl Folder<'_> {
             && start.newest.counter() == 0
             && applied.sessions.is_empty();
         if self.log_names.is_empty() && !is_unused_member {
-            doubts.push(format!("there is no log: transactions after {last} may be missing. Is dataLogDir mounted?"));
+            loss_warnings
+                .push(format!("there is no log: transactions after {last} may be missing. Is dataLogDir mounted?"));
         }
         if let Some((_, name)) = self.snapshot_names.last().filter(|(zxid, _)| *zxid > last && dropped == 0) {
-            doubts.push(format!("the log ends at {last}, before {name}: transactions are missing"));
+            loss_warnings.push(format!("the log ends at {last}, before {name}: transactions are missing"));
         }
         if start.newest > last {
-            doubts.push(format!(
+            loss_warnings.push(format!(
                 "the log ends at {last}, but the snapshot was written during changes up to {}: some of these may be missing",
                 start.newest
             ));
@@ -361,7 +362,7 @@ impl Folder<'_> {
             snapshot: start.snapshot,
             transactions: applied.transactions,
             logs: files_read,
-            doubts,
+            loss_warnings,
             warnings,
             deleted_ephemerals,
             dropped,

@@ -5,7 +5,7 @@
 //! After a power failure before that point, the folder has no data, and the next start repeats the import.
 
 use super::folder::Found;
-use super::origin::{self, Origin, Standing};
+use super::origin::{self, FolderSummary, Origin};
 use crate::ids::{Epoch, Zxid};
 use crate::storage::UnrepairedLog;
 use crate::storage::core::{Command, FileEvent, LogCore, Options, Report};
@@ -19,7 +19,7 @@ use crate::storage::image::ImageSource;
 /// # Errors
 /// If the two epochs and the last zxid (`last`) are inconsistent. An Apache server would also refuse to start in that
 /// case.
-pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> {
+pub fn epochs_of(apache: &FolderSummary, last: Zxid) -> Result<Epochs, StorageError> {
     epochs::of_apache(apache.accepted, apache.current, last)
 }
 
@@ -31,7 +31,7 @@ pub struct Import {
     pub epochs: Option<Epochs>,
     /// The summary of Apache's folder. It is saved in the `origin` file, so that a later start can tell whether Apache
     /// has run since the import.
-    pub apache: Standing,
+    pub apache: FolderSummary,
 }
 
 /// Writes the imported state to this server's data folder. `log` is the existing log in that folder, and must be empty.

@@ -36,7 +36,7 @@ const CRC: usize = 76;
 
 /// A summary of Apache's folder. The summary changes when Apache writes to the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct FolderSummary {
     /// The epoch in Apache's `acceptedEpoch` file, if that file exists.
     pub accepted: Option<Epoch>,
     /// The epoch in Apache's `currentEpoch` file, if that file exists.
@@ -47,7 +47,7 @@ pub struct Standing {
     pub log_end: Option<LogEnd>,
 }
 
-impl Standing {
+impl FolderSummary {
     /// Summarizes Apache's `version-2` folders in `dataDir` and in `dataLogDir`. Returns `None` if they hold no data.
     ///
     /// # Errors
@@ -98,7 +98,7 @@ impl Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// A summary of Apache's folder at the time when the `origin` file was saved.
-    pub apache: Standing,
+    pub apache: FolderSummary,
     /// The last zxid in our data folder when the `origin` file was saved. If our folder and Apache's held different
     /// data at that time, the value is [`OTHER_STATE`] instead.
     pub own: Zxid,
@@ -121,7 +121,7 @@ pub struct OwnEnd {
 
 impl OwnEnd {
     /// Whether the history in our folder and the history in Apache's folder end with the same transaction.
-    fn is_end_of(&self, apache: &Standing) -> bool {
+    fn is_end_of(&self, apache: &FolderSummary) -> bool {
         let is_same_time = |time_ms| apache.log_end.is_none_or(|end| end.time_ms == time_ms);
         self.zxid == apache.last() && self.time_ms.is_none_or(is_same_time)
     }
@@ -141,7 +141,7 @@ pub enum Decision {
 }
 
 /// Decides whether to use Apache's data folder or this server's. `own` is `None` if this server's folder has no data.
-pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
+pub fn decide(apache: &FolderSummary, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
         // Apache's epoch has advanced since the `origin` file was saved, so Apache has followed a newer leader. That
@@ -198,7 +198,7 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Origin>, StorageError> {
         offset: get_u64(&bytes, 64),
         sum: get_u32(&bytes, 72),
     };
-    let apache = Standing {
+    let apache = FolderSummary {
         accepted: epoch(24),
         current: epoch(32),
         snapshot: zxid(40),
@@ -243,7 +243,7 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
 /// If the disk fails.
 pub fn keep_own(
     disk: &mut dyn Disk,
-    apache: Standing,
+    apache: FolderSummary,
     own: &OwnEnd,
     is_member: bool,
     in_doubt: bool,
@@ -269,17 +269,17 @@ mod tests {
     use crate::ids::HistoryId;
     use crate::storage::sim_disk::SimDisk;
 
-    fn standing(epoch: u32, counter: u32, time_ms: i64) -> Standing {
+    fn summary(epoch: u32, counter: u32, time_ms: i64) -> FolderSummary {
         let zxid = Zxid::new(Epoch(epoch), counter);
         let log_end = Some(LogEnd { zxid, time_ms, offset: 16, sum: 9 });
-        Standing { accepted: Some(Epoch(epoch)), current: None, snapshot: Zxid(1), log_end }
+        FolderSummary { accepted: Some(Epoch(epoch)), current: None, snapshot: Zxid(1), log_end }
     }
 
     #[test]
     fn the_file_is_read_back_and_a_damaged_one_is_ignored() {
         let mut disk = SimDisk::new(1);
         assert_eq!(read(&mut disk), Ok(None));
-        for apache in [standing(3, 7, 5), Standing { log_end: None, current: Some(Epoch(0)), ..standing(3, 7, 5) }] {
+        for apache in [summary(3, 7, 5), FolderSummary { log_end: None, current: Some(Epoch(0)), ..summary(3, 7, 5) }] {
             let origin = Origin { apache, own: Zxid(99) };
             save(&mut disk, &origin).expect("disk space");
             assert_eq!(read(&mut disk.crash_image(3)), Ok(Some(origin)));
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_stale_data_directory_is_never_chosen_silently() {
-        let then = standing(2, 10, 1000);
+        let then = summary(2, 10, 1000);
         let origin = Origin { apache: then, own: Zxid::new(Epoch(2), 10) };
         let own = |epoch, counter, time_ms| {
             let epoch = Epoch(epoch);
@@ -298,7 +298,7 @@ mod tests {
             OwnEnd { zxid: Zxid::new(epoch, counter), epochs, time_ms: Some(time_ms) }
         };
         for is_member in [false, true] {
-            let decide = |apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>| {
+            let decide = |apache: &FolderSummary, origin: Option<&Origin>, own: Option<&OwnEnd>| {
                 decide(apache, origin, own, is_member)
             };
             assert_eq!(decide(&then, None, None), Decision::Apache, "the first start");
@@ -307,7 +307,7 @@ mod tests {
                 Decision::Own,
                 "no Apache server has run"
             );
-            let later = standing(2, 60, 3000);
+            let later = summary(2, 60, 3000);
             assert_eq!(
                 decide(&later, Some(&origin), Some(&own(2, 10, 1000))),
                 Decision::Apache,
@@ -318,10 +318,10 @@ mod tests {
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 50, 2000))), expected);
             let expected = if is_member { Decision::OwnInDoubt } else { Decision::Unknown };
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 70, 2000))), expected);
-            let purged = Standing { log_end: None, ..then };
+            let purged = FolderSummary { log_end: None, ..then };
             assert_eq!(decide(&purged, Some(&origin), Some(&own(2, 10, 1000))), Decision::Own, "files are gone");
             let expected = if is_member { Decision::Own } else { Decision::Unknown };
-            assert_eq!(decide(&standing(2, 5, 500), Some(&origin), Some(&own(2, 10, 1000))), expected, "a backup");
+            assert_eq!(decide(&summary(2, 5, 500), Some(&origin), Some(&own(2, 10, 1000))), expected, "a backup");
             // The operator chose our folder although Apache's folder had different data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
@@ -335,7 +335,7 @@ mod tests {
     /// An interrupted import and a restore both leave the current epoch at 0. Only the import must be finished.
     #[test]
     fn a_restored_member_keeps_current_epoch_0() {
-        let apache = standing(2, 10, 1000);
+        let apache = summary(2, 10, 1000);
         let restored = HistoryId::UNKNOWN.after_restore(1 << 60, true);
         for (history, expected) in [(HistoryId::UNKNOWN, Epoch(2)), (restored, Epoch(0))] {
             let mut disk = SimDisk::new(1);

@@ -68,7 +68,7 @@ pub enum Outcome {
     /// The folder has the new state, which ends with this zxid.
     Installed(Zxid),
     /// The disk is full. The old state is unchanged.
-    NoRoom(DiskError),
+    NoSpace(DiskError),
 }
 
 impl State {
@@ -159,7 +159,7 @@ pub fn install(
         drop(tree);
         let log = UnrepairedLog { epochs: None, ..log };
         match install_state(disk, source, &log, options, [log_id, plan.log_id], &mut || {})? {
-            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Outcome::NoRoom(error)),
+            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Outcome::NoSpace(error)),
             installed => installed?,
         }
     }

@@ -76,7 +76,7 @@ pub fn read_snapshot(
     limits: Limits,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Snapshot, StorageError> {
-    let mut sealed = Sealed { name, bytes, sum: Adler32::new(), taken: 0 };
+    let mut sealed = ChecksumReader { name, bytes, sum: Adler32::new(), taken: 0 };
     let header: [u8; HEADER_LEN] = sealed.array()?;
     if !header.starts_with(MAGIC) {
         return Err(StorageError::damaged(name, 0, "invalid header for an Apache ZooKeeper snapshot"));
@@ -90,15 +90,15 @@ pub fn read_snapshot(
 }
 
 /// A stream with a running checksum.
-struct Sealed<'a> {
+struct ChecksumReader<'a> {
     name: &'a str,
     bytes: &'a mut dyn Read,
     sum: Adler32,
     taken: u64,
 }
 
-impl Sealed<'_> {
-    fn take(&mut self, bytes: &[u8]) {
+impl ChecksumReader<'_> {
+    fn read_bytes(&mut self, bytes: &[u8]) {
         self.sum.write(bytes);
         self.taken += bytes.len() as u64;
     }
@@ -106,7 +106,7 @@ impl Sealed<'_> {
     fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], StorageError> {
         let mut array = [0; LEN];
         self.bytes.read_exact(&mut array).map_err(|error| read_failed(self.name, self.taken, error))?;
-        self.take(&array);
+        self.read_bytes(&array);
         Ok(array)
     }
 
@@ -121,9 +121,9 @@ impl Sealed<'_> {
             }
             let pushed = reader.push(&piece[..len]);
             match pushed.map_err(|error| StorageError::damaged(self.name, self.taken, error.to_string()))? {
-                Pushed::More => self.take(&piece[..len]),
+                Pushed::More => self.read_bytes(&piece[..len]),
                 Pushed::Complete { used } => {
-                    self.take(&piece[..used]);
+                    self.read_bytes(&piece[..used]);
                     return Ok(piece[used..len].to_vec());
                 }
             }
@@ -154,7 +154,7 @@ impl Sealed<'_> {
         for &len in parts {
             let (part, behind) = rest.split_at(len);
             latest = latest.max(Zxid(i64::from_be_bytes(*part.first_chunk().expect("both begin with a zxid"))));
-            self.take(part);
+            self.read_bytes(part);
             rest = behind;
             self.seal(&mut rest)?;
         }
@@ -169,7 +169,7 @@ impl Sealed<'_> {
         if sum != u64::from(self.sum.finish()) || !seal.ends_with(SEAL_END) {
             return Err(StorageError::damaged(self.name, self.taken, "the checksum is wrong"));
         }
-        self.take(seal);
+        self.read_bytes(seal);
         *rest = behind;
         Ok(())
     }

@@ -126,7 +126,7 @@ impl TxnLog {
         if self.has_ended {
             return Ok(Next::End { offset });
         }
-        match self.look(disk, self.at)? {
+        match self.peek(disk, self.at)? {
             Found::Record(len) => {
                 let start = self.at;
                 self.at += HEAD_LEN + len + 1;
@@ -151,7 +151,7 @@ impl TxnLog {
         }
     }
 
-    /// Skips the invalid record that [`Self::look`] has just found, and stops on the record's last byte. Returns true
+    /// Skips the invalid record that [`Self::peek`] has just found, and stops on the record's last byte. Returns true
     /// if the record was written completely, which rules out a torn write.
     ///
     /// This record's data comes from a client, and could itself look like a record. Skipping the data ensures that the
@@ -209,7 +209,7 @@ impl TxnLog {
 
     /// Reports what begins at offset `place` of the buffer: a valid record, zeros or corrupted data. `place` must be at
     /// least [`Self::at`].
-    fn look(&mut self, disk: &mut dyn Disk, mut place: usize) -> Result<Found, DiskError> {
+    fn peek(&mut self, disk: &mut dyn Disk, mut place: usize) -> Result<Found, DiskError> {
         place -= self.at;
         self.forget();
         place += self.at;
@@ -268,7 +268,7 @@ impl TxnLog {
             // rules out most offsets.
             let head = &self.buffer[self.at..self.at + HEAD_LEN];
             let is_like_one = head[..4] == [0; 4] && head[4..8] != [0; 4] && head[8..] != [0; 4];
-            if is_like_one && matches!(self.look(disk, self.at)?, Found::Record(_)) && self.is_transaction() {
+            if is_like_one && matches!(self.peek(disk, self.at)?, Found::Record(_)) && self.is_transaction() {
                 return Ok(Some(self.offset()));
             }
             self.forget();

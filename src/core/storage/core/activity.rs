@@ -16,7 +16,7 @@ pub(super) struct Activity {
     has_appended_since_tick: bool,
     /// Whether the log core had nothing to do between the last two ticks. It had no frame to write in that interval,
     /// and no snapshot was in progress at the second tick.
-    has_rested: bool,
+    was_idle_between_ticks: bool,
 }
 
 impl Activity {
@@ -32,8 +32,8 @@ impl Activity {
         self.appended_at
     }
 
-    pub(super) fn has_rested(&self) -> bool {
-        self.has_rested
+    pub(super) fn was_idle_between_ticks(&self) -> bool {
+        self.was_idle_between_ticks
     }
 
     /// Whether the last frame was submitted so long ago that probably no client is waiting for the device.
@@ -54,7 +54,7 @@ impl Activity {
     /// Ends a tick interval. Returns whether the log had no frame to write during it.
     pub(super) fn end_tick(&mut self, is_quiet: bool, is_snapshotting: bool) -> bool {
         let was_idle = !self.has_appended_since_tick && is_quiet;
-        self.has_rested = was_idle && !is_snapshotting;
+        self.was_idle_between_ticks = was_idle && !is_snapshotting;
         self.has_appended_since_tick = false;
         was_idle
     }

@@ -65,7 +65,7 @@ pub(super) struct BackgroundSlot {
     /// the log core runs at most one slice per frame.
     has_slice: bool,
     /// Whether the log core should try to start background work before it submits the next frame.
-    is_turn_due: bool,
+    has_priority: bool,
 }
 
 impl BackgroundSlot {
@@ -90,15 +90,15 @@ impl BackgroundSlot {
     }
 
     /// Allows one slice of background work. The log core will try to start that work before it submits the next frame.
-    pub(super) fn grant_turn(&mut self) {
+    pub(super) fn grant_priority(&mut self) {
         self.grant_slice();
-        self.is_turn_due = true;
+        self.has_priority = true;
     }
 
     /// Returns whether the core should try to start background work before it submits the next frame. The call clears
-    /// `is_turn_due`, so it returns `true` at most once per frame.
-    pub(super) fn take_turn(&mut self) -> bool {
-        mem::take(&mut self.is_turn_due)
+    /// `has_priority`, so it returns `true` at most once per frame.
+    pub(super) fn take_priority(&mut self) -> bool {
+        mem::take(&mut self.has_priority)
     }
 
     fn occupy(&mut self, background: Background, now: Option<Instant>) {
@@ -188,7 +188,7 @@ impl LogCore {
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {
-                Some(_) => self.rest().is_some_and(|rest| !rest.is_zero()),
+                Some(_) => self.remaining_pause().is_some_and(|pause| !pause.is_zero()),
                 None => self.is_purging(),
             };
         Ok(again || is_resting)

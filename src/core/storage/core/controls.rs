@@ -77,7 +77,7 @@ impl LogCore {
                     self.controls.0.push_front((after, Control::SaveEpochs(change)));
                 }
                 report => {
-                    self.guard.hold(report?);
+                    self.guard.defer_report(report?);
                     self.check_all_files(disk)?;
                 }
             },

@@ -35,7 +35,7 @@ pub(super) enum FrameWrite {
     #[default]
     Idle,
     InFlight(Append),
-    /// The write failed because the disk is full, and waits for a retry (see [`super::refused`]).
+    /// The write failed because the disk is full, and waits for a retry (see [`super::write_retry`]).
     Refused(Append, BlockBuf),
 }
 
@@ -72,32 +72,32 @@ impl Frames {
         matches!(self.write, FrameWrite::Idle) && self.queue.is_empty()
     }
 
-    /// Takes the records of the next frame from the queue: as many whole batches as fit into `room` bytes. If the first
-    /// batch is too long, takes the part of it that fits. Returns `None` if not even one record fits.
-    fn take_frame(&mut self, room: u64, buffers: &mut SpareBuffers) -> Option<Batch> {
+    /// Takes the records of the next frame from the queue: as many whole batches as fit into `space` bytes. If the
+    /// first batch is too long, takes the part of it that fits. Returns `None` if not even one record fits.
+    fn take_frame(&mut self, space: u64, buffers: &mut SpareBuffers) -> Option<Batch> {
         let front = self.queue.front_mut()?;
-        if front.frame_len() > room as usize {
-            return front.split_front(room as usize);
+        if front.frame_len() > space as usize {
+            return front.split_front(space as usize);
         }
-        self.merge_into_front(room, buffers);
+        self.merge_into_front(space, buffers);
         self.queue.pop_front()
     }
 
     /// Builds the next frame in advance: merges queued batches and computes the checksums. Does nothing if the first
-    /// batch does not fit into the `room` bytes that are left in the current segment.
-    fn prepare_frame(&mut self, room: u64, buffers: &mut SpareBuffers) {
-        if self.queue.front().is_some_and(|front| front.frame_len() <= room as usize) {
-            self.merge_into_front(room, buffers);
+    /// batch does not fit into the `space` bytes that are left in the current segment.
+    fn prepare_frame(&mut self, space: u64, buffers: &mut SpareBuffers) {
+        if self.queue.front().is_some_and(|front| front.frame_len() <= space as usize) {
+            self.merge_into_front(space, buffers);
             self.queue[0].prepare(self.end.chain);
         }
     }
 
-    /// Merges the following batches into the first batch of the queue, as long as the resulting frame fits into `room`
+    /// Merges the following batches into the first batch of the queue, as long as the resulting frame fits into `space`
     /// bytes. The first batch alone must already fit.
-    fn merge_into_front(&mut self, room: u64, buffers: &mut SpareBuffers) {
+    fn merge_into_front(&mut self, space: u64, buffers: &mut SpareBuffers) {
         while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
             let merged = front.records_len() + next.records_len();
-            if merged > MERGE_LEN_MAX || FrameLayout::of(merged).len > room as usize {
+            if merged > MERGE_LEN_MAX || FrameLayout::of(merged).len > space as usize {
                 break;
             }
             let Some(next) = self.queue.remove(1) else { break };
@@ -114,7 +114,7 @@ impl LogCore {
             return Ok(false);
         }
         if self.frames.is_refused() {
-            return self.append_again(disk);
+            return self.retry_append(disk);
         }
         if self.waits_for_snapshot() {
             return Ok(false);
@@ -123,17 +123,17 @@ impl LogCore {
         let frame_len = front.frame_len().max(FrameLayout::of(MERGE_LEN_MAX).len);
         // A control command must run after the records that were queued before it, and before any later record. So the
         // later records are held until the command has run.
-        let held = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
+        let is_at_barrier = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
         let rest = self.rest_of_segment();
-        if held || self.is_appending() || self.zeros_in_the_way(frame_len) {
+        if is_at_barrier || self.is_appending() || self.zeros_in_the_way(frame_len) {
             self.frames.prepare_frame(rest, &mut self.buffers);
             return Ok(false);
         }
         let (batch, opening) = match self.frames.take_frame(rest, &mut self.buffers) {
             Some(batch) => (batch, false),
             None if self.is_next_too_short() => {
-                if self.give_back_next(disk)? {
-                    self.room.allow_retry();
+                if self.release_next_segment(disk)? {
+                    self.space.allow_retry();
                 }
                 return Ok(false);
             }
@@ -141,9 +141,9 @@ impl LogCore {
                 if !self.roll() {
                     return Ok(false);
                 }
-                let room = self.rest_of_segment();
+                let space = self.rest_of_segment();
                 let batch =
-                    self.frames.take_frame(room, &mut self.buffers).expect("an empty segment has room for any frame");
+                    self.frames.take_frame(space, &mut self.buffers).expect("an empty segment has space for any frame");
                 (batch, true)
             }
         };
@@ -154,7 +154,7 @@ impl LogCore {
     /// Completes a batch's frame header and CRCs, and submits the frame to the current segment. `opening` is true for
     /// the segment's first frame, which is written together with the segment header.
     fn write_frame(&mut self, disk: &mut dyn Disk, batch: Batch, opening: bool) -> Result<(), DiskError> {
-        self.room.consume(batch.cost());
+        self.space.consume(batch.cost());
         self.frames.records += u64::from(batch.records());
         let segment = self.segments.current.as_ref().expect("a frame was taken for a segment");
         let (file, segment_len) = (segment.file, segment.len);
@@ -184,7 +184,7 @@ impl LogCore {
         disk.submit(file, operation, TOKEN_APPEND)?;
         self.frames.write = FrameWrite::InFlight(Append { offset, after, opening });
         self.frames.end = after;
-        self.background.grant_turn();
+        self.background.grant_priority();
         self.activity.record_frame();
         Ok(())
     }
@@ -195,7 +195,7 @@ impl LogCore {
         };
         match (result, block) {
             (Ok(()), block) => self.buffers.keep(block),
-            (Err(DiskError::Full { .. }), Some(block)) => return self.refuse_append(append, block),
+            (Err(DiskError::Full { .. }), Some(block)) => return self.defer_append(append, block),
             (Err(error), _) => return self.fail(error),
         }
         if append.opening
@@ -208,7 +208,7 @@ impl LogCore {
         if self.options.force_sync {
             self.frames.synced = self.frames.durable;
         }
-        self.guard.hold(Report::Durable { through: self.frames.durable.zxid, took });
+        self.guard.defer_report(Report::Durable { through: self.frames.durable.zxid, took });
     }
 
     /// Syncs the log unless it is already synced through the given zxid. Returns whether an operation was started.

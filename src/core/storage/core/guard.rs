@@ -45,7 +45,7 @@ pub(super) struct Guard {
     pub(super) files: Vec<GuardedFile>,
     pub(super) small_files: Vec<SmallFile>,
     /// The reports that promise durability and wait for a check.
-    held: VecDeque<Report>,
+    deferred_reports: VecDeque<Report>,
     incident: Option<Incident>,
     /// Whether the next check must look at each file.
     is_check_due: bool,
@@ -206,8 +206,8 @@ impl Guard {
     }
 
     /// Queues a report until a check has found all files in place.
-    pub(super) fn hold(&mut self, report: Report) {
-        self.held.push_back(report);
+    pub(super) fn defer_report(&mut self, report: Report) {
+        self.deferred_reports.push_back(report);
     }
 
     /// Makes the next step look at each file, or retry a failed restore.
@@ -288,7 +288,7 @@ impl LogCore {
 
     pub(super) fn check_files(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         let guard = &mut self.guard;
-        if !guard.has_files_in_place() || !guard.is_check_due && guard.held.is_empty() {
+        if !guard.has_files_in_place() || !guard.is_check_due && guard.deferred_reports.is_empty() {
             return Ok(());
         }
         let current = self.segments.current.as_ref().map(|segment| segment.file);
@@ -309,7 +309,7 @@ impl LogCore {
             }
             Some(_) => return Ok(()),
         }
-        self.reports.extend(self.guard.held.drain(..));
+        self.reports.extend(self.guard.deferred_reports.drain(..));
         Ok(())
     }
 

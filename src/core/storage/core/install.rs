@@ -42,14 +42,14 @@ impl LogCore {
             Rewritten::To(log) => {
                 let had_kept = !self.kept.files.is_empty();
                 self.reopen(disk, &log)?;
-                self.room.reset();
+                self.space.reset();
                 if !had_kept && !self.kept.files.is_empty() {
                     self.reports.push_back(Report::Kept { files: self.kept.files.clone() });
                 }
                 self.reports.push_back(Report::Installed { zxid });
                 Ok(())
             }
-            Rewritten::NoRoom(error) => {
+            Rewritten::NoSpace(error) => {
                 remove_if_present(disk, &installed_name(zxid))?;
                 self.reopen_unchanged(disk)?;
                 self.reports.push_back(Report::InstallFailed { zxid, error: error.into() });
@@ -67,16 +67,16 @@ impl LogCore {
 fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> Result<Rewritten, StorageError> {
     let sequence = unused_sequence(disk)?;
     match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
-        Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
+        Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoSpace(error)),
         begun => begun?,
     };
     // The new segment exists, so the old state is now invalid. It stays invalid even if a remaining step fails. That
     // can happen on a full disk, because directory updates need space too.
     disk.sync_directory()?;
-    let is_void =
+    let is_obsolete =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);
-    let void: Vec<_> = disk.list()?.into_iter().filter(|entry| is_void(&entry.name)).collect();
-    set_aside(disk, &void, Some(log_id))?;
+    let obsolete: Vec<_> = disk.list()?.into_iter().filter(|entry| is_obsolete(&entry.name)).collect();
+    set_aside(disk, &obsolete, Some(log_id))?;
     remove_if_present(disk, MARKER_NAME)?;
     // Give the new snapshot its final name only now, after the old files are set aside. An old snapshot may have had
     // that same name.

@@ -80,10 +80,10 @@ impl Options {
         self
     }
 
-    /// Increases the segment length, if necessary, so that the log has room for a batch with one record of maximum
-    /// length, plus `bytes`. This room is not guaranteed if the log cannot allocate the next segment.
+    /// Increases the segment length, if necessary, so that the log has space for a batch with one record of maximum
+    /// length, plus `bytes`. This space is not guaranteed if the log cannot allocate the next segment.
     #[must_use]
-    pub fn with_room_besides(mut self, bytes: u64) -> Self {
+    pub fn with_extra_space(mut self, bytes: u64) -> Self {
         self = self.checked();
         let wanted = batch_cost(self.record_len_max + RECORD_HEADER_LEN) + bytes;
         self.segment_len += wanted.saturating_sub(self.batch_cost_max());
@@ -202,7 +202,7 @@ pub enum Report {
     /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
     /// caller may still append the batches that it has already admitted.
-    Room {
+    Space {
         /// The limit on the total `Batch::cost` of all admitted batches, in bytes.
         admit_through: u64,
         /// Whether the device lacks space for another segment. If so, the limit will not grow until space is freed.
@@ -219,7 +219,7 @@ pub enum Report {
     },
     /// The log is durably truncated, or there was nothing to truncate. All log space that was granted earlier is now
     /// void. So the caller must reset two values to zero: the total cost of its admitted batches, and its copy of
-    /// `admit_through`. It must not append until the next [`Report::Room`] grants new space.
+    /// `admit_through`. It must not append until the next [`Report::Space`] grants new space.
     Truncated {
         /// The last record that remains in the log.
         through: Zxid,
@@ -254,7 +254,7 @@ pub enum Report {
         zxid: Zxid,
     },
     /// There is no space to install the snapshot, so the server keeps its old state. The accounting of log space
-    /// continues without a reset, but the next [`Report::Room`] may grant less space than the previous one.
+    /// continues without a reset, but the next [`Report::Space`] may grant less space than the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,
@@ -325,10 +325,10 @@ mod tests {
     fn a_record_of_maximum_length_is_eventually_admitted_with_any_configuration() {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {
             for segment_len in [0, 4 << 20, 16 << 20, 64 << 20, 1 << 30, u64::MAX] {
-                let options = Options { segment_len, record_len_max, ..Options::default() }.with_room_besides(4 << 20);
+                let options = Options { segment_len, record_len_max, ..Options::default() }.with_extra_space(4 << 20);
                 let longest = batch_cost(options.record_len_max + RECORD_HEADER_LEN);
-                let room = options.batch_cost_max();
-                assert!(longest + (4 << 20) <= room, "{longest} of {room}: {options:?}");
+                let space = options.batch_cost_max();
+                assert!(longest + (4 << 20) <= space, "{longest} of {space}: {options:?}");
                 assert!(options.segment_len <= SEGMENT_LEN_MAX);
             }
         }

@@ -40,17 +40,17 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Deletes the obsolete files listed in `void`. As an exception, it may keep the files of one log that a leader's
+/// Deletes the obsolete files listed in `obsolete`. As an exception, it may keep the files of one log that a leader's
 /// snapshot has replaced, by adding the suffix `.replaced`. It never keeps obsolete files of the current log, whose id
 /// is `own`.
-pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
+pub(super) fn set_aside(disk: &mut dyn Disk, obsolete: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
         Some(entry) => log_of(disk, &entry.name)?,
         None => None,
     };
-    let is_too_large = before.is_none() && void.iter().map(|entry| entry.len).sum::<u64>() > KEPT_BYTES_MAX;
-    for FileEntry { name, .. } in void {
+    let is_too_large = before.is_none() && obsolete.iter().map(|entry| entry.len).sum::<u64>() > KEPT_BYTES_MAX;
+    for FileEntry { name, .. } in obsolete {
         let log_id = log_of(disk, name)?.filter(|_| !is_too_large);
         let is_wanted = log_id.is_some() && log_id != own && (log_id == kept || before.is_none() && kept.is_none());
         if is_wanted {

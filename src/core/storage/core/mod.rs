@@ -20,7 +20,7 @@
 //!
 //! Disk space is reserved in advance, so that a full disk is detected before a transaction is accepted. Each batch has
 //! a *cost*, an upper bound for its size on disk. The caller may accept batches until their total cost reaches a limit,
-//! which it receives in [`Report::Room`]. The disk blocks up to that limit are already allocated.
+//! which it receives in [`Report::Space`]. The disk blocks up to that limit are already allocated.
 //!
 //! If the next segment cannot be allocated, the report says so, and the log core tries again at every tick.
 //!
@@ -47,15 +47,15 @@ mod marker;
 mod new_segment;
 mod opening;
 mod purge;
-mod refused;
 mod repair;
 mod restore;
-mod room;
 mod segments;
 mod snapshots;
+mod space;
 #[cfg(test)]
 mod tests;
 mod truncate;
+mod write_retry;
 mod zeroing;
 
 use std::collections::VecDeque;
@@ -73,9 +73,9 @@ pub use self::kept::KEPT_SUFFIX;
 use self::kept::Kept;
 use self::marker::MarkerWriter;
 use self::purge::Purge;
-use self::room::Room;
 use self::segments::Segments;
 use self::snapshots::Snapshots;
+use self::space::LogSpace;
 use self::zeroing::Zeroing;
 use super::disk::{BlockBuf, Completion, Disk};
 use super::error::StorageError;
@@ -95,12 +95,12 @@ const TOKEN_BACKGROUND: u64 = 2;
 pub struct LogCore {
     options: Options,
     log_id: u64,
-    life: Life,
+    lifecycle: Lifecycle,
 
     // The state of the append path.
     frames: Frames,
     segments: Segments,
-    room: Room,
+    space: LogSpace,
     controls: Controls,
     guard: Guard,
 
@@ -118,7 +118,7 @@ pub struct LogCore {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Lifecycle {
     Open,
     /// [`Command::Close`] has arrived. The core still writes the batches that were already admitted.
     Closing,
@@ -144,16 +144,16 @@ impl LogCore {
 
     /// Whether the core has closed or failed.
     pub fn has_ended(&self) -> bool {
-        self.life == Life::Ended
+        self.lifecycle == Lifecycle::Ended
     }
 
     fn is_closing(&self) -> bool {
-        self.life == Life::Closing
+        self.lifecycle == Lifecycle::Closing
     }
 
     /// Whether the core was idle between the last two ticks.
-    pub fn has_rested(&self) -> bool {
-        self.activity.has_rested()
+    pub fn was_idle_between_ticks(&self) -> bool {
+        self.activity.was_idle_between_ticks()
     }
 
     /// Whether a snapshot is in progress or queued.
@@ -168,25 +168,25 @@ impl LogCore {
 
     /// Sets the current time, which the core uses to pace its background work. If background work could delay clients,
     /// call this method before each call to `step`. If the time is never set, snapshots and purges run without pauses.
-    pub fn tell_time(&mut self, now: Instant) {
+    pub fn set_time(&mut self, now: Instant) {
         self.activity.set_time(now);
     }
 
     /// Returns how much longer the background work (a snapshot or a purge) pauses before its next step. Returns `None`
-    /// if there is no such work. Also returns `None` until the caller has supplied the current time with `tell_time`.
+    /// if there is no such work. Also returns `None` until the caller has supplied the current time with `set_time`.
     /// Call this only when no I/O is in flight.
-    pub fn rest(&self) -> Option<Duration> {
+    pub fn remaining_pause(&self) -> Option<Duration> {
         let now = self.activity.now()?;
         match self.snapshots.job() {
-            Some(job) => Some(self.rest_of_snapshot(job, now)),
+            Some(job) => Some(self.remaining_snapshot_pause(job, now)),
             // When the disk is full, writes wait until the purge frees space, so the purge must not pause.
-            None if self.room.is_full() => None,
-            None => self.is_purging().then(|| self.purge.rest(now)),
+            None if self.space.is_full() => None,
+            None => self.is_purging().then(|| self.purge.remaining_pause(now)),
         }
     }
 
     /// When the oldest operation in flight was submitted. The log core has no clock, so this is a time that the caller
-    /// passed to [`Self::tell_time`]. Restoring lost files counts as one operation, because writes wait for it.
+    /// passed to [`Self::set_time`]. Restoring lost files counts as one operation, because writes wait for it.
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.activity.appended_at().filter(|_| self.is_appending());
         append.into_iter().chain(self.background.busy_since()).chain(self.guard.lost_since()).min()
@@ -223,7 +223,7 @@ impl LogCore {
             Command::Keep(after) => self.purge.keep_after(after),
             Command::Tick => self.handle_tick(),
             Command::Close => {
-                self.life = Life::Closing;
+                self.lifecycle = Lifecycle::Closing;
                 self.guard.request_check();
             }
         }
@@ -241,7 +241,7 @@ impl LogCore {
     }
 
     fn handle_tick(&mut self) {
-        self.room.allow_retry();
+        self.space.allow_retry();
         self.guard.request_check();
         self.request_emergency_snapshot();
         if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
@@ -282,11 +282,11 @@ impl LogCore {
         // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
         // starve it. The work normally starts while the frame is being written. If the write completed too soon for
         // that, the work starts now, before the next frame.
-        let is_turn_first = self.background.take_turn() && !self.is_appending();
-        if !is_turn_first && self.submit_append(disk)? {
+        let background_first = self.background.take_priority() && !self.is_appending();
+        if !background_first && self.submit_append(disk)? {
             // A log frame was just submitted. Return without doing background work, so that the caller notices at once
             // when the write completes.
-            self.report_room();
+            self.report_space();
             return Ok(true);
         }
         let mut again = false;
@@ -295,7 +295,7 @@ impl LogCore {
         }
         // The background work may have prepared a segment that queued batches were waiting for, so try to append again.
         again |= self.submit_append(disk)?;
-        self.report_room();
+        self.report_space();
         Ok(again)
     }
 
@@ -319,7 +319,7 @@ impl LogCore {
 
     fn fail(&mut self, error: impl Into<StorageError>) {
         let error = error.into();
-        self.life = Life::Ended;
+        self.lifecycle = Lifecycle::Ended;
         self.frames.queue.clear();
         self.controls = Controls::default();
         self.snapshots.forget_work();
@@ -337,7 +337,7 @@ impl LogCore {
             return Ok(false);
         }
         self.close_files(disk);
-        self.life = Life::Ended;
+        self.lifecycle = Lifecycle::Ended;
         self.reports.push_back(Report::Closed);
         Ok(false)
     }

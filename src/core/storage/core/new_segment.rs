@@ -24,7 +24,7 @@ pub(super) enum Rewritten {
     /// The new log.
     To(Box<UnrepairedLog>),
     /// The disk is full. The old log is unchanged.
-    NoRoom(DiskError),
+    NoSpace(DiskError),
 }
 
 /// Returns a sequence number above that of every segment file, and above 1. The number 1 is reserved for a log that

@@ -14,11 +14,11 @@ use super::kept::Kept;
 use super::marker::MarkerWriter;
 use super::purge::Purge;
 use super::repair::{RepairedLog, repair};
-use super::room::Room;
 use super::segments::{Next, OpenSegment, Segments};
 use super::snapshots::Snapshots;
+use super::space::LogSpace;
 use super::zeroing::Zeroing;
-use super::{Life, LogCore};
+use super::{Lifecycle, LogCore};
 use crate::ids::Zxid;
 use crate::storage::blocking::{remove_if_present, sync_now};
 use crate::storage::disk::{Disk, DiskError};
@@ -54,10 +54,10 @@ impl LogCore {
         let mut core = Self {
             options,
             log_id,
-            life: Life::Open,
+            lifecycle: Lifecycle::Open,
             frames: Frames::after(end),
             segments: Segments::new(current, next, tail.segments),
-            room: Room::new(),
+            space: LogSpace::new(),
             controls: Controls::default(),
             guard,
             background: BackgroundSlot::default(),
@@ -70,7 +70,7 @@ impl LogCore {
             buffers: SpareBuffers::default(),
             reports: VecDeque::new(),
         };
-        core.report_room();
+        core.report_space();
         Ok(core)
     }
 
@@ -103,9 +103,9 @@ impl LogCore {
         let fresh = Self::open(disk, self.options.clone(), log, self.log_id)?;
         let old = mem::replace(self, fresh);
         let durable = self.frames.durable.zxid;
-        self.life = old.life;
+        self.lifecycle = old.lifecycle;
         self.reports = old.reports;
-        self.room.continue_from(&old.room);
+        self.space.continue_from(&old.space);
         self.controls = old.controls;
         self.controls.limit_barriers(durable);
         self.guard.continue_from(old.guard);

@@ -9,7 +9,7 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! After each piece, the purge pauses for a fixed time ([`REST`]). An alternative would be to pause for a fixed number
+//! After each piece, the purge pauses for a fixed time ([`PAUSE`]). An alternative would be to pause for a fixed number
 //! of log writes. But the length of that pause would depend on the speed of the machine.
 
 use std::collections::VecDeque;
@@ -33,10 +33,10 @@ const PIECE_LEN: u64 = 1 << 20;
 const PIECE_LEN_MAX: u64 = 8 << 20;
 /// The pause after each purge step. A step frees one piece of a file, which takes about six I/O operations. The pause
 /// gives the device time for other I/O.
-const REST: Duration = Duration::from_millis(40);
-/// A shorter pause, which lets the purge catch up with heavy writes. It replaces `REST` when more than `PIECE_LEN`
+const PAUSE: Duration = Duration::from_millis(40);
+/// A shorter pause, which lets the purge catch up with heavy writes. It replaces `PAUSE` when more than `PIECE_LEN`
 /// bytes have been written since the last step.
-const REST_BEHIND: Duration = Duration::from_millis(10);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
 
@@ -69,7 +69,7 @@ pub(super) struct Purge {
     /// Whether blocks of a file were freed and the change still needs a sync.
     needs_sync: bool,
     /// When the purge started its current pause.
-    rests_since: Option<Instant>,
+    paused_since: Option<Instant>,
     /// How far the purge lags behind new writes: the bytes written to the log and to snapshots during the purge, minus
     /// the bytes that the purge has freed.
     written: u64,
@@ -96,9 +96,9 @@ impl Purge {
     }
 
     /// The time left in the current pause between two purge steps.
-    pub(super) fn rest(&self, now: Instant) -> Duration {
-        let rest = if self.written > PIECE_LEN { REST_BEHIND } else { REST };
-        self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))
+    pub(super) fn remaining_pause(&self, now: Instant) -> Duration {
+        let pause = if self.written > PIECE_LEN { CATCH_UP_PAUSE } else { PAUSE };
+        self.paused_since.map_or(pause, |since| pause.saturating_sub(now.since(since)))
     }
 }
 
@@ -169,9 +169,9 @@ impl LogCore {
             return Ok(true);
         }
         if let Some(now) = self.activity.now() {
-            self.purge.rests_since.get_or_insert(now);
+            self.purge.paused_since.get_or_insert(now);
             // Skip the pause on a full disk, because writes wait for the purge to free space.
-            if !self.purge.rest(now).is_zero() && !self.room.is_full() {
+            if !self.purge.remaining_pause(now).is_zero() && !self.space.is_full() {
                 return Ok(false);
             }
         }
@@ -220,16 +220,16 @@ impl LogCore {
 
     pub(super) fn complete_purge_sync(&mut self) {
         self.purge.needs_sync = false;
-        self.purge.rests_since = None;
-        self.room.allow_retry();
+        self.purge.paused_since = None;
+        self.space.allow_retry();
     }
 
     pub(super) fn complete_purge_remove(&mut self, result: Result<(), DiskError>) {
         match result {
             Ok(()) | Err(DiskError::NotFound { .. }) => {
                 self.purge.dying.pop_front();
-                self.purge.rests_since = None;
-                self.room.allow_retry();
+                self.purge.paused_since = None;
+                self.space.allow_retry();
             }
             Err(error) => self.fail(error),
         }

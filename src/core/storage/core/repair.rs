@@ -69,7 +69,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
     let tail = &log.tail;
     let mut snapshots = Vec::new();
     let mut has_marker = false;
-    let (mut leftovers, mut void) = (Vec::new(), Vec::new());
+    let (mut leftovers, mut obsolete) = (Vec::new(), Vec::new());
     let oldest = tail.segments.first().map_or(0, |&(sequence, _)| sequence);
     for entry in disk.list()? {
         let installed = installed_zxid(&entry.name);
@@ -87,7 +87,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         if half_made || log.is_obsolete(&entry.name) && entry.name == MARKER_NAME {
             disk.remove(&entry.name)?;
         } else if log.is_obsolete(&entry.name) {
-            void.push(entry);
+            obsolete.push(entry);
         } else if let Some(zxid) = damaged {
             // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. Otherwise, a later
             // startup that does not read the file would count it as a valid snapshot.
@@ -104,7 +104,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
             leftovers.extend(is_leftover(&entry.name, oldest).then_some(entry.name));
         }
     }
-    set_aside(disk, &void, tail.log_id)?;
+    set_aside(disk, &obsolete, tail.log_id)?;
     let kept = disk.list()?.into_iter().map(|entry| entry.name).filter(|name| is_kept(name)).collect();
     Ok(RepairedLog { tail: tail.clone(), snapshots, kept, leftovers, has_marker })
 }

@@ -46,7 +46,7 @@ impl LogCore {
             match result {
                 Err(StorageError::Disk(DiskError::NotFound { .. })) => {}
                 // A deleted file takes its space until it is copied. The preallocated segment can make way.
-                Err(StorageError::Disk(DiskError::Full { .. })) if self.give_back_next(disk) == Ok(true) => {}
+                Err(StorageError::Disk(DiskError::Full { .. })) if self.release_next_segment(disk) == Ok(true) => {}
                 _ => break,
             }
             result = self.restore(disk);
@@ -92,7 +92,7 @@ impl LogCore {
                     if loss == Loss::Replaced {
                         displace(disk, &kind.name())?;
                     }
-                    self.give_back_next(disk)?;
+                    self.release_next_segment(disk)?;
                 }
                 _ if loss == Loss::Overwritten => self.give_up_file(disk, kind)?,
                 _ => self.copy_back(disk, kind)?,
@@ -163,7 +163,7 @@ impl LogCore {
         if let Some(current) = &self.segments.current {
             sync_now(disk, current.file)?;
         }
-        self.give_back_next(disk)?;
+        self.release_next_segment(disk)?;
         let after = begin_segment(disk, end.sequence + 1, &self.options, self.log_id, end, None)?;
         disk.sync_directory()?;
         let file = self.guard.open(disk, FileKind::Segment(after.sequence))?;

@@ -166,19 +166,19 @@ impl LogCore {
         // Create the next segment only after the current segment's header is durable. Otherwise, after a power failure,
         // the next segment could exist while the current one has no header. Recovery reports that state as data loss.
         let opened = self.segments.current.as_ref().is_none_or(|current| current.opened);
-        let may = self.room.may_retry() && opened;
-        if self.room.may_retry() && !opened && matches!(self.segments.next, Next::Absent) {
+        let can_retry = self.space.may_retry() && opened;
+        if self.space.may_retry() && !opened && matches!(self.segments.next, Next::Absent) {
             // With `forceSync=no`, writing the first frame does not sync the segment header, so sync it here.
             let begun =
                 self.segments.current.as_ref().is_some_and(|current| current.sequence == self.frames.durable.sequence);
             return if begun { self.sync_log(disk, self.frames.durable.zxid) } else { Ok(false) };
         }
         match mem::replace(&mut self.segments.next, Next::Absent) {
-            Next::Absent if may => {}
+            Next::Absent if can_retry => {}
             Next::Synced(segment) => {
                 disk.sync_directory()?;
                 self.segments.next = Next::Ready(segment);
-                self.room.record_allocation();
+                self.space.record_allocation();
                 return Ok(false);
             }
             other => {
@@ -190,7 +190,7 @@ impl LogCore {
         let (file, len) = match self.create_next(disk, sequence) {
             Ok(created) => created,
             Err(DiskError::Full { .. }) => {
-                self.room.record_failed_allocation();
+                self.space.record_failed_allocation();
                 self.give_up_kept();
                 self.purge_kept();
                 return Ok(false);
@@ -235,7 +235,7 @@ impl LogCore {
     pub(super) fn waits_for_segment(&self) -> bool {
         let rest = self.rest_of_segment();
         let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;
-        let is_stuck = self.room.is_full() && !self.is_appending() && matches!(self.segments.next, Next::Absent);
+        let is_stuck = self.space.is_full() && !self.is_appending() && matches!(self.segments.next, Next::Absent);
         is_stuck && self.frames.queue.front().is_some_and(|front| !fits(front))
     }
 

@@ -37,7 +37,7 @@ const INSTALL_SLICE_LEN: usize = 240 << 10;
 /// must wait until the disk has also flushed the snapshot data from its cache.
 ///
 /// With a pause of 1 ms, a snapshot raised the clients' measured p99 latency by 16 %. With 4 ms, the increase was 4 %.
-const REST: Duration = Duration::from_millis(4);
+const PAUSE: Duration = Duration::from_millis(4);
 /// How many bytes the log may grow for each byte that a running snapshot has written. The log may grow by [`LEEWAY`]
 /// bytes on top of that, but the total allowance is capped at [`LOG_GROWTH_BYTES_MAX`].
 ///
@@ -183,7 +183,7 @@ impl LogCore {
         }
         let Some(mut job) = self.snapshots.job.take() else { return Ok(false) };
         if let Some(now) = self.activity.now()
-            && !self.rest_of_snapshot(&job, now).is_zero()
+            && !self.remaining_snapshot_pause(&job, now).is_zero()
         {
             self.snapshots.job = Some(job);
             return Ok(false);
@@ -197,7 +197,7 @@ impl LogCore {
         match work {
             Ok(Work::Done) => self.finish_snapshot(disk, job),
             Ok(work) => {
-                let costs_device = matches!(work, Work::UnderWay);
+                let costs_device = matches!(work, Work::InFlight);
                 if costs_device {
                     job.slice_at = self.activity.now();
                 }
@@ -244,15 +244,15 @@ impl LogCore {
     /// - on a full disk, because writes wait for the purge that follows the snapshot;
     /// - after a file was overwritten, because writes wait for the snapshot that replaces it;
     /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
-    pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
+    pub(super) fn remaining_snapshot_pause(&self, job: &SnapshotJob, now: Instant) -> Duration {
         let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
         let is_urgent = job.is_install()
-            || self.room.is_full()
+            || self.space.is_full()
             || self.guard.phase().is_some()
             || self.snapshots.owed > 0
-            || self.room.consumed() - job.log_before > growth_max;
+            || self.space.consumed() - job.log_before > growth_max;
         match job.slice_at {
-            Some(at) if !self.activity.is_idle(now) && !is_urgent => REST.saturating_sub(now.since(at)),
+            Some(at) if !self.activity.is_idle(now) && !is_urgent => PAUSE.saturating_sub(now.since(at)),
             _ => Duration::ZERO,
         }
     }
@@ -261,7 +261,7 @@ impl LogCore {
     /// wait until more of the snapshot has been written. Call this after submitting each log frame.
     pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
         let is_far_ahead = self.snapshots.job.as_ref().is_some_and(|job| {
-            let (bytes, records) = (self.room.consumed() - job.log_before, self.frames.records - job.records_before);
+            let (bytes, records) = (self.space.consumed() - job.log_before, self.frames.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
         // If many batches are already queued, do not make them wait for the snapshot. On a follower, waiting would
@@ -314,7 +314,7 @@ impl LogCore {
             block: None,
             failure: None,
             slice_at: None,
-            log_before: self.room.consumed(),
+            log_before: self.space.consumed(),
             records_before: self.frames.records,
         });
         Ok(())
@@ -324,7 +324,7 @@ impl LogCore {
         if job.unsynced >= SYNC_EVERY {
             job.unsynced = 0;
             self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
-            return Ok(Work::UnderWay);
+            return Ok(Work::InFlight);
         }
         match &mut job.step {
             SnapshotStep::Header | SnapshotStep::Records => {
@@ -352,13 +352,13 @@ impl LogCore {
                 self.purge.count_written(block.len());
                 let operation = Operation::Write { offset, block, durable: false };
                 self.submit_background(disk, job.file, operation, Background::SnapshotWrite)?;
-                Ok(Work::UnderWay)
+                Ok(Work::InFlight)
             }
             SnapshotStep::Sync => {
                 let name = job.name.clone();
                 job.step = SnapshotStep::Check(Box::new(SnapshotReader::of_file(name, job.file, job.info.zxid)));
                 self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
-                Ok(Work::UnderWay)
+                Ok(Work::InFlight)
             }
             SnapshotStep::Check(reader) => {
                 if let Some((offset, len)) = reader.wants(job.writer.offset())? {
@@ -367,7 +367,7 @@ impl LogCore {
                     self.snapshots.owed = self.snapshots.owed.saturating_sub(len as u64);
                     let operation = Operation::Read { offset, block };
                     self.submit_background(disk, job.file, operation, Background::SnapshotRead)?;
-                    return Ok(Work::UnderWay);
+                    return Ok(Work::InFlight);
                 }
                 self.background.use_slice();
                 reader.next_frame_or_header(disk)?;
@@ -381,8 +381,8 @@ impl LogCore {
                 Ok(Work::Again)
             }
             SnapshotStep::Publish if matches!(job.purpose, Purpose::Install { .. }) => Ok(Work::Done),
-            SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::UnderWay),
-            SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::UnderWay } else { Work::Done }),
+            SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::InFlight),
+            SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::InFlight } else { Work::Done }),
         }
     }
 
@@ -478,7 +478,7 @@ impl LogCore {
 /// The outcome of one slice of background work on a snapshot.
 enum Work {
     /// An operation is in flight, or the snapshot must wait for other work.
-    UnderWay,
+    InFlight,
     /// The next slice of work can start immediately.
     Again,
     /// The snapshot can be published.

@@ -3,9 +3,9 @@
 mod background;
 mod kept;
 mod lost;
-mod refused;
 mod retention;
 mod short;
+mod write_retry;
 
 use super::*;
 use crate::ids::Epoch;
@@ -130,7 +130,7 @@ impl Rig {
     }
 
     /// Resets the count of used log space, as a replica does after a truncation. Also drops the reports up to that
-    /// truncation, so that only later `Room` reports grant space.
+    /// truncation, so that only later `Space` reports grant space.
     fn count_anew(&mut self) {
         let is_change = |report: &Report| matches!(report, Report::Truncated { .. } | Report::Installed { .. });
         let at = self.reports.iter().rposition(is_change).expect("a truncation or installation was reported");
@@ -138,17 +138,17 @@ impl Rig {
         self.cost = 0;
     }
 
-    fn room(&self) -> (u64, bool) {
-        let room = self.reports.iter().rev().find_map(|report| match report {
-            Report::Room { admit_through, full } => Some((*admit_through, *full)),
+    fn space(&self) -> (u64, bool) {
+        let space = self.reports.iter().rev().find_map(|report| match report {
+            Report::Space { admit_through, full } => Some((*admit_through, *full)),
             _ => None,
         });
-        room.expect("available space is reported at startup")
+        space.expect("available space is reported at startup")
     }
 
     fn last_report(&self) -> &Report {
-        let told = |report: &&Report| !matches!(report, Report::Room { .. } | Report::Durable { .. });
-        self.reports.iter().rev().find(told).expect("the core sent a report")
+        let reported = |report: &&Report| !matches!(report, Report::Space { .. } | Report::Durable { .. });
+        self.reports.iter().rev().find(reported).expect("the core sent a report")
     }
 
     /// Truncates the log to zxid `to` and returns the report. Later appends skip the removed zxids, because a new
@@ -177,12 +177,12 @@ impl Rig {
 #[test]
 fn appended_records_are_read_back_across_segments_and_restarts() {
     let mut rig = Rig::new(options());
-    for round in 0..40 {
-        rig.append(1 + round % 7);
-        if round % 3 == 0 {
+    for iteration in 0..40 {
+        rig.append(1 + iteration % 7);
+        if iteration % 3 == 0 {
             rig.settle();
         }
-        if round % 13 == 12 {
+        if iteration % 13 == 12 {
             rig.settle();
             rig.core.handle(Command::Close);
             rig.settle();
@@ -252,7 +252,7 @@ fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
     while refused < 3 {
         // The next batch has 20 records and needs less than 32 KiB. Append it only if the log core has granted that
         // much space.
-        let (admit_through, full) = rig.room();
+        let (admit_through, full) = rig.space();
         if rig.cost + (32 << 10) > admit_through {
             assert!(full, "the disk only has space for three segments");
             refused += 1;
@@ -268,7 +268,7 @@ fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
     rig.disk.set_capacity(None);
     rig.core.handle(Command::Tick);
     rig.settle();
-    let (admit_through, full) = rig.room();
+    let (admit_through, full) = rig.space();
     assert!(!full && admit_through >= rig.cost + (32 << 10));
     rig.append(20);
     rig.settle();
@@ -297,7 +297,7 @@ fn granted_space_suffices_for_batches_of_any_size() {
             while let Some(report) = rig.core.poll_report() {
                 rig.reports.push(report);
             }
-            if rig.cost + batch.cost() > rig.room().0 {
+            if rig.cost + batch.cost() > rig.space().0 {
                 rig.disk.set_capacity(Some(rig.disk.used()));
                 rig.settle();
                 assert_eq!(rig.durable(), batch.first().0 - 1, "seed {seed}: everything admitted was written");
@@ -305,7 +305,7 @@ fn granted_space_suffices_for_batches_of_any_size() {
                 rig.core.handle(Command::Tick);
                 rig.settle();
             }
-            assert!(rig.cost + batch.cost() <= rig.room().0, "seed {seed}");
+            assert!(rig.cost + batch.cost() <= rig.space().0, "seed {seed}");
             rig.cost += batch.cost();
             rig.core.handle(Command::Append(batch));
         }
@@ -466,8 +466,9 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
             let mut log = unrepaired(&rig.disk, installed);
             // A real recovery would report that the installed snapshot still has to be renamed. The helper `unrepaired`
             // does not check snapshots, so set `snapshots.installed` by hand.
-            let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
-            log.snapshots.installed = is_half_named.then_some(installed);
+            let has_temporary_name =
+                log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
+            log.snapshots.installed = has_temporary_name.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
             let _ = LogCore::open(&mut rig.disk.clone(), options(), &log, 0xabcd);
             for seed in 0..30 {
@@ -496,8 +497,8 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
 #[test]
 fn the_log_can_be_truncated_at_any_record_and_appended_to_afterward() {
     let mut whole = Rig::new(options());
-    for round in 0..60 {
-        whole.append(1 + round % 7);
+    for iteration in 0..60 {
+        whole.append(1 + iteration % 7);
         whole.settle();
     }
     let last = whole.next - 1;
@@ -546,7 +547,7 @@ fn a_truncation_between_two_epochs_keeps_the_records_up_to_its_zxid() {
 #[test]
 fn a_truncation_removes_newer_snapshots_and_is_refused_if_the_state_cannot_be_rebuilt() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
-    for round in 0..3 {
+    for iteration in 0..3 {
         for _ in 0..20 {
             rig.append(5);
             rig.settle();
@@ -555,7 +556,7 @@ fn a_truncation_removes_newer_snapshots_and_is_refused_if_the_state_cannot_be_re
         rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid, given: 0 })));
         rig.append(10);
         rig.settle();
-        assert_eq!(zxid.0, 100 * (round + 1) + 10 * round);
+        assert_eq!(zxid.0, 100 * (iteration + 1) + 10 * iteration);
     }
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
     // Only the snapshot at 320 and the log after it remain, so the state at 319 cannot be rebuilt.
@@ -807,7 +808,7 @@ fn space_accounting_restarts_after_a_truncation_or_a_snapshot_installation() {
         }
         rig.count_anew();
         rig.next = rig.core.durable().0 + 1;
-        let (admit_through, _) = rig.room();
+        let (admit_through, _) = rig.space();
         assert!(admit_through <= 2 * options().segment_len, "{admit_through} is granted");
         rig.disk.set_capacity(Some(rig.disk.used()));
         loop {

@@ -31,20 +31,20 @@ impl LogCore {
                 match truncation.perform(disk, &self.options)? {
                     Rewritten::To(log) => {
                         self.reopen(disk, &log)?;
-                        self.room.reset();
+                        self.space.reset();
                         self.reports.push_back(Report::Truncated { through: log.tail.end.zxid });
                     }
-                    Rewritten::NoRoom(error) => {
+                    Rewritten::NoSpace(error) => {
                         self.reopen_unchanged(disk)?;
                         // The failed truncation removed the preallocated segment, so the log now has less space. Report
                         // the reduced space before reporting the failure.
-                        self.report_room();
+                        self.report_space();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }
                 }
             }
             Plan::Nothing => {
-                self.room.reset();
+                self.space.reset();
                 self.reports.push_back(Report::Truncated { through: self.frames.durable.zxid });
             }
             Plan::Impossible(error) => self.reports.push_back(Report::TruncateImpossible { to, error }),
@@ -107,7 +107,7 @@ impl Truncation {
             disk.sync_directory()?;
         }
         match begin_segment(disk, sequence, options, log_id, link, records) {
-            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
+            Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoSpace(error)),
             begun => begun?,
         };
         disk.sync_directory()?;

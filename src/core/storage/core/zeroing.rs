@@ -72,7 +72,7 @@ impl LogCore {
     /// Starts the next step of filling a segment with zeros: one write, or the final sync. Returns whether an operation
     /// was started.
     pub(super) fn do_zero(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if self.room.copies_on_write() {
+        if self.space.copies_on_write() {
             return Ok(false);
         }
         let end = self.frames.end;

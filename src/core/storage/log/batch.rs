@@ -256,7 +256,7 @@ impl BatchBuilder {
         Self::reuse(BlockBuf::zeroed(BLOCK_LEN))
     }
 
-    /// An empty batch with room for as many bytes as this one holds. Under a steady load, consecutive batches have
+    /// An empty batch with space for as many bytes as this one holds. Under a steady load, consecutive batches have
     /// similar sizes, so the new buffer seldom has to grow.
     #[must_use]
     pub fn successor(&self) -> Self {
@@ -415,13 +415,13 @@ mod tests {
             whole.seal(7, before, false)
         };
         let (plain, end) = merged(Box::new(|_| {}));
-        let mut turn = 0;
+        let mut calls = 0;
         for prepare in [
             Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
             // The log core may skip `prepare` between two merges, so this case calls it only every other time.
             Box::new(move |batch| {
-                turn += 1;
-                if turn % 2 == 1 {
+                calls += 1;
+                if calls % 2 == 1 {
                     batch.prepare(5);
                 }
             }),

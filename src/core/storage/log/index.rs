@@ -5,7 +5,7 @@
 //! that are older than the indexed segments.
 //!
 //! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
-//! in [`LogIndex::void`] for removal.
+//! in [`LogIndex::obsolete`] for removal.
 
 use super::format::{SECTOR_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_zero, segment_name, segment_sequence};
 use super::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
@@ -50,7 +50,7 @@ pub struct LogIndex {
     /// pair holds a file's sequence number and its length in bytes.
     pub unopened: Vec<(u64, u64)>,
     /// The sequence numbers of the segments that a truncation or an installed snapshot has made obsolete.
-    pub void: Vec<u64>,
+    pub obsolete: Vec<u64>,
     /// The contents of the marker file.
     pub markers: Markers,
 }
@@ -78,7 +78,7 @@ impl LogIndex {
         let mut unopened = Vec::new();
         let mut segments: Vec<SegmentInfo> = Vec::new();
         let mut below = None;
-        let mut void = Vec::new();
+        let mut obsolete = Vec::new();
         for (sequence, len) in files {
             if segments.last().is_some_and(|oldest| oldest.header.previous.zxid <= after) {
                 break;
@@ -90,7 +90,7 @@ impl LogIndex {
                 // names an older one, this segment is obsolete. That happens after a truncation or a snapshot
                 // installation.
                 if sequence > expected {
-                    void.push(sequence);
+                    obsolete.push(sequence);
                     continue;
                 }
                 if sequence != expected {
@@ -132,7 +132,7 @@ impl LogIndex {
                 .map(|first| missing_below(&first.header));
         }
         let log_id = segments.last().map(|segment| segment.header.log_id);
-        Ok(Self { log_id, segments, below, unopened, void, markers })
+        Ok(Self { log_id, segments, below, unopened, obsolete, markers })
     }
 
     /// If this log began with the installation of a leader's snapshot, returns that snapshot's zxid. Such an

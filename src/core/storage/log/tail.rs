@@ -97,7 +97,7 @@ impl ReplayEnd<'_> {
         let mut repairs = LogRepairs {
             torn: None,
             behind_snapshot: is_behind.then_some(self.at.zxid),
-            obsolete: index.void.iter().map(|&sequence| segment_name(sequence)).collect(),
+            obsolete: index.obsolete.iter().map(|&sequence| segment_name(sequence)).collect(),
             notes: Vec::new(),
         };
         match self.last {

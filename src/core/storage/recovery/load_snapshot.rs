@@ -147,7 +147,7 @@ impl Load<'_> {
         let mut part = self.new_part();
         while let Some(frame) = reader.next_frame(disk)? {
             progress(reader.offset());
-            if !self.take_small(&frame)? {
+            if !self.load_small(&frame)? {
                 decode_znodes(frame.payload(), &self.lists, &mut part)
                     .map_err(|problem| self.damaged(frame.offset, problem))?;
             }
@@ -182,7 +182,7 @@ impl Load<'_> {
             let frames_in = frames_in;
             while let Some(frame) = reader.next_frame(disk)? {
                 progress(reader.offset());
-                if self.take_small(&frame)? {
+                if self.load_small(&frame)? {
                     continue;
                 }
                 // Sending fails if all decoders have failed. Their errors are collected below.
@@ -216,7 +216,7 @@ impl Load<'_> {
     }
 
     /// Loads a frame of sessions or ACLs and returns `true`. For a frame of znodes, loads nothing and returns `false`.
-    fn take_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
+    fn load_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
         let error = |load: &Self, error| load.damaged(frame.offset, error);
         let Some(kind) = kind_of(frame.payload()).map_err(|problem| error(self, problem))? else { return Ok(true) };
         if kind < self.kind {

@@ -62,7 +62,7 @@ pub struct Recovered {
     pub snapshot_len: u64,
     /// The errors of newer snapshots that were skipped because they are damaged. Their changes were replayed from the
     /// log instead.
-    pub passed_over: Vec<StorageError>,
+    pub skipped: Vec<StorageError>,
     /// The number of transactions applied from the log.
     pub transactions: u64,
     /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
@@ -88,9 +88,9 @@ pub fn recover(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Recovered, StorageError> {
     let index = LogIndex::read(disk)?;
-    let Candidates { snapshots, installed, void } = candidates(disk, &index)?;
+    let Candidates { snapshots, installed, obsolete } = candidates(disk, &index)?;
     let newest = snapshots.first().map(|(zxid, _)| *zxid);
-    let Chosen { start, mut passed_over, damaged } = load_newest_valid(disk, &index, &snapshots, options, progress)?;
+    let Chosen { start, mut skipped, damaged } = load_newest_valid(disk, &index, &snapshots, options, progress)?;
     let (snapshot, snapshot_len) = (start.log_id.is_some().then_some(start.zxid), start.len);
     let mut applied = Applied::new(start.tree, start.sessions);
     let (mut tail, repairs) = replay_log(disk, &index, start.zxid, options, &mut applied, progress)?;
@@ -99,7 +99,7 @@ pub fn recover(
     {
         // Data is lost: the newest snapshot is corrupted, and the log ends before that snapshot's zxid. Return the
         // error from loading that snapshot.
-        return Err(passed_over.swap_remove(0));
+        return Err(skipped.swap_remove(0));
     }
     let mut has_lost_records = repairs.behind_snapshot.is_some();
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
@@ -115,7 +115,7 @@ pub fn recover(
     } else {
         (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
     };
-    let snapshots = SnapshotRepairs { installed, damaged, obsolete: void };
+    let snapshots = SnapshotRepairs { installed, damaged, obsolete };
     let Applied { tree, sessions, transactions, digest_mismatches, .. } = applied;
     Ok(Recovered {
         tree,
@@ -123,7 +123,7 @@ pub fn recover(
         log: UnrepairedLog { tail, repairs, snapshots, epochs: epoch_repair },
         snapshot,
         snapshot_len,
-        passed_over,
+        skipped,
         transactions,
         digest_mismatches,
         epochs,
@@ -177,7 +177,7 @@ pub fn load(
 
 /// Reloads the state from disk, as needed after a truncation ([`super::core::Report::Truncated`]). This function makes
 /// `core` release the directory, runs recovery, and opens a new log core. The new core counts the log space that it
-/// grants (`Report::Room`) from zero again.
+/// grants (`Report::Space`) from zero again.
 ///
 /// # Errors
 /// The errors of [`recover`] and [`LogCore::open`]. After an error, no log core owns the directory.
@@ -203,11 +203,11 @@ struct Candidates {
     installed: Option<Zxid>,
     /// The file names of obsolete snapshots. They belong to a log that was discarded when a snapshot from the leader
     /// was installed.
-    void: Vec<String>,
+    obsolete: Vec<String>,
 }
 
 fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, StorageError> {
-    let mut found = Candidates { snapshots: Vec::new(), installed: None, void: Vec::new() };
+    let mut found = Candidates { snapshots: Vec::new(), installed: None, obsolete: Vec::new() };
     let names: Vec<String> = disk.list()?.into_iter().map(|entry| entry.name).collect();
     let own = index.replaced_by().and(index.log_id);
     for name in &names {
@@ -227,7 +227,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
             None => false,
         };
         if is_void {
-            found.void.push(name);
+            found.obsolete.push(name);
         } else {
             found.snapshots.push((zxid, name));
         }
@@ -241,7 +241,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
 struct Chosen {
     start: Start,
     /// The errors of the corrupted snapshots, newest first.
-    passed_over: Vec<StorageError>,
+    skipped: Vec<StorageError>,
     /// The zxids of the corrupted snapshots.
     damaged: Vec<Zxid>,
 }
@@ -255,28 +255,28 @@ fn load_newest_valid(
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Chosen, StorageError> {
-    let mut passed_over = Vec::new();
+    let mut skipped = Vec::new();
     let mut damaged = Vec::new();
     for (zxid, name) in snapshots {
         // After a corrupted snapshot, recovery can fall back to an older one only if the log reaches back that far. If
         // the log does not, stop searching and report the corruption.
-        if !passed_over.is_empty() && index.replay(*zxid).is_err() {
+        if !skipped.is_empty() && index.replay(*zxid).is_err() {
             break;
         }
         match load_snapshot(disk, name, *zxid, index.log_id, options, progress) {
-            Ok(start) => return Ok(Chosen { start, passed_over, damaged }),
+            Ok(start) => return Ok(Chosen { start, skipped, damaged }),
             Err(StorageError::Disk(error)) => return Err(error.into()),
             Err(damage) => {
-                passed_over.push(damage);
+                skipped.push(damage);
                 damaged.push(*zxid);
             }
         }
     }
     let whole = index.reaches_back_to().is_none_or(|zxid| zxid == Zxid::ZERO);
-    if let Some(damage) = passed_over.first().filter(|_| !whole) {
+    if let Some(damage) = skipped.first().filter(|_| !whole) {
         return Err(damage.clone());
     }
     let start =
         Start { tree: Tree::new(options.tree), sessions: BTreeMap::new(), zxid: Zxid::ZERO, log_id: None, len: 0 };
-    Ok(Chosen { start, passed_over, damaged })
+    Ok(Chosen { start, skipped, damaged })
 }

@@ -54,7 +54,7 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
     let lists = [AclList::OPEN, AclList::READ_ONLY, AclList::from_entries([reader].iter())];
     let kinds = [CreateKind::Persistent, CreateKind::Ephemeral, CreateKind::Container, CreateKind::Ttl(60_000)];
     let mut sessions = BTreeMap::new();
-    for round in 0..3_i32 {
+    for iteration in 0..3_i32 {
         let mut builder = BatchBuilder::new();
         let mut log = |op, session, txn: Txn<'_>, tree: &mut Tree| {
             zxid = zxid.next();
@@ -66,7 +66,7 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
             builder.push(zxid, &bytes);
         };
         for session in 1..4 {
-            let session = i64::from(round * 10 + session);
+            let session = i64::from(iteration * 10 + session);
             log(OpCode::CREATE_SESSION, session, Txn::CreateSession { timeout_ms: 4000 }, &mut tree);
             sessions.insert(SessionId(session), 4000);
         }
@@ -79,19 +79,19 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
             };
             let data = vec![number as u8; number % 300];
             let create = CreateTxn {
-                path: format!("/r{round}-{number}").into(),
+                path: format!("/r{iteration}-{number}").into(),
                 data: (number % 7 > 0).then_some(&data),
                 acl: lists[number % 3].borrowed(),
                 kind,
-                parent_cversion: round * 400 + number as i32 + 1,
+                parent_cversion: iteration * 400 + number as i32 + 1,
             };
-            log(op, i64::from(round * 10 + 2), Txn::Create(create), &mut tree);
+            log(op, i64::from(iteration * 10 + 2), Txn::Create(create), &mut tree);
         }
-        let gone = i64::from(round * 10 + 1);
+        let gone = i64::from(iteration * 10 + 1);
         log(OpCode::CLOSE_SESSION, gone, Txn::CloseSession { paths: Some(Vec::new()) }, &mut tree);
         sessions.remove(&SessionId(gone));
         core.handle(Command::Append(builder.finish().expect("some records")));
-        if round == 1 {
+        if iteration == 1 {
             let sessions = sessions.iter().map(|(&session, &timeout_ms)| (session, timeout_ms)).collect();
             core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), sessions))));
         }

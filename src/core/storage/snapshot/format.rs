@@ -254,7 +254,7 @@ pub struct FrameInfo {
 /// Validates the frames of a snapshot one after another. Each frame must belong to this snapshot, be at the right
 /// offset and come in the right order. The totals in the footer must match the frames before it.
 #[derive(Clone, Debug)]
-pub struct SnapshotJudge {
+pub struct SnapshotValidator {
     zxid: Zxid,
     log_id: Option<u64>,
     offset: u64,
@@ -265,7 +265,7 @@ pub struct SnapshotJudge {
     ended: bool,
 }
 
-impl SnapshotJudge {
+impl SnapshotValidator {
     /// Creates a validator for the file named after `zxid`. The log id is taken from the first frame.
     pub fn new(zxid: Zxid) -> Self {
         let info = SnapshotInfo { zxid, ..SnapshotInfo::default() };
@@ -354,7 +354,7 @@ impl SnapshotJudge {
         };
         let records = get_u32(frame, RECORDS);
         if kind != FrameKind::Records {
-            self.judge_info(kind, &frame[PAYLOAD..PAYLOAD + payload_len])
+            self.validate_info(kind, &frame[PAYLOAD..PAYLOAD + payload_len])
                 .map_err(|what| (self.offset + PAYLOAD as u64, what))?;
         }
         self.log_id = Some(get_u64(frame, LOG_ID));
@@ -366,7 +366,7 @@ impl SnapshotJudge {
         Ok(FrameInfo { kind, len, payload_len, records })
     }
 
-    fn judge_info(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), &'static str> {
+    fn validate_info(&mut self, kind: FrameKind, payload: &[u8]) -> Result<(), &'static str> {
         if payload.len() != INFO_LEN {
             return Err("header or footer has the wrong length");
         }
@@ -410,20 +410,20 @@ mod tests {
         bytes
     }
 
-    fn judge(mut bytes: &[u8]) -> Result<u64, (u64, &'static str)> {
-        let mut judge = SnapshotJudge::new(Zxid(5));
+    fn validator(mut bytes: &[u8]) -> Result<u64, (u64, &'static str)> {
+        let mut validator = SnapshotValidator::new(Zxid(5));
         while !bytes.is_empty() {
-            let len = judge.frame_len(bytes).map_err(|what| (judge.offset(), what))?.min(bytes.len());
-            judge.frame(&bytes[..len])?;
+            let len = validator.frame_len(bytes).map_err(|what| (validator.offset(), what))?.min(bytes.len());
+            validator.frame(&bytes[..len])?;
             bytes = &bytes[len..];
         }
-        if judge.is_complete() { Ok(judge.records()) } else { Err((judge.offset(), "no footer")) }
+        if validator.is_complete() { Ok(validator.records()) } else { Err((validator.offset(), "no footer")) }
     }
 
     #[test]
     fn a_complete_snapshot_is_valid() {
-        assert_eq!(judge(&snapshot(3)), Ok(6));
-        assert_eq!(judge(&snapshot(0)), Ok(0));
+        assert_eq!(validator(&snapshot(3)), Ok(6));
+        assert_eq!(validator(&snapshot(0)), Ok(0));
     }
 
     #[test]
@@ -432,16 +432,16 @@ mod tests {
         for offset in (0..bytes.len()).step_by(61).chain(0..64).chain(4096..4160) {
             let mut rotten = bytes.clone();
             rotten[offset] ^= 16;
-            assert!(judge(&rotten).is_err(), "byte {offset}");
+            assert!(validator(&rotten).is_err(), "byte {offset}");
         }
         for cut in (0..bytes.len()).step_by(512) {
-            assert!(judge(&bytes[..cut]).is_err(), "cut at {cut}");
+            assert!(validator(&bytes[..cut]).is_err(), "cut at {cut}");
         }
         let (one, two) = (4096..4096 + 8192, 4096 + 8192..4096 + 16384);
         let mut swapped = bytes.clone();
         swapped[one.clone()].copy_from_slice(&bytes[two.clone()]);
         swapped[two].copy_from_slice(&bytes[one]);
-        assert!(judge(&swapped).is_err());
+        assert!(validator(&swapped).is_err());
     }
 
     #[test]

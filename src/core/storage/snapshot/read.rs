@@ -1,7 +1,7 @@
 //! Reads and validates a snapshot frame by frame. Each frame owns its bytes, so several threads can decode frames in
 //! parallel.
 
-use super::format::{FrameKind, SnapshotInfo, SnapshotJudge, field, snapshot_name};
+use super::format::{FrameKind, SnapshotInfo, SnapshotValidator, field, snapshot_name};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_full;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId};
@@ -39,8 +39,8 @@ impl SnapshotFrame {
 pub struct SnapshotReader {
     name: String,
     file: FileId,
-    judge: SnapshotJudge,
-    /// The read-ahead buffer. The next frame that `judge` will validate starts at `ahead[used]`.
+    validator: SnapshotValidator,
+    /// The read-ahead buffer. The next frame that `validator` will validate starts at `ahead[used]`.
     ahead: Vec<u8>,
     /// Number of bytes in `ahead` that are already validated.
     used: usize,
@@ -99,17 +99,17 @@ impl SnapshotReader {
 
     /// Creates a reader for an open file, without reading the header.
     pub(crate) fn of_file(name: String, file: FileId, zxid: Zxid) -> Self {
-        Self { name, file, judge: SnapshotJudge::new(zxid), ahead: Vec::new(), used: 0, spare: Vec::new() }
+        Self { name, file, validator: SnapshotValidator::new(zxid), ahead: Vec::new(), used: 0, spare: Vec::new() }
     }
 
     /// The header's contents.
     pub fn info(&self) -> SnapshotInfo {
-        self.judge.info()
+        self.validator.info()
     }
 
     /// The id of the log that the snapshot belongs to.
     pub fn log_id(&self) -> Option<u64> {
-        self.judge.log_id()
+        self.validator.log_id()
     }
 
     /// File name.
@@ -119,12 +119,12 @@ impl SnapshotReader {
 
     /// Bytes validated so far.
     pub fn offset(&self) -> u64 {
-        self.judge.offset()
+        self.validator.offset()
     }
 
     /// Whether everything was read and found valid.
     pub fn is_complete(&self) -> bool {
-        self.judge.is_complete()
+        self.validator.is_complete()
     }
 
     /// Reads the next record frame. `None` means that the snapshot has ended and is complete and valid.
@@ -132,7 +132,7 @@ impl SnapshotReader {
     /// # Errors
     /// [`StorageError::Damaged`] at the first corruption.
     pub fn next_frame(&mut self, disk: &mut dyn Disk) -> Result<Option<SnapshotFrame>, StorageError> {
-        if self.judge.is_complete() {
+        if self.validator.is_complete() {
             return Ok(None);
         }
         let (kind, frame) = self.next_frame_of_any_kind(disk)?;
@@ -140,8 +140,8 @@ impl SnapshotReader {
             return Ok(Some(frame));
         }
         let mut byte = [0];
-        if self.used < self.ahead.len() || read_full(disk, self.file, self.judge.offset(), &mut byte)? != 0 {
-            return Err(StorageError::damaged(&self.name, self.judge.offset(), "unexpected data after the footer"));
+        if self.used < self.ahead.len() || read_full(disk, self.file, self.validator.offset(), &mut byte)? != 0 {
+            return Err(StorageError::damaged(&self.name, self.validator.offset(), "unexpected data after the footer"));
         }
         Ok(None)
     }
@@ -157,7 +157,10 @@ impl SnapshotReader {
         let ahead = &self.ahead[self.used..];
         let len = match ahead.len() {
             0 => BLOCK_LEN,
-            _ => self.judge.frame_len(ahead).map_err(|what| StorageError::damaged(&self.name, self.offset(), what))?,
+            _ => self
+                .validator
+                .frame_len(ahead)
+                .map_err(|what| StorageError::damaged(&self.name, self.offset(), what))?,
         };
         let at = self.offset() + ahead.len() as u64;
         let left = usize::try_from(file_len.saturating_sub(at)).unwrap_or(usize::MAX).next_multiple_of(BLOCK_LEN);
@@ -175,7 +178,7 @@ impl SnapshotReader {
     /// Reads and verifies the next frame, and discards its contents. At the start of the file, that frame is the
     /// header.
     pub(crate) fn next_frame_or_header(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        if self.judge.offset() == 0 {
+        if self.validator.offset() == 0 {
             self.next_frame_of_any_kind(disk).map(|_| ())
         } else {
             self.next_frame(disk).map(|_| ())
@@ -183,10 +186,10 @@ impl SnapshotReader {
     }
 
     fn next_frame_of_any_kind(&mut self, disk: &mut dyn Disk) -> Result<(FrameKind, SnapshotFrame), StorageError> {
-        let offset = self.judge.offset();
+        let offset = self.validator.offset();
         self.read_ahead(disk, BLOCK_LEN)?;
         let len = self
-            .judge
+            .validator
             .frame_len(&self.ahead[self.used..])
             .map_err(|what| StorageError::damaged(&self.name, offset, what))?;
         self.read_ahead(disk, len)?;
@@ -195,7 +198,7 @@ impl SnapshotReader {
         bytes.clear();
         bytes.extend_from_slice(&self.ahead[self.used..end]);
         let info =
-            self.judge.frame(&bytes).map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
+            self.validator.frame(&bytes).map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
         self.used = end;
         Ok((info.kind, SnapshotFrame { offset, records: info.records, payload_len: info.payload_len, bytes }))
     }
@@ -210,10 +213,10 @@ impl SnapshotReader {
         let have = self.ahead.len();
         // Never make the buffer larger than the rest of the file. A corrupted length field could otherwise cause a huge
         // allocation. The cap also avoids allocating `READ_LEN` bytes for a small file.
-        let left = disk.len(self.file)?.saturating_sub(self.judge.offset());
+        let left = disk.len(self.file)?.saturating_sub(self.validator.offset());
         let want = len.max(READ_LEN).min(usize::try_from(left).unwrap_or(usize::MAX)).max(have);
         self.ahead.resize(want, 0);
-        let read = read_full(disk, self.file, self.judge.offset() + have as u64, &mut self.ahead[have..])?;
+        let read = read_full(disk, self.file, self.validator.offset() + have as u64, &mut self.ahead[have..])?;
         self.ahead.truncate(have + read);
         Ok(())
     }

@@ -18,7 +18,7 @@ impl<E: Entry> Map<E> {
     /// Prefetches the nodes that [`Map::get`] will read for the keys with these hashes ([`Entry::hash`]). Also
     /// prefetches the data that the entries point to ([`Entry::touch`]). Only the first [`AHEAD_MAX`] hashes are used.
     /// The call has no effect other than making the later lookups faster.
-    pub fn look_ahead(&self, hashes: &[u64]) {
+    pub fn prefetch(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
         let mut slots = [(Slot::EMPTY, 0); AHEAD_MAX];
         let slots = &mut slots[..hashes.len()];
@@ -120,7 +120,7 @@ mod tests {
             for first in 0..len + 3 {
                 let keys: Vec<u64> = (first..).step_by(3).take(AHEAD_MAX + 4).collect();
                 let hashes: Vec<u64> = keys.iter().map(|key| Touched::hash(key, SEED)).collect();
-                map.look_ahead(&hashes);
+                map.prefetch(&hashes);
                 for (key, times) in (0..).zip(&times) {
                     let is_wanted = keys[..AHEAD_MAX].contains(&key);
                     assert_eq!(
@@ -130,7 +130,7 @@ mod tests {
                     );
                 }
             }
-            map.look_ahead(&[]);
+            map.prefetch(&[]);
             map.clear(&mut heap);
         }
     }

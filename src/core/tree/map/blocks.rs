@@ -304,20 +304,20 @@ mod tests {
 
     #[test]
     fn blocks_stay_intact_when_freed_by_any_thread() {
-        const ROUNDS: usize = if cfg!(miri) { 300 } else { 60_000 };
+        const ITERATIONS: usize = if cfg!(miri) { 300 } else { 60_000 };
         let makers: Vec<_> = (0..3_usize)
             .map(|maker| {
                 let (sender, receiver) = mpsc::channel();
                 let freer = thread::spawn(move || receiver.into_iter().for_each(drop::<Marked>));
                 let maker = thread::spawn(move || {
-                    let mut held = Vec::new();
-                    for round in 0..ROUNDS {
-                        let len = 1 + (round * 7919 + maker * 131) % (LEN_MAX + 64);
-                        held.push(Marked::new(len, round as u8));
-                        if held.len() > 100 {
-                            let one = held.swap_remove(round * 31 % held.len());
+                    let mut kept = Vec::new();
+                    for iteration in 0..ITERATIONS {
+                        let len = 1 + (iteration * 7919 + maker * 131) % (LEN_MAX + 64);
+                        kept.push(Marked::new(len, iteration as u8));
+                        if kept.len() > 100 {
+                            let one = kept.swap_remove(iteration * 31 % kept.len());
                             // This thread frees a third of the blocks and sends the rest to another thread.
-                            if round % 3 == 0 { drop(one) } else { sender.send(one).expect("receiver is alive") }
+                            if iteration % 3 == 0 { drop(one) } else { sender.send(one).expect("receiver is alive") }
                         }
                     }
                 });

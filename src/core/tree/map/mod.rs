@@ -84,7 +84,7 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// Whether this entry's key is `key`.
     fn matches(&self, key: &Self::Key) -> bool;
 
-    /// Reads the entry's fields and the data that they point to, so that [`Map::look_ahead`] brings this memory into
+    /// Reads the entry's fields and the data that they point to, so that [`Map::prefetch`] brings this memory into
     /// the CPU cache. The returned number only keeps the compiler from removing the reads, so it must depend on all of
     /// them.
     fn touch(&self) -> usize {

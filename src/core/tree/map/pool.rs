@@ -268,18 +268,18 @@ mod tests {
     #[test]
     fn memory_is_used_again_and_blocks_do_not_overlap() {
         let mut pool = Pool::new();
-        let mut held: Vec<(NonNull<u8>, Layout, u8)> = Vec::new();
-        for round in 0..20_000usize {
-            let len = 8 + round * 7919 % 700;
-            let layout = Layout::from_size_align(len, if round % 50 == 0 { 16 } else { 8 }).unwrap();
+        let mut kept: Vec<(NonNull<u8>, Layout, u8)> = Vec::new();
+        for iteration in 0..20_000usize {
+            let len = 8 + iteration * 7919 % 700;
+            let layout = Layout::from_size_align(len, if iteration % 50 == 0 { 16 } else { 8 }).unwrap();
             let block = pool.allocate(layout);
             assert!(block.addr().get().is_multiple_of(layout.align()));
-            let mark = round as u8;
+            let mark = iteration as u8;
             // SAFETY: the block was just allocated and is `len` bytes long.
             unsafe { block.write_bytes(mark, len) };
-            held.push((block, layout, mark));
-            if round % 3 != 0 || held.len() > 500 {
-                let (block, layout, mark) = held.swap_remove(round * 31 % held.len());
+            kept.push((block, layout, mark));
+            if iteration % 3 != 0 || kept.len() > 500 {
+                let (block, layout, mark) = kept.swap_remove(iteration * 31 % kept.len());
                 // SAFETY: the block is still allocated and fully initialized.
                 let bytes = unsafe { std::slice::from_raw_parts(block.as_ptr(), layout.size()) };
                 assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
@@ -291,21 +291,21 @@ mod tests {
         // The blocks stay valid after another pool absorbs this one.
         let mut heir = Pool::new();
         let layout = Layout::from_size_align(64, 8).unwrap();
-        held.push((heir.allocate(layout), layout, 0));
+        kept.push((heir.allocate(layout), layout, 0));
         heir.absorb(pool);
-        let (mut pool, before) = (heir, held.len());
-        for round in 0..1000usize {
+        let (mut pool, before) = (heir, kept.len());
+        for iteration in 0..1000usize {
             let block = pool.allocate(layout);
             // SAFETY: the block was just allocated and is 64 bytes long.
-            unsafe { block.write_bytes(round as u8, 64) };
-            held.push((block, layout, round as u8));
+            unsafe { block.write_bytes(iteration as u8, 64) };
+            kept.push((block, layout, iteration as u8));
         }
-        for &(block, layout, mark) in &held[before..] {
+        for &(block, layout, mark) in &kept[before..] {
             // SAFETY: the block is still allocated and fully initialized.
             let bytes = unsafe { std::slice::from_raw_parts(block.as_ptr(), layout.size()) };
             assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
         }
-        for (block, layout, _) in held {
+        for (block, layout, _) in kept {
             // SAFETY: the block was allocated from this pool with this layout, and is not used again.
             unsafe { pool.free(block, layout) };
         }

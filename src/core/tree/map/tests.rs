@@ -216,7 +216,7 @@ fn check_map<const HASH: u8>(map: &Map<Item<HASH>>, seed: u64, model: &Model, no
     assert!(map.get(seed, "/not/there").is_none());
 }
 
-struct Held<const HASH: u8> {
+struct KeptVersion<const HASH: u8> {
     map: Map<Item<HASH>>,
     pin: Pin,
     model: Model,
@@ -227,7 +227,7 @@ struct World<const HASH: u8> {
     heap: Heap,
     map: Map<Item<HASH>>,
     model: Model,
-    held: Vec<Held<HASH>>,
+    kept: Vec<KeptVersion<HASH>>,
     count: Arc<AtomicU64>,
     random: Random,
     /// Versions that a rewind abandoned but that are still pinned. While any exist, nodes may be kept longer than
@@ -241,7 +241,7 @@ impl<const HASH: u8> World<HASH> {
             heap: Heap::new(seed),
             map: Map::new(),
             model: Model::new(),
-            held: Vec::new(),
+            kept: Vec::new(),
             count: Arc::default(),
             random: seeded(seed),
             abandoned: Vec::new(),
@@ -290,26 +290,26 @@ impl<const HASH: u8> World<HASH> {
 
     fn freeze(&mut self) {
         let pin = self.heap.freeze();
-        self.held.push(Held { map: self.map.share(), pin, model: self.model.clone() });
+        self.kept.push(KeptVersion { map: self.map.share(), pin, model: self.model.clone() });
     }
 
     fn drop_one(&mut self) {
-        if !self.held.is_empty() {
-            let index = self.random.below(self.held.len() as u64) as usize;
-            self.held.remove(index);
+        if !self.kept.is_empty() {
+            let index = self.random.below(self.kept.len() as u64) as usize;
+            self.kept.remove(index);
         }
     }
 
     fn rewind(&mut self, to: usize, keep_newer: bool) {
-        let newer = self.held.split_off(to + 1);
+        let newer = self.kept.split_off(to + 1);
         if keep_newer {
             // Keep the newer versions alive, but never rewind to them later.
-            self.abandoned.extend(newer.into_iter().map(|held| held.pin));
+            self.abandoned.extend(newer.into_iter().map(|kept| kept.pin));
         }
-        let held = &self.held[to];
-        self.heap.rewind(&held.pin);
-        self.map.rewind(&mut self.heap, &held.pin, &held.map);
-        self.model = held.model.clone();
+        let kept = &self.kept[to];
+        self.heap.rewind(&kept.pin);
+        self.map.rewind(&mut self.heap, &kept.pin, &kept.map);
+        self.model = kept.model.clone();
     }
 
     /// Checks all versions against their models, and checks that the heap keeps no unreachable nodes.
@@ -318,11 +318,11 @@ impl<const HASH: u8> World<HASH> {
         let mut nodes = BTreeSet::new();
         check_map(&self.map, self.heap.seed(), &self.model, &mut nodes);
         let current = nodes.len();
-        for held in &self.held {
-            check_map(&held.map, self.heap.seed(), &held.model, &mut nodes);
+        for kept in &self.kept {
+            check_map(&kept.map, self.heap.seed(), &kept.model, &mut nodes);
         }
         let stats = self.heap.stats();
-        assert_eq!(stats.live_versions, self.held.len() + self.abandoned.len());
+        assert_eq!(stats.live_versions, self.kept.len() + self.abandoned.len());
         if self.abandoned.is_empty() {
             assert_eq!(stats.nodes, nodes.len(), "allocated nodes vs. nodes reachable from live versions");
             assert_eq!(stats.retired_nodes, nodes.len() - current);
@@ -334,7 +334,7 @@ impl<const HASH: u8> World<HASH> {
     /// Drops the map and all versions, and checks that nothing leaks.
     fn end(mut self) {
         self.map.clear(&mut self.heap);
-        self.held.clear();
+        self.kept.clear();
         self.abandoned.clear();
         self.heap.reclaim();
         let empty = HeapStats::default();
@@ -343,16 +343,16 @@ impl<const HASH: u8> World<HASH> {
     }
 }
 
-fn model_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
+fn model_test<const HASH: u8>(seed: u64, iterations: usize, keys: u64) {
     let mut world = World::<HASH>::new(seed);
-    for _ in 0..rounds {
+    for _ in 0..iterations {
         for _ in 0..world.random.below(40) {
             world.edit(keys);
         }
         if world.random.below(3) > 0 {
             world.freeze();
         }
-        while world.held.len() > 6 || world.random.below(3) == 0 && !world.held.is_empty() {
+        while world.kept.len() > 6 || world.random.below(3) == 0 && !world.kept.is_empty() {
             world.drop_one();
         }
         match world.random.below(40) {
@@ -360,8 +360,8 @@ fn model_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
                 world.map.clear(&mut world.heap);
                 world.model.clear();
             }
-            1..4 if !world.held.is_empty() => {
-                let to = world.random.below(world.held.len() as u64) as usize;
+            1..4 if !world.kept.is_empty() => {
+                let to = world.random.below(world.kept.len() as u64) as usize;
                 let keep_newer = world.random.below(2) == 0;
                 world.rewind(to, keep_newer);
             }
@@ -472,11 +472,11 @@ fn an_old_version_does_not_retain_nodes_of_later_versions() {
     }
     world.freeze();
     let alone = world.heap.stats();
-    for round in 0..20_000u64 {
-        let path = format!("/{}", round % 500);
+    for iteration in 0..20_000u64 {
+        let path = format!("/{}", iteration % 500);
         let entry = world.map.get_mut(&mut world.heap, &path).unwrap();
-        (entry.value, entry.check) = (round, checksum(&path, round));
-        world.model.get_mut(&path).unwrap().0 = round;
+        (entry.value, entry.check) = (iteration, checksum(&path, iteration));
+        world.model.get_mut(&path).unwrap().0 = iteration;
         drop(world.heap.freeze());
         world.heap.reclaim();
         let stats = world.heap.stats();
@@ -562,19 +562,19 @@ fn pins_outlive_the_writer() {
                 world.freeze();
             }
         }
-        let World { mut heap, mut map, held, count, model, .. } = world;
+        let World { mut heap, mut map, kept, count, model, .. } = world;
         let seed = heap.seed();
-        let last = Held { map: map.share(), pin: heap.freeze(), model };
+        let last = KeptVersion { map: map.share(), pin: heap.freeze(), model };
         map.clear(&mut heap);
         drop(heap);
         let readers = move || {
-            let mut held = held;
-            held.push(last);
-            while !held.is_empty() {
-                for held in &held {
-                    check_map(&held.map, seed, &held.model, &mut BTreeSet::new());
+            let mut kept = kept;
+            kept.push(last);
+            while !kept.is_empty() {
+                for kept in &kept {
+                    check_map(&kept.map, seed, &kept.model, &mut BTreeSet::new());
                 }
-                held.remove(held.len() / 2);
+                kept.remove(kept.len() / 2);
             }
         };
         assert!(count.load(Ordering::Relaxed) > 0);
@@ -597,9 +597,9 @@ fn dropping_the_heap_frees_unpinned_entries() {
     for _ in 0..500 {
         world.edit(50);
     }
-    let World { mut heap, mut map, held, count, .. } = world;
+    let World { mut heap, mut map, kept, count, .. } = world;
     map.clear(&mut heap);
-    drop(held);
+    drop(kept);
     drop(heap);
     assert_eq!(count.load(Ordering::Relaxed), 0, "entries that were never dropped");
 }
@@ -628,9 +628,9 @@ fn rewind_twice_with_newer_versions_still_read() {
     }
     edit(&mut world);
     // Keep a reader on versions 5 and 6. The rewinds below must not change what that reader sees.
-    let read: Vec<_> = world.held[4..]
+    let read: Vec<_> = world.kept[4..]
         .iter()
-        .map(|held| Held { map: held.map.share(), pin: held.pin.clone(), model: held.model.clone() })
+        .map(|kept| KeptVersion { map: kept.map.share(), pin: kept.pin.clone(), model: kept.model.clone() })
         .collect();
     world.rewind(3, true);
     world.check();
@@ -643,8 +643,8 @@ fn rewind_twice_with_newer_versions_still_read() {
     world.check();
     edit(&mut world);
     world.check();
-    for held in &read {
-        check_map(&held.map, world.heap.seed(), &held.model, &mut BTreeSet::new());
+    for kept in &read {
+        check_map(&kept.map, world.heap.seed(), &kept.model, &mut BTreeSet::new());
     }
     drop(read);
     world.abandoned.clear();

@@ -283,7 +283,7 @@ impl Generator {
 }
 
 /// A retained version and its expected contents, which must never change.
-struct Held {
+struct KeptVersion {
     version: Version,
     model: Model,
     frozen_at: u64,
@@ -291,7 +291,7 @@ struct Held {
     is_left_behind: bool,
 }
 
-impl Held {
+impl KeptVersion {
     fn check(&self) {
         check(&self.version);
         self.model.compare(&self.version);
@@ -305,7 +305,7 @@ fn run(seed: u64, steps: u64) -> u64 {
     let mut steps_with_quota = 0;
     let mut random = Generator(Random::xorshift_star(seed).without_low_bits(32));
     let (mut tree, mut model) = (Tree::new(OPTIONS), Model::new());
-    let mut held: Vec<Held> = Vec::new();
+    let mut kept: Vec<KeptVersion> = Vec::new();
     let mut zxid = 0;
     for step in 0..steps {
         // Occasionally use an old zxid, as in a replay over a fuzzy snapshot.
@@ -334,29 +334,29 @@ fn run(seed: u64, steps: u64) -> u64 {
             model.compare(tree.view());
         }
         if random.below(6) == 0 {
-            held.push(Held {
+            kept.push(KeptVersion {
                 version: tree.create_version(),
                 model: model.clone(),
                 frozen_at: step,
                 is_left_behind: false,
             });
-            if held.len() > 6 {
-                held.swap_remove(random.below(held.len() as u64) as usize).check();
+            if kept.len() > 6 {
+                kept.swap_remove(random.below(kept.len() as u64) as usize).check();
             }
         }
-        if random.below(60) == 0 && !held.is_empty() {
-            let to = random.below(held.len() as u64) as usize;
-            if !held[to].is_left_behind {
-                let frozen_at = held[to].frozen_at;
-                held.iter_mut().for_each(|held| held.is_left_behind |= held.frozen_at > frozen_at);
-                tree.rewind(&held[to].version);
-                model = held[to].model.clone();
+        if random.below(60) == 0 && !kept.is_empty() {
+            let to = random.below(kept.len() as u64) as usize;
+            if !kept[to].is_left_behind {
+                let frozen_at = kept[to].frozen_at;
+                kept.iter_mut().for_each(|kept| kept.is_left_behind |= kept.frozen_at > frozen_at);
+                tree.rewind(&kept[to].version);
+                model = kept[to].model.clone();
             }
         }
     }
-    held.iter().for_each(Held::check);
+    kept.iter().for_each(KeptVersion::check);
     drop(tree);
-    held.iter().for_each(Held::check);
+    kept.iter().for_each(KeptVersion::check);
     steps_with_quota
 }
 

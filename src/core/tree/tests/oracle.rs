@@ -41,7 +41,7 @@ fn each_digest_matches_apaches() {
     let records = records();
     let (mut ops, mut changes) = (BTreeSet::new(), Vec::new());
     let mut tree = Tree::new(OPTIONS);
-    let mut held = Vec::new();
+    let mut kept = Vec::new();
     for (n, record) in records.iter().enumerate() {
         ops.insert(record.header.op.0);
         let applied = tree.apply(&record.header, &record.txn, &mut changes);
@@ -53,10 +53,10 @@ fn each_digest_matches_apaches() {
         assert_eq!(tree.view().zxid(), record.header.zxid);
         if n % 16 == 0 {
             check(tree.view());
-            held.push((tree.create_version(), tree.view().digest()));
+            kept.push((tree.create_version(), tree.view().digest()));
         }
     }
-    for (version, digest) in held {
+    for (version, digest) in kept {
         check(&version);
         assert_eq!(version.digest(), digest);
     }
@@ -167,7 +167,7 @@ fn corrupted_transactions_do_not_break_tree_invariants() {
     let mut spoilt = 0;
     for _ in 0..30 {
         let mut tree = Tree::new(OPTIONS);
-        let mut held = None;
+        let mut kept = None;
         for n in 0..records.len() {
             let mut bytes = records[if below(4) == 0 { below(records.len()) } else { n }].clone();
             for _ in 0..below(4) {
@@ -181,11 +181,11 @@ fn corrupted_transactions_do_not_break_tree_invariants() {
             tree.apply(&record.header, &record.txn, &mut Vec::new());
             if n % 100 == 0 {
                 check(tree.view());
-                held = Some(tree.create_version());
+                kept = Some(tree.create_version());
             }
         }
         check(tree.view());
-        check(&held.expect("the log is long enough"));
+        check(&kept.expect("the log is long enough"));
     }
     assert!(spoilt > 3000, "{spoilt}");
 }

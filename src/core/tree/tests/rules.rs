@@ -523,11 +523,11 @@ fn a_walk_pauses_and_resumes() {
         world.create(&format!("/later{slices}"), "");
         world.delete(&format!("/n{slices}"));
         slices += 1;
-        let mut room = 7;
+        let mut space = 7;
         let done = walk.visit(|znode| {
             assert!(seen.insert(znode.path().to_string()), "znode visited twice");
-            room -= 1;
-            room > 0
+            space -= 1;
+            space > 0
         });
         if done {
             break;
@@ -553,7 +553,7 @@ fn a_descent_visits_parents_first_while_the_tree_changes() {
     let mut seen = BTreeSet::new();
     let mut is_done = false;
     while !is_done {
-        let mut room = 7;
+        let mut space = 7;
         is_done = descent.visit(|znode| {
             let (path, parent) = (znode.path().to_string(), znode.path().rsplit_once('/').expect("a path").0);
             assert!(
@@ -561,8 +561,8 @@ fn a_descent_visits_parents_first_while_the_tree_changes() {
                 "{path} before its parent"
             );
             assert!(seen.insert(path), "znode visited twice");
-            room -= 1;
-            room > 0
+            space -= 1;
+            space > 0
         });
         paths.iter().skip(seen.len()).step_by(30).for_each(|path| drop(world.set(path, "later", 1)));
         world.tree.create_version();

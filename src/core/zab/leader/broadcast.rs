@@ -38,16 +38,16 @@ pub(super) struct PendingSync {
     pub(super) link: Option<LinkId>,
     /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The leader answers this `sync` only after a quorum has answered the ping round with this number. That round is
-    /// the first one that starts after the `sync` arrived.
-    round: u64,
+    /// The leader answers this `sync` only after a quorum has answered the ping with this number. That ping is the
+    /// first one sent after the `sync` arrived.
+    number: u64,
 }
 
 impl Leader {
     /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. Only tests need
     /// this. In a server, the shards apply back-pressure (`ShardOptions::queued_bytes_max`).
     #[cfg(test)]
-    pub(in crate::zab) fn has_room(&self) -> bool {
+    pub(in crate::zab) fn has_space(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }
 
@@ -82,7 +82,7 @@ impl Leader {
             return self.step_down(format!("{} proposals wait for a quorum", self.outstanding.len()));
         }
         self.last_proposed = zxid;
-        if !self.withholds(zxid) {
+        if !self.must_defer(zxid) {
             self.send_proposal(now, zxid, &record);
         }
         self.proposed_bytes += record.len() as u64;
@@ -128,7 +128,7 @@ impl Leader {
 
     /// Commits, strictly in order, the proposals that a quorum has acknowledged. If several configurations apply to a
     /// proposal, it needs a quorum in each of them.
-    pub(super) fn commit_what_a_quorum_holds(&mut self) {
+    pub(super) fn commit_acked(&mut self) {
         if self.phase != LeaderPhase::Established {
             return;
         }
@@ -142,7 +142,7 @@ impl Leader {
         self.count_pongs();
         self.report_saved_if_confirmed();
         self.answer_syncs();
-        self.answer_questions();
+        self.answer_lease_requests();
     }
 
     /// Commits the acknowledged proposals, but stops after a reconfiguration. Returns whether it committed a
@@ -150,9 +150,12 @@ impl Leader {
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
-        let Some(held) = self.held_at_present(acks) else { return false };
-        let whole =
-            self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
+        let Some(acked) = self.commit_limit(acks) else { return false };
+        let whole = self
+            .outstanding
+            .iter()
+            .take_while(|proposal| proposal.zxid <= acked)
+            .filter(|proposal| proposal.ends_batch);
         let Some(through) = whole.take(self.batches_allowed()).last().map(|proposal| proposal.zxid) else {
             return false;
         };
@@ -191,10 +194,10 @@ impl Leader {
         self.charge_commit(outstanding_bytes - self.outstanding_bytes);
         self.act(LeaderAction::Commit { through });
         if let Some(designated) = designated {
-            let ends_term = !self.keeps_its_place();
+            let ends_term = !self.stays_leader();
             self.activate(designated);
-            self.ask_whether_saved(ends_term);
-            self.send_withheld();
+            self.await_saved(ends_term);
+            self.send_deferred();
             self.retire_if_alone();
         }
         reconfigures
@@ -202,27 +205,27 @@ impl Leader {
 
     /// The last zxid that may be committed now. Records before a reconfiguration need a quorum of the current
     /// configuration. The reconfiguration and later records need a quorum of the new one too.
-    fn held_at_present(&self, acks: Vec<(Zxid, ServerId)>) -> Option<Zxid> {
-        let by_all = self.held_by_quorum(acks.clone(), self.committed);
+    fn commit_limit(&self, acks: Vec<(Zxid, ServerId)>) -> Option<Zxid> {
+        let by_all = self.quorum_value(acks.clone(), self.committed);
         let Some(reconfiguration) = self.reconfiguration else { return by_all };
         match by_all {
-            Some(held) if held >= reconfiguration => Some(reconfiguration),
+            Some(acked) if acked >= reconfiguration => Some(reconfiguration),
             _ => {
                 let before = Zxid(reconfiguration.0 - 1);
-                self.held_by(acks, self.committed, |servers| self.options.is_committed_quorum(servers))
-                    .map(|held| held.min(before))
+                self.quorum_value_by(acks, self.committed, |servers| self.options.is_committed_quorum(servers))
+                    .map(|acked| acked.min(before))
             }
         }
     }
 
     /// Returns the highest value that a quorum of servers has reached. `reached` holds each server's value, for example
-    /// the last zxid that it acknowledged or the last ping round that it answered. Values at or below `floor` are
+    /// the last zxid that it acknowledged or the last ping that it answered. Values at or below `floor` are
     /// ignored.
-    pub(super) fn held_by_quorum<T: Ord + Copy>(&self, reached: Vec<(T, ServerId)>, floor: T) -> Option<T> {
-        self.held_by(reached, floor, |servers| self.options.contains_quorum(servers))
+    pub(super) fn quorum_value<T: Ord + Copy>(&self, reached: Vec<(T, ServerId)>, floor: T) -> Option<T> {
+        self.quorum_value_by(reached, floor, |servers| self.options.contains_quorum(servers))
     }
 
-    fn held_by<T: Ord + Copy>(
+    fn quorum_value_by<T: Ord + Copy>(
         &self,
         mut reached: Vec<(T, ServerId)>,
         floor: T,
@@ -253,22 +256,22 @@ impl Leader {
         {
             return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
-        // The `sync` must wait for the next round of pings. Followers may have answered the current round before the
+        // The `sync` must wait for the next ping. Followers may have answered the current ping before the
         // `sync` arrived. Such answers do not prove that this server still leads.
-        let round = self.ping_round + 1;
-        self.syncs.push_back(PendingSync { link, after, round });
-        if self.confirmed_round == self.ping_round {
+        let number = self.ping_number + 1;
+        self.syncs.push_back(PendingSync { link, after, number });
+        if self.confirmed_ping == self.ping_number {
             self.ping_all();
         }
         self.acks_changed = true;
     }
 
-    /// Starts a ping round. An answer proves that the learner still followed this leader when the round started.
+    /// Pings all learners. An answer proves that the learner still followed this leader when the ping was sent.
     pub(super) fn ping_all(&mut self) {
-        self.ping_round += 1;
-        self.rounds.began(self.ping_round, self.now);
+        self.ping_number += 1;
+        self.ping_times.began(self.ping_number, self.now);
         for (id, link) in &mut self.links {
-            if let Some(packet) = link.ping(self.ping_round, self.proposed_bytes, self.last_proposed) {
+            if let Some(packet) = link.ping(self.ping_number, self.proposed_bytes, self.last_proposed) {
                 self.actions.push_back(LeaderAction::Send { link: *id, packet });
             }
         }
@@ -276,24 +279,24 @@ impl Leader {
     }
 
     /// Whether this learner supports closing a session in several transactions.
-    pub fn knows_steps(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| self.ending_in_steps.contains(&link.server))
+    pub fn supports_stepwise_close(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| self.stepwise_close_servers.contains(&link.server))
     }
 
     /// Whether this leader may split the closing of a session into several transactions. It may do so only if it knows
     /// that every other voter supports this. Support from a quorum is not enough, because any voter may become the next
     /// leader.
-    pub fn may_end_in_steps(&self) -> bool {
+    pub fn voters_support_stepwise_close(&self) -> bool {
         let voters = self.options.membership.participants().map(|member| member.id);
-        voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
+        voters.filter(|id| *id != self.options.my_id).all(|id| self.stepwise_close_servers.contains(&id))
     }
 
     /// Tells a learner at once that one of its sessions has moved to another server. The notice travels in the data of
     /// an extra ping. Apache's learners ignore that data and see an ordinary ping.
-    pub fn moved_away(&mut self, link: LinkId, session: SessionId) {
-        self.still_elsewhere(link, session);
-        let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
-        if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(round, bytes, last)) {
+    pub fn notify_moved(&mut self, link: LinkId, session: SessionId) {
+        self.queue_moved_notice(link, session);
+        let (number, bytes, last) = (self.ping_number, self.proposed_bytes, self.last_proposed);
+        if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(number, bytes, last)) {
             self.send(link, packet);
         }
     }
@@ -304,7 +307,7 @@ impl Leader {
     /// The notice waits for the next regular ping, to avoid a flood of pings. An Apache learner ignores the notice,
     /// keeps the client's connection open and keeps reporting activity. If each notice were sent at once, every request
     /// from that client could cause another ping.
-    pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
+    pub fn queue_moved_notice(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);
         }
@@ -313,21 +316,21 @@ impl Leader {
     /// Handles a learner's answer to a ping. Answers arrive in the order of the pings.
     pub(super) fn pong(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        if let Some((round, bytes)) = link.pings.pop_front() {
-            link.confirmed_round = round;
-            link.taken_bytes = bytes;
+        if let Some((number, bytes)) = link.pings.pop_front() {
+            link.confirmed_ping = number;
+            link.received_bytes = bytes;
             self.acks_changed = true;
         }
     }
 
     fn count_pongs(&mut self) {
-        let mut rounds = vec![(self.ping_round, self.options.my_id)];
-        rounds.extend(
-            self.links.values().filter(|link| link.is_following()).map(|link| (link.confirmed_round, link.server)),
+        let mut numbers = vec![(self.ping_number, self.options.my_id)];
+        numbers.extend(
+            self.links.values().filter(|link| link.is_following()).map(|link| (link.confirmed_ping, link.server)),
         );
-        if let Some(round) = self.held_by_quorum(rounds, self.confirmed_round) {
-            self.confirmed_round = round;
-            self.rounds.confirmed(round);
+        if let Some(number) = self.quorum_value(numbers, self.confirmed_ping) {
+            self.confirmed_ping = number;
+            self.ping_times.confirmed(number);
         }
     }
 
@@ -341,9 +344,9 @@ impl Leader {
     }
 
     fn answer_syncs(&mut self) {
-        let (committed, confirmed, is_saving) = (self.committed, self.confirmed_round, self.is_saving);
-        self.answer_syncs_while(|sync| !is_saving && sync.after <= committed && sync.round <= confirmed);
-        if confirmed == self.ping_round && self.syncs.iter().any(|sync| sync.round > confirmed) {
+        let (committed, confirmed, is_saving) = (self.committed, self.confirmed_ping, self.is_saving);
+        self.answer_syncs_while(|sync| !is_saving && sync.after <= committed && sync.number <= confirmed);
+        if confirmed == self.ping_number && self.syncs.iter().any(|sync| sync.number > confirmed) {
             self.ping_all();
         }
     }

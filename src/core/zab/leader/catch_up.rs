@@ -30,34 +30,34 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// The backlog, in bytes, at which a learner's keep-alive pings stop extending its deadline to acknowledge NEWLEADER.
+/// The backlog, in bytes, at which a learner's keepalive pings stop extending its deadline to acknowledge NEWLEADER.
 /// New proposals pile up for the learner until it acknowledges. Without this limit, a learner that only pings could
 /// make the backlog grow forever.
-pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
+pub(super) const UNRECEIVED_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
     /// Continues the catch-up of the learner on link `id`. The leader requests this call with
-    /// [`LeaderAction::TellWhenSent`]. Make the call when the link has sent everything that was queued before that
+    /// [`LeaderAction::ReportWhenSent`]. Make the call when the link has sent everything that was queued before that
     /// action. `history` must end at the same zxid as the tree.
-    pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
+    pub fn on_sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.now = now;
         self.sync_progress(now, id);
         self.catch_up(id, history);
     }
 
-    /// Handles a keep-alive ping from a synchronizing learner. The ping also shows whether the learner is still
+    /// Handles a keepalive ping from a synchronizing learner. The ping also shows whether the learner is still
     /// installing the snapshot.
     ///
     /// While a snapshot is still being sent, pings do not extend the learner's deadline. If they did, a peer could keep
     /// its link open forever by sending pings and never reading. The leader would then have to keep the snapshot's
     /// version of the tree in memory forever.
-    pub(super) fn sign_of_life(&mut self, now: Instant, id: LinkId, sign: &QuorumPacket, history: &History) {
+    pub(super) fn on_keepalive(&mut self, now: Instant, id: LinkId, keepalive: &QuorumPacket, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.is_installing = sign.zxid == INSTALLING;
+        link.is_installing = keepalive.zxid == INSTALLING;
         let (is_waiting, is_installing) = (link.is_waiting, link.is_installing);
-        let untaken = self.proposed_bytes - link.taken_bytes;
+        let unreceived = self.proposed_bytes - link.received_bytes;
         let has_new_leader = link.stage == Handshake::AwaitNewLeaderAck;
-        if is_waiting || has_new_leader && untaken < UNTAKEN_BYTES_MAX {
+        if is_waiting || has_new_leader && unreceived < UNRECEIVED_BYTES_MAX {
             self.sync_progress(now, id);
         }
         if is_waiting && !is_installing {
@@ -67,7 +67,7 @@ impl Leader {
 
     /// Resumes the catch-up of waiting learners. A learner has to wait, for example, when the next records that it
     /// needs are not yet durable in the leader's log. Call this periodically.
-    pub fn look_into_log(&mut self, history: &History) {
+    pub fn resume_catch_ups(&mut self, history: &History) {
         self.synchronize_waiting(self.now, history);
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
@@ -78,7 +78,7 @@ impl Leader {
     /// Tells which part of the log is still needed by learners that are catching up. The leader must keep every record
     /// whose zxid is higher than the returned one. Returns `None` if no learner is catching up.
     pub fn log_needed(&self) -> Option<Zxid> {
-        self.links.values().filter(|link| link.is_catching_up()).map(|link| link.taken).min()
+        self.links.values().filter(|link| link.is_catching_up()).map(|link| link.flushed).min()
     }
 
     /// Sends the learner the next piece of the records that it lacks. Call this only after the connection has sent all
@@ -88,12 +88,12 @@ impl Leader {
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
-        link.taken = sent;
+        link.flushed = sent;
         link.is_waiting = link.is_installing;
         if link.is_waiting {
             return;
         }
-        self.advance_round(id, history);
+        self.advance_pass(id, history);
         if sent < history.base() {
             return self.send_log(id, sent, history);
         }
@@ -101,7 +101,7 @@ impl Leader {
         for (zxid, record) in history.after(sent) {
             if bytes >= history.piece_bytes() {
                 self.note_sent(id, sent);
-                return self.act(LeaderAction::TellWhenSent { link: id });
+                return self.act(LeaderAction::ReportWhenSent { link: id });
             }
             self.send(id, QuorumPacket::with_data(PacketType::PROPOSAL, *zxid, record.clone()));
             self.send(id, QuorumPacket::new(PacketType::COMMIT, *zxid));
@@ -123,7 +123,7 @@ impl Leader {
         if through > after {
             self.act(LeaderAction::SendLog { link: id, after, through });
             self.note_sent(id, through);
-            self.act(LeaderAction::TellWhenSent { link: id });
+            self.act(LeaderAction::ReportWhenSent { link: id });
         }
     }
 
@@ -140,12 +140,12 @@ impl Leader {
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = Handshake::AwaitNewLeaderAck;
-        link.taken_bytes = self.proposed_bytes;
+        link.received_bytes = self.proposed_bytes;
         if link.observer {
             return;
         }
         for Proposal { zxid, record, .. } in &self.outstanding {
-            if self.withholds(*zxid) {
+            if self.must_defer(*zxid) {
                 break;
             }
             let packet = QuorumPacket::with_data(PacketType::PROPOSAL, *zxid, record.clone());

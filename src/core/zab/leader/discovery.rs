@@ -28,7 +28,7 @@ impl Leader {
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
             return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
         }
-        if self.keeps_waiting(now, id, packet, info.capabilities.key_use()) {
+        if self.defer_join(now, id, packet, info.capabilities.key_use()) {
             return Ok(());
         }
         // A server that reconnects has abandoned its older link, so close that link.
@@ -36,21 +36,21 @@ impl Leader {
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
         }
-        let has_vote = self.options.decides_term(server, observer);
+        let has_vote = self.options.counts_for_epoch(server, observer);
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
         if is_collecting && self.options.is_member(server) {
             // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
-            Self::check_leap(server, accepted, self.own_epoch)?;
+            Self::check_epoch_jump(server, accepted, self.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
         link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
         if info.capabilities.contains(Capabilities::STEPWISE_CLOSE) {
-            self.ending_in_steps.insert(server);
+            self.stepwise_close_servers.insert(server);
         } else {
-            self.ending_in_steps.remove(&server);
+            self.stepwise_close_servers.remove(&server);
         }
-        self.limit_unknown_servers();
+        self.limit_non_members();
         if is_collecting {
             // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not
             // count. A non-member whose accepted epoch exceeds the new epoch cannot join.
@@ -59,7 +59,7 @@ impl Leader {
             }
             if has_vote {
                 self.connecting.insert(server);
-                self.take_name(info.history);
+                self.adopt_history_id(info.history);
             }
             self.try_decide_epoch();
         } else if self.phase > LeaderPhase::SavingAccepted
@@ -68,11 +68,11 @@ impl Leader {
             // Any other member gets LEADERINFO in the branch below, and refuses to join.
             && info.summary.is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {
-            Self::check_leap(server, accepted, self.epoch)?;
-            self.promised_beyond = self.promised_beyond.max(Some(accepted));
-            self.make_room_for_promises(now);
+            Self::check_epoch_jump(server, accepted, self.epoch)?;
+            self.higher_accepted_epoch = self.higher_accepted_epoch.max(Some(accepted));
+            self.step_down_for_higher_epoch(now);
         } else if self.phase > LeaderPhase::SavingAccepted {
-            self.say_epoch(now, id);
+            self.send_leader_info(now, id);
         }
         Ok(())
     }
@@ -108,22 +108,23 @@ impl Leader {
         Ok(server)
     }
 
-    /// Adopts the history id that a member reports (`told`), if this leader has none of its own. The leader can lack an
+    /// Adopts the history id that a member reports, if this leader has none of its own. The leader can lack an
     /// id when the previous leader was an Apache server. Adopting the id spares the member a full
     /// snapshot, which it would need if the leader used a new id.
     ///
     /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's data
     /// may predate such a history, and so may not belong to it.
-    fn take_name(&mut self, told: HistoryId) {
-        let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
-        if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
-            (self.options.history, self.options.is_named) = (told, true);
+    fn adopt_history_id(&mut self, reported: HistoryId) {
+        let can_adopt =
+            reported != HistoryId::UNKNOWN && !reported.is_younger_than(HistoryId::UNKNOWN) && !reported.is_restored();
+        if !self.options.has_history_id && can_adopt && self.summary.last.epoch() > Epoch(0) {
+            (self.options.history, self.options.has_history_id) = (reported, true);
         }
     }
 
     /// Rejects a server whose `accepted` epoch is more than [`Epoch::LEAP_MAX`] above this leader's `epoch`. Such a
     /// server may have data from another ensemble.
-    fn check_leap(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
+    fn check_epoch_jump(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
         if accepted.is_in_reach_of(epoch) {
             return Ok(());
         }
@@ -148,13 +149,13 @@ impl Leader {
         self.electing.insert(self.options.my_id);
         let waiting: Vec<_> = self.links_in(Handshake::AwaitEpoch);
         for id in waiting {
-            self.say_epoch(now, id);
+            self.send_leader_info(now, id);
         }
         // The result is ignored: no learner has sent ACKEPOCH yet, so no learner is waiting to be synchronized.
         self.try_finish_election(now);
     }
 
-    fn say_epoch(&mut self, now: Instant, id: LinkId) {
+    fn send_leader_info(&mut self, now: Instant, id: LinkId) {
         let info = LeaderInfo::new(Capabilities::own(self.options.key), self.options.history).to_bytes();
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
@@ -190,7 +191,7 @@ impl Leader {
         let theirs =
             u32::try_from(current).ok().map(|current| StateSummary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
-        if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.decides_term(server, observer) {
+        if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.counts_for_epoch(server, observer) {
             let promised = if ahead.is_some() { &mut self.ahead } else { &mut self.electing };
             promised.insert(server);
         }
@@ -206,7 +207,7 @@ impl Leader {
     ///
     /// A voter that a pending reconfiguration adds must wait until a quorum of the old voters has synchronized.
     /// Otherwise it could be the only server that saves the new epoch before a crash. It would then be ahead of every
-    /// old voter, and could block all elections in the way that [`Leader::withholds`] describes.
+    /// old voter, and could block all elections in the way that [`Leader::must_defer`] describes.
     pub(super) fn synchronize_waiting(&mut self, now: Instant, history: &History) {
         if self.phase <= LeaderPhase::CollectingAcks {
             return;
@@ -238,7 +239,7 @@ impl Leader {
     /// configuration, it can win an election and lead instead.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
-        let may_overrule = self.options.is_counted
+        let may_overrule = self.options.counts_in_quorum
             && self.options.is_committed_quorum(&electing)
             && (self.options.is_in_every_quorum(&self.electing) || self.lacks_proposal());
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
@@ -270,7 +271,7 @@ impl Leader {
         }
         self.phase = LeaderPhase::SavingCurrent;
         self.phase_deadline = now + self.options.settings.init_timeout();
-        self.name_first_configuration();
+        self.version_first_configuration();
         self.last_proposed = self.start_of_epoch();
         self.committed = self.start_of_epoch();
         self.act(LeaderAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
@@ -312,7 +313,7 @@ impl Leader {
         self.acks_changed = true;
         if self.phase == LeaderPhase::Established {
             self.up_to_date(now, id);
-        } else if self.options.decides_term(server, observer) {
+        } else if self.options.counts_for_epoch(server, observer) {
             self.new_leader_acks.insert(server);
             self.synchronize_waiting(now, history);
             self.try_establish(now);
@@ -353,7 +354,7 @@ impl Leader {
         if let Some(link) = self.links.get_mut(&id) {
             link.stage = Handshake::Serving;
             link.deadline = deadline;
-            link.heard = now;
+            link.last_received = now;
         }
     }
 

@@ -26,9 +26,9 @@ pub(super) struct Keys {
     withdrawn: Option<Instant>,
     /// The last time that a server without support for session password keys was connected to this leader.
     unable_seen: Option<Instant>,
-    /// Set when a connecting server reports whether it supports session password keys. [`Leader::take_key_news`] clears
-    /// this flag.
-    has_news: bool,
+    /// Set when a connecting server reports whether it supports session password keys. [`Leader::take_key_report`]
+    /// clears this flag.
+    has_report: bool,
 }
 
 /// What the leader must propose for the session password key: to use it, or to stop using it.
@@ -52,8 +52,8 @@ impl Leader {
     }
 
     /// Returns true if, since the last call, a server has reported whether it supports session password keys.
-    pub const fn take_key_news(&mut self) -> bool {
-        std::mem::replace(&mut self.keys.has_news, false)
+    pub const fn take_key_report(&mut self) -> bool {
+        std::mem::replace(&mut self.keys.has_report, false)
     }
 
     /// Decides whether to activate or withdraw (stop using) the session password key. `own` tells whether this server
@@ -62,8 +62,8 @@ impl Leader {
     /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key. That
     /// server might just be restarting, and its return would force the leader to withdraw the key again.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
-        let said = || self.links.values().filter(|link| link.has_said_who()).map(|link| link.key);
-        let is_any = |key| said().any(|said| said == key);
+        let reported = || self.links.values().filter(|link| link.is_identified()).map(|link| link.key);
+        let is_any = |key| reported().any(|reported| reported == key);
         if own == KeyUse::Unable || is_any(KeyUse::Unable) {
             let is_needed = is_in_use || is_any(KeyUse::InUse);
             self.keys.unable_seen = Some(now);
@@ -80,7 +80,7 @@ impl Leader {
         let may_come_back =
             self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.settings.init_timeout());
         let is_here =
-            |id| id == self.options.my_id || self.links.values().any(|link| link.has_said_who() && link.server == id);
+            |id| id == self.options.my_id || self.links.values().any(|link| link.is_identified() && link.server == id);
         let mut members = self.options.configurations().flat_map(|configuration| configuration.members.keys());
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
@@ -98,18 +98,18 @@ impl Leader {
     /// server cannot verify the passwords that were derived from the key. So the leader first stops using the key, and
     /// gives the clients time to get new passwords. Meanwhile, the leader stores the server's first packet and does not
     /// process it.
-    pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket, key: KeyUse) -> bool {
+    pub(super) fn defer_join(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket, key: KeyUse) -> bool {
         let waits = key == KeyUse::Unable && self.admits_unable_at().is_none_or(|at| now < at);
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.key = key;
-        link.held = waits.then(|| packet.clone());
-        self.keys.has_news = true;
+        link.deferred_greeting = waits.then(|| packet.clone());
+        self.keys.has_report = true;
         waits
     }
 
     /// The followers that must wait to join because they do not support the session password key.
     pub(super) fn waiting_followers(&self) -> impl Iterator<Item = ServerId> {
-        let packets = self.links.values().filter_map(|link| link.held.as_ref());
+        let packets = self.links.values().filter_map(|link| link.deferred_greeting.as_ref());
         let of_followers = packets.filter(|packet| packet.kind == PacketType::FOLLOWERINFO);
         of_followers.filter_map(|packet| LearnerInfo::decode(packet.data.as_deref()).server)
     }
@@ -135,10 +135,13 @@ impl Leader {
 
     /// Admits the servers that do not support the session password key, once their delay has ended.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
-        if !self.links.values().any(|link| link.held.is_some()) || self.admits_unable_at().is_none_or(|at| now < at) {
+        if !self.links.values().any(|link| link.deferred_greeting.is_some())
+            || self.admits_unable_at().is_none_or(|at| now < at)
+        {
             return;
         }
-        let waiting: Vec<_> = self.links.iter_mut().filter_map(|(id, link)| Some((*id, link.held.take()?))).collect();
+        let waiting: Vec<_> =
+            self.links.iter_mut().filter_map(|(id, link)| Some((*id, link.deferred_greeting.take()?))).collect();
         for (id, packet) in waiting {
             let server = LearnerInfo::decode(packet.data.as_deref()).server;
             let has_come_again = |(other, link): (&LinkId, &Link)| {
@@ -161,14 +164,14 @@ impl Leader {
     /// support the session password key. Returns `None` if no server is waiting, or if the leader must first stop using
     /// the key.
     pub(super) fn admits_waiting_at(&self) -> Option<Instant> {
-        self.admits_unable_at().filter(|_| self.links.values().any(|link| link.held.is_some()))
+        self.admits_unable_at().filter(|_| self.links.values().any(|link| link.deferred_greeting.is_some()))
     }
 }
 
 impl Link {
     /// Whether the leader has received the id of the server on this link. The id arrives in the server's first packet.
-    /// That packet counts as received even while it waits in `held` to be processed.
-    fn has_said_who(&self) -> bool {
-        self.stage > Handshake::Greeting || self.held.is_some()
+    /// That packet counts as received even while it is deferred.
+    fn is_identified(&self) -> bool {
+        self.stage > Handshake::Greeting || self.deferred_greeting.is_some()
     }
 }

@@ -7,7 +7,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
-use crate::zab::QUESTIONS_MAX;
+use crate::zab::LEASE_REQUESTS_MAX;
 
 /// Maximum number of unanswered pings per learner. At the limit, the leader stops pinging that learner. Only the
 /// learner's other packets then show that it is alive.
@@ -44,15 +44,15 @@ pub(super) struct Link {
     pub(super) observer: bool,
     /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
     /// every write that it has ever acknowledged.
-    pub(super) is_proven: bool,
+    pub(super) has_acked_up_to_date: bool,
     /// Whether the learner reports that it has saved the configuration of a handover. See
     /// [`crate::wire::capabilities`].
     pub(super) reports_saved: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
-    /// The learner's first packet, if the leader has postponed processing it. The leader postpones it for a learner
-    /// that does not support the session password key ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
-    pub(super) held: Option<QuorumPacket>,
+    /// The learner's first packet, while the leader defers it because the learner does not support the session password
+    /// key ([`Leader::defer_join`](super::Leader::defer_join)).
+    pub(super) deferred_greeting: Option<QuorumPacket>,
     /// The accepted epoch from the learner's first packet.
     pub(super) accepted: Epoch,
     /// The learner's last zxid, from ACKEPOCH.
@@ -61,9 +61,9 @@ pub(super) struct Link {
     pub(super) sent: Zxid,
     /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps all later
     /// records in its log, because it may still have to send them to this learner.
-    pub(super) taken: Zxid,
+    pub(super) flushed: Zxid,
     /// Measures how fast the learner catches up. `None` until the catch-up begins.
-    pub(super) round: Option<Round>,
+    pub(super) pass: Option<Pass>,
     /// Whether this learner's catch-up is waiting for something other than the send queue. It waits either for the
     /// learner to install a snapshot, or for the leader's own log to make the next records durable.
     pub(super) is_waiting: bool,
@@ -77,22 +77,22 @@ pub(super) struct Link {
     /// The learner has durably logged every proposal that was sent on this link, up to this zxid.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
-    /// Unanswered pings, oldest first. Each entry holds the ping's round number, and the leader's `proposed_bytes` at
+    /// Unanswered pings, oldest first. Each entry holds the ping's number, and the leader's `proposed_bytes` at
     /// the time of the ping.
     pub(super) pings: VecDeque<(u64, u64)>,
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
     /// An estimate of how many bytes of proposals the learner has received. The value advances when the learner answers
-    /// a ping. The leader counts all bytes that it has proposed in `proposed_bytes`, so `proposed_bytes - taken_bytes`
-    /// estimates this link's backlog.
-    pub(super) taken_bytes: u64,
-    /// The last ping round that the learner answered.
-    pub(super) confirmed_round: u64,
+    /// a ping. The leader counts all bytes that it has proposed in `proposed_bytes`, so
+    /// `proposed_bytes - received_bytes` estimates this link's backlog.
+    pub(super) received_bytes: u64,
+    /// The last ping that the learner answered.
+    pub(super) confirmed_ping: u64,
     /// When the learner's last packet arrived. This time is meaningful only in the stage `Serving`.
-    pub(super) heard: Instant,
+    pub(super) last_received: Instant,
     /// The arrival times of the learner's unanswered lease requests, oldest first.
-    pub(super) questions: VecDeque<Instant>,
+    pub(super) lease_requests: VecDeque<Instant>,
     pub(super) requests: u64,
 }
 
@@ -102,15 +102,15 @@ impl Link {
             stage: Handshake::Greeting,
             server: ServerId(-1),
             observer: false,
-            is_proven: false,
+            has_acked_up_to_date: false,
             reports_saved: false,
             key: KeyUse::Unable,
-            held: None,
+            deferred_greeting: None,
             accepted: Epoch(0),
             peer_last: Zxid::ZERO,
             sent: Zxid::ZERO,
-            taken: Zxid::ZERO,
-            round: None,
+            flushed: Zxid::ZERO,
+            pass: None,
             is_waiting: false,
             is_installing: false,
             deadline,
@@ -119,25 +119,25 @@ impl Link {
             lag: Lag { oldest: None, newest: None },
             pings: VecDeque::new(),
             moved: Vec::new(),
-            taken_bytes: 0,
-            confirmed_round: 0,
-            heard: Instant(0),
-            questions: VecDeque::new(),
+            received_bytes: 0,
+            confirmed_ping: 0,
+            last_received: Instant(0),
+            lease_requests: VecDeque::new(),
             requests: 0,
         }
     }
 
-    /// Builds this learner's ping for the ping round `round`. Returns `None` if the learner is not serving yet, or has
+    /// Builds this learner's copy of the ping `number`. Returns `None` if the learner is not serving yet, or has
     /// too many unanswered pings.
     ///
     /// `proposed_bytes` is the total size of all proposals so far. When the learner answers the ping, the leader
     /// assumes that the learner has received these bytes. That is too optimistic while a reconfiguration holds
     /// proposals back.
-    pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
+    pub(super) fn ping(&mut self, number: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
         if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;
         }
-        self.pings.push_back((round, proposed_bytes));
+        self.pings.push_back((number, proposed_bytes));
         let mut packet = QuorumPacket::new(PacketType::PING, last_proposed);
         if !self.moved.is_empty() {
             packet.data = Some(moved_to_bytes(&std::mem::take(&mut self.moved)));
@@ -152,9 +152,9 @@ impl Link {
     ///
     /// Suppose that the leader drops request 1 and answers request 2. The learner takes this as the answer to request
     /// 1, so its lease starts and ends earlier.
-    pub(super) fn asked(&mut self, now: Instant) {
-        if self.questions.len() < QUESTIONS_MAX {
-            self.questions.push_back(now);
+    pub(super) fn queue_lease_request(&mut self, now: Instant) {
+        if self.lease_requests.len() < LEASE_REQUESTS_MAX {
+            self.lease_requests.push_back(now);
         }
     }
 
@@ -186,15 +186,15 @@ impl Link {
     }
 }
 
-/// The current round of one learner's catch-up. The module `throttle` explains rounds.
+/// The current pass of one learner's catch-up. The module `throttle` explains passes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Round {
+pub(super) struct Pass {
     pub(super) began: Instant,
-    /// The round ends when the record with this zxid has been sent.
+    /// The pass ends when the record with this zxid has been sent.
     pub(super) through: Zxid,
-    /// The total size of the records that the leader had committed when the round began.
+    /// The total size of the records that the leader had committed when the pass began.
     pub(super) committed_bytes: u64,
-    /// The size of the records that this round sends, in bytes. `None` in the first round, which sends the snapshot or
+    /// The size of the records that this pass sends, in bytes. `None` in the first pass, which sends the snapshot or
     /// the DIFF.
     pub(super) bytes: Option<u64>,
 }

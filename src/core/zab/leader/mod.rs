@@ -12,7 +12,7 @@
 //!
 //! First, this leader steps down if a member has accepted a later epoch than the leader's. This happens when another
 //! leader proposed that epoch and then failed. The member cannot join this leader, but it can join the next one, which
-//! can choose a high enough epoch ([`Leader::promised_beyond`]).
+//! can choose a high enough epoch ([`Leader::higher_accepted_epoch`]).
 //!
 //! The leader steps down only if the member reports a history that cannot win the election. A member from before a
 //! restore, or from another installation, would otherwise become leader and undo acknowledged writes. Such a member
@@ -52,7 +52,7 @@ pub use self::admission::LearnerRank;
 use self::broadcast::PendingSync;
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
-use self::lease::Rounds;
+use self::lease::PingTimes;
 use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 use self::throttle::Throttle;
@@ -72,7 +72,7 @@ use crate::wire::quorum::{
 /// it may reconnect before the leader notices that its old link has closed.
 ///
 /// At the limit, a new link evicts a link whose peer has not identified itself. If all peers have identified
-/// themselves, the new link evicts the link of an unknown server.
+/// themselves, the new link evicts the link of a non-member.
 pub const LINKS_MAX: usize = 512;
 
 /// The leader steps down when it has twice this many uncommitted proposals. Such a backlog means that its learners
@@ -132,7 +132,7 @@ pub enum LeaderAction {
     },
     /// Asks the caller to wait until the data that is now queued on this link has been sent. The caller must then call
     /// [`Leader::sent`].
-    TellWhenSent {
+    ReportWhenSent {
         /// The learner's connection.
         link: LinkId,
     },
@@ -273,7 +273,7 @@ pub struct Leader {
     links: BTreeMap<LinkId, Link>,
     connecting: BTreeSet<ServerId>,
     /// Servers that reported in this term that they support closing a session in several transactions.
-    ending_in_steps: BTreeSet<ServerId>,
+    stepwise_close_servers: BTreeSet<ServerId>,
     /// Servers that have accepted the epoch and are not ahead of the leader.
     electing: BTreeSet<ServerId>,
     /// Servers that have accepted the epoch and are ahead of the leader.
@@ -301,9 +301,9 @@ pub struct Leader {
     unsaved: Option<Unsaved>,
     /// Whether this server is still saving a configuration. See [`Leader::set_saving`].
     is_saving: bool,
-    ping_round: u64,
-    confirmed_round: u64,
-    rounds: Rounds,
+    ping_number: u64,
+    confirmed_ping: u64,
+    ping_times: PingTimes,
     /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
@@ -314,7 +314,7 @@ pub struct Leader {
     established: Option<Instant>,
     /// The highest epoch that a member has accepted from another leader. `None` until a member reports an epoch above
     /// this leader's own.
-    promised_beyond: Option<Epoch>,
+    higher_accepted_epoch: Option<Epoch>,
     keys: Keys,
     throttle: Throttle,
     actions: VecDeque<LeaderAction>,
@@ -340,7 +340,7 @@ impl Leader {
             summary: StateSummary { current, last: last_zxid },
             links: BTreeMap::new(),
             connecting: BTreeSet::from([options.my_id]),
-            ending_in_steps: BTreeSet::new(),
+            stepwise_close_servers: BTreeSet::new(),
             electing: BTreeSet::new(),
             ahead: BTreeSet::new(),
             new_leader_acks: BTreeSet::new(),
@@ -356,18 +356,18 @@ impl Leader {
             retires_at_tick: None,
             unsaved: None,
             is_saving: false,
-            ping_round: 0,
-            confirmed_round: 0,
-            rounds: Rounds::default(),
+            ping_number: 0,
+            confirmed_ping: 0,
+            ping_times: PingTimes::default(),
             now,
             tick: 0,
             sync_timeout: options.settings.sync_timeout(),
             next_half_tick: None,
             half: false,
             established: None,
-            promised_beyond: None,
+            higher_accepted_epoch: None,
             keys: Keys::default(),
-            throttle: Throttle::Off { rests_until: now },
+            throttle: Throttle::Off { cooldown_until: now },
             actions: VecDeque::new(),
             options,
         };
@@ -380,7 +380,7 @@ impl Leader {
         if self.phase == LeaderPhase::Dead {
             return;
         }
-        if self.links.len() >= LINKS_MAX && !self.make_room_for_link() {
+        if self.links.len() >= LINKS_MAX && !self.evict_link() {
             return self.act(LeaderAction::Close { link, why: format!("more than {LINKS_MAX} learners") });
         }
         let alive =
@@ -390,7 +390,7 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
-        self.learner_left(link);
+        self.on_learner_disconnected(link);
         self.forget_link(link);
     }
 
@@ -400,7 +400,7 @@ impl Leader {
             self.new_leader_acks.remove(&link.server);
             if !self.options.is_member(link.server) {
                 // A peer may connect under any number of ids.
-                self.ending_in_steps.remove(&link.server);
+                self.stepwise_close_servers.remove(&link.server);
             }
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -435,7 +435,7 @@ impl Leader {
             Handshake::Greeting => self.greeting(now, id, &packet),
             Handshake::AwaitAckEpoch => self.ack_epoch(now, id, &packet, history),
             Handshake::CatchingUp | Handshake::AwaitNewLeaderAck if packet.kind == PacketType::PING => {
-                self.sign_of_life(now, id, &packet, history);
+                self.on_keepalive(now, id, &packet, history);
                 Ok(())
             }
             Handshake::AwaitNewLeaderAck => self.first_ack(now, id, &packet, history),
@@ -459,9 +459,9 @@ impl Leader {
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.deadline = deadline;
         link.alive_until_tick = alive;
-        link.heard = now;
+        link.last_received = now;
         match packet.kind {
-            PacketType::ACK if packet.zxid.counter() == 0 => link.is_proven = true,
+            PacketType::ACK if packet.zxid.counter() == 0 => link.has_acked_up_to_date = true,
             PacketType::ACK => self.ack(id, packet.zxid),
             PacketType::PING => {
                 self.pong(id);
@@ -475,7 +475,7 @@ impl Leader {
                 let password = packet.data.as_deref().and_then(revalidated_password);
                 if session == SessionId::NONE {
                     // A REVALIDATE without a session is a lease request; see `learner::lease`.
-                    link.asked(now);
+                    link.queue_lease_request(now);
                     self.acks_changed = true;
                 } else {
                     self.act(LeaderAction::Revalidate { link: id, session, timeout_ms, password });
@@ -526,9 +526,9 @@ impl Leader {
         if matches!(self.phase, LeaderPhase::Dead) {
             return;
         }
-        let is_impatient =
-            self.phase == LeaderPhase::CollectingEpochs && now.since(self.started) >= self.options.epoch_patience();
-        if self.phase < LeaderPhase::Established && (now >= self.phase_deadline || is_impatient) {
+        let is_epoch_overdue =
+            self.phase == LeaderPhase::CollectingEpochs && now.since(self.started) >= self.options.epoch_timeout();
+        if self.phase < LeaderPhase::Established && (now >= self.phase_deadline || is_epoch_overdue) {
             let what = match self.phase {
                 LeaderPhase::CollectingEpochs | LeaderPhase::SavingAccepted => "for an epoch from a quorum",
                 LeaderPhase::CollectingAcks => "for a quorum to accept the epoch",
@@ -545,7 +545,7 @@ impl Leader {
                     Some((*id, format!("learner timed out ({:?})", link.stage)))
                 } else if link.has_joined() && link.lag.is_overdue(now, limit) {
                     Some((*id, "a proposal was not acknowledged within syncLimit".to_owned()))
-                } else if link.is_forwarding() && self.proposed_bytes - link.taken_bytes > LINK_BYTES_MAX {
+                } else if link.is_forwarding() && self.proposed_bytes - link.received_bytes > LINK_BYTES_MAX {
                     Some((*id, format!("learner is more than {LINK_BYTES_MAX} bytes behind")))
                 } else {
                     None
@@ -555,7 +555,7 @@ impl Leader {
         for (id, why) in late {
             self.close(id, why);
         }
-        self.make_room_for_promises(now);
+        self.step_down_for_higher_epoch(now);
         self.admit_waiting(now);
         if self.phase == LeaderPhase::Established && self.next_half_tick.is_some_and(|at| now >= at) {
             self.next_half_tick = Some(now + self.options.settings.half_tick());
@@ -566,7 +566,7 @@ impl Leader {
     /// Steps down to let in a member that cannot follow this leader. Such a member has already accepted a higher epoch
     /// from another leader. After the election, the next leader can choose an even higher epoch, which the member can
     /// accept. This function does nothing until the current term has lasted `initLimit`.
-    pub(super) fn make_room_for_promises(&mut self, now: Instant) {
+    pub(super) fn step_down_for_higher_epoch(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.settings.init_timeout()) {
             return;
         }
@@ -581,8 +581,8 @@ impl Leader {
 
     /// Returns the highest epoch that a member has accepted from another leader, if it exceeds this leader's own epoch.
     /// The next time this server leads, it must choose an epoch above the returned one.
-    pub const fn promised_beyond(&self) -> Option<Epoch> {
-        self.promised_beyond
+    pub const fn higher_accepted_epoch(&self) -> Option<Epoch> {
+        self.higher_accepted_epoch
     }
 
     /// The deadline for the next call to [`Leader::tick`].
@@ -595,9 +595,9 @@ impl Leader {
             return self.next_half_tick.into_iter().chain(self.commits_resume_at()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
-        let impatient = self.started + self.options.epoch_patience();
-        let impatient = (self.phase == LeaderPhase::CollectingEpochs).then_some(impatient);
-        links.chain([self.phase_deadline]).chain(impatient).chain(self.admits_waiting_at()).min()
+        let epoch_deadline = self.started + self.options.epoch_timeout();
+        let epoch_deadline = (self.phase == LeaderPhase::CollectingEpochs).then_some(epoch_deadline);
+        links.chain([self.phase_deadline]).chain(epoch_deadline).chain(self.admits_waiting_at()).min()
     }
 
     /// Pings the learners every half tick, and checks every tick that a quorum is alive.
@@ -643,7 +643,7 @@ impl Leader {
         // While commits are slowed down, a commit can become due without a new ACK.
         if (self.acks_changed || self.throttle.is_on()) && self.actions.is_empty() {
             self.acks_changed = false;
-            self.commit_what_a_quorum_holds();
+            self.commit_acked();
         }
         next_action(&mut self.actions)
     }
@@ -654,7 +654,7 @@ impl Leader {
     /// admit that follower, the leader must first log a transaction that withdraws the key. A leader with a full disk
     /// cannot do so. If the follower did not count, that leader might never step down, and the follower would wait
     /// forever. Seed 246025 of the simulator found this case.
-    pub fn is_dispensable(&self) -> bool {
+    pub fn followers_form_quorum(&self) -> bool {
         let others = self
             .links
             .values()

@@ -15,12 +15,13 @@ use crate::wire::quorum::{PacketType, QuorumPacket};
 ///
 /// The leader treats a member's ping response as proof that the member has saved the configuration. This works because
 /// a member that learns of the activation saves the configuration before it answers the next ping. If the configuration
-/// ends the term, there are two more proofs: see [`Leader::handle_saved_report`] and [`Leader::learner_left`].
+/// ends the term, there are two more proofs: see [`Leader::handle_saved_report`] and
+/// [`Leader::on_learner_disconnected`].
 #[derive(Debug)]
 pub(super) struct Unsaved {
-    /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
+    /// The first ping after the configuration was activated. Once a quorum has answered this ping, that quorum
     /// has saved the configuration.
-    round: u64,
+    number: u64,
     /// Whether the configuration ends this term, because it names another leader or gives this leader a new address.
     /// Only then do learners have a reason to disconnect.
     ends_term: bool,
@@ -43,20 +44,20 @@ impl Leader {
         self.options.last_seen = Some(membership);
     }
 
-    /// Whether the leader must keep the proposal `zxid` from its followers for now. The leader withholds every proposal
-    /// that follows an uncommitted reconfiguration. During a handover to another leader, it withholds all proposals.
+    /// Whether the leader must keep the proposal `zxid` from its followers for now. The leader defers every proposal
+    /// that follows an uncommitted reconfiguration. During a handover to another leader, it defers all proposals.
     ///
     /// Without this rule, a crash could block all elections (seed 489250 of the simulator). A voter that the
     /// reconfiguration adds could log later records, which the leader then loses. The new voter would have the longest
     /// log, so it would refuse to follow the old leader. But the new voter could not win an election either, because
     /// some old voters may not know it yet.
-    pub(super) fn withholds(&self, zxid: Zxid) -> bool {
+    pub(super) fn must_defer(&self, zxid: Zxid) -> bool {
         self.reconfiguration.is_some_and(|reconfiguration| reconfiguration < zxid) || self.retires_at_tick.is_some()
     }
 
     /// Sends the proposals that waited for the reconfiguration that has just committed. A leader that hands over to
     /// another leader sends nothing.
-    pub(super) fn send_withheld(&mut self) {
+    pub(super) fn send_deferred(&mut self) {
         if self.retires_at_tick.is_some() {
             return;
         }
@@ -87,14 +88,15 @@ impl Leader {
     /// 16936 of the simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
-        let followers = self.links.values().filter(|link| link.is_following() && link.is_proven).filter(is_alive);
+        let followers =
+            self.links.values().filter(|link| link.is_following() && link.has_acked_up_to_date).filter(is_alive);
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
     /// If the configuration has no version yet, sets its version to the first zxid of this epoch. A joining server may
     /// have its own initial configuration, which has no version either. The new version makes the leader's
     /// configuration count as the newer one (ZOOKEEPER-1783).
-    pub(super) fn name_first_configuration(&mut self) {
+    pub(super) fn version_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);
             established.version = self.start_of_epoch().0;
@@ -134,21 +136,21 @@ impl Leader {
     }
 
     /// Asks the learners whether they have saved the configuration that was just activated.
-    pub(super) fn ask_whether_saved(&mut self, ends_term: bool) {
-        let round = self.ping_round + 1;
-        self.unsaved = Some(Unsaved { round, ends_term, saved: BTreeSet::new() });
+    pub(super) fn await_saved(&mut self, ends_term: bool) {
+        let number = self.ping_number + 1;
+        self.unsaved = Some(Unsaved { number, ends_term, saved: BTreeSet::new() });
         if self.retires_at_tick.is_none() {
             self.ping_all();
         }
     }
 
     /// Sets whether the leader is still saving a configuration. Normally the leader answers a `sync` as soon as a
-    /// quorum has responded to a round of pings. While the leader is saving, a `sync` instead waits until a quorum has
+    /// quorum has responded to a ping. While the leader is saving, a `sync` instead waits until a quorum has
     /// logged a later proposal.
     ///
-    /// The reason is that a learner may send a `sync` to ask whether a quorum has saved a new configuration. A round of
-    /// pings always counts the leader toward the quorum. While the leader is still saving, the round would therefore
-    /// count a server that has not saved the configuration.
+    /// The reason is that a learner may send a `sync` to ask whether a quorum has saved a new configuration. A ping
+    /// always counts the leader toward the quorum. While the leader is still saving, the ping would therefore count a
+    /// server that has not saved the configuration.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -158,7 +160,7 @@ impl Leader {
     /// a handover, the leader counts itself, so the caller must also wait for the local save.
     pub(super) fn report_saved_if_confirmed(&mut self) {
         let Some(unsaved) = &self.unsaved else { return };
-        let answered = self.links.values().filter(|link| link.is_following() && link.confirmed_round >= unsaved.round);
+        let answered = self.links.values().filter(|link| link.is_following() && link.confirmed_ping >= unsaved.number);
         let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
         // In a handover, the leader does not count itself: the confirmation may go out before its own save ends.
         saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
@@ -177,7 +179,7 @@ impl Leader {
     /// This assumption fails if the learner crashed before the save. In the worst case, the new members can then start
     /// only while a member of the previous configuration is running. So the leader ignores the disconnect of a learner
     /// that does report its saves.
-    pub(super) fn learner_left(&mut self, id: LinkId) {
+    pub(super) fn on_learner_disconnected(&mut self, id: LinkId) {
         if self.links.get(&id).is_some_and(|link| !link.reports_saved) {
             self.note_saved_by(id);
         }
@@ -207,7 +209,7 @@ impl Leader {
     }
 
     /// Whether this server is a voter in the newest configuration, at the same address as now.
-    pub(super) fn keeps_its_place(&self) -> bool {
+    pub(super) fn stays_leader(&self) -> bool {
         let (present, newest, my_id) = (&self.options.membership, self.options.newest(), self.options.my_id);
         // If the current configuration lists no address for this server, there is nothing to compare. The learners
         // reached this server anyway, so assume that its address does not change.
@@ -223,10 +225,10 @@ impl Leader {
     /// without this server, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (newest, my_id) = (self.options.newest(), self.options.my_id);
-        if self.keeps_its_place() {
+        if self.stays_leader() {
             return my_id;
         }
-        // This server may have logged proposals that it has withheld. It would then be ahead of a successor, and so
+        // This server may have logged proposals that it has deferred. It would then be ahead of a successor, and so
         // could not count towards that successor's quorum.
         let others = self.links.values().filter(|link| link.has_joined()).map(|link| link.server);
         if newest.is_participant(my_id) && !newest.contains_quorum(others) {

@@ -93,12 +93,12 @@ impl Leader {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
         let deadline = now + self.options.settings.init_timeout();
-        let round = self.first_round(history);
+        let pass = self.first_pass(history);
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = Handshake::CatchingUp;
-        link.round = Some(round);
+        link.pass = Some(pass);
         link.deadline = deadline;
-        link.taken = last_processed;
+        link.flushed = last_processed;
         let peer = link.peer_last;
         let is_too_long = |(_, record): &(Zxid, Bytes)| record.len() > self.options.record_bytes_max;
         // Records that this leader has yet to propose come from another history, for example from before a restore.
@@ -124,7 +124,7 @@ impl Leader {
                 self.act(LeaderAction::SendSnapshot { link: id, zxid: last_processed });
                 // Wait until the snapshot is sent, then catch up with the records committed in the meantime.
                 self.note_sent(id, last_processed);
-                return self.act(LeaderAction::TellWhenSent { link: id });
+                return self.act(LeaderAction::ReportWhenSent { link: id });
             }
         };
         self.note_sent(id, sent);

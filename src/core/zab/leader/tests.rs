@@ -123,7 +123,7 @@ fn decided() -> Leader {
     leader
 }
 
-fn said() -> Leader {
+fn after_leader_info() -> Leader {
     let mut leader = decided();
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::LEADERINFO]);
@@ -132,7 +132,7 @@ fn said() -> Leader {
 
 /// A leader that has sent its history and NEWLEADER to server 2, which was already up to date.
 fn synchronizing() -> Leader {
-    let mut leader = said();
+    let mut leader = after_leader_info();
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
     assert_eq!(caused[0], LeaderAction::SaveEpochs { accepted: None, current: Some(EPOCH) });
     assert_eq!(kinds(&caused, A), [PacketType::DIFF, PacketType::NEWLEADER]);
@@ -182,8 +182,8 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
-    let said = QuorumPacket::with_data(PacketType::LEADERINFO, START, leader_info(HistoryId::UNKNOWN));
-    assert_eq!(actions(&mut leader), [sent(A, said.clone()), sent(B, said)]);
+    let announcement = QuorumPacket::with_data(PacketType::LEADERINFO, START, leader_info(HistoryId::UNKNOWN));
+    assert_eq!(actions(&mut leader), [sent(A, announcement.clone()), sent(B, announcement)]);
 }
 
 /// ZOOKEEPER-1343: the new epoch must exceed the learners' accepted epochs, even if the leader's own accepted epoch is
@@ -226,14 +226,14 @@ const EPOCH_NEVER: u32 = 0x7fff_ffff;
 #[test]
 fn a_follower_that_is_ahead_of_the_leader_is_refused() {
     for (current, last) in [(4, zxid(4, 8)), (5, zxid(4, 7)), (5, zxid(4, 1))] {
-        let mut leader = said();
+        let mut leader = after_leader_info();
         let caused = feed(&mut leader, A, ack_epoch(current, last));
         assert!(is_closed(&caused, A, "is ahead of the leader"), "{current} {last}: {caused:?}");
         assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
     }
     // An ACKEPOCH with -1 means that the learner had already accepted this epoch. The leader then neither compares
     // histories nor counts the learner toward the quorum.
-    let mut leader = said();
+    let mut leader = after_leader_info();
     assert_eq!(feed(&mut leader, A, ack_epoch(-1, zxid(4, 9))), []);
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
@@ -250,8 +250,8 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
     let grown = Options { last_seen: Some(Arc::new(Membership::parse_text(text).unwrap())), ..options() };
-    for (is_counted, of_2, wins) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
-        let options = Options { is_counted, ..grown.clone() };
+    for (counts_in_quorum, of_2, wins) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
+        let options = Options { counts_in_quorum, ..grown.clone() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
         for (link, greeting) in [(A, follower_info(2, 4)), (B, info(PacketType::OBSERVERINFO, 4, 4))] {
             leader.link_opened(NOW, link);
@@ -262,7 +262,7 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
         let caused = feed(&mut leader, B, ack_epoch(4, zxid(4, 9)));
         assert!(is_closed(&caused, B, "is ahead of the leader"), "servers 2 and 3 may have these records too");
         let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, of_2)));
-        assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{is_counted} {of_2}: {caused:?}");
+        assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{counts_in_quorum} {of_2}: {caused:?}");
         if wins {
             leader.link_opened(NOW, C);
             feed(&mut leader, C, info(PacketType::OBSERVERINFO, 4, 5));
@@ -288,7 +288,7 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
         [("400000008", 7, true), ("400000008", 8, false), ("400000007", 7, false), ("300000008", 7, false)]
     {
         let last_seen = Some(Arc::new(Membership::parse_text(&format!("{text}{version}")).unwrap()));
-        let options = Options { last_seen, is_counted: true, ..options() };
+        let options = Options { last_seen, counts_in_quorum: true, ..options() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
         let learners = [(A, 2, of_2), (B, 4, 9), (C, 5, 9)];
         for (link, server, _) in learners {
@@ -313,7 +313,7 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
     let options =
-        Options { membership: Arc::new(Membership::parse_text(text).unwrap()), is_counted: true, ..options() };
+        Options { membership: Arc::new(Membership::parse_text(text).unwrap()), counts_in_quorum: true, ..options() };
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for (link, server) in [(A, 2), (B, 3)] {
         leader.link_opened(NOW, link);
@@ -330,17 +330,17 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
 /// that member later becomes the leader, it lacks the id that the other members have.
 #[test]
 fn a_leader_without_a_history_id_adopts_that_of_a_member() {
-    for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
-        let options = Options { history: HistoryId(9), is_named, ..options() };
+    for (has_history_id, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
+        let options = Options { history: HistoryId(9), has_history_id, ..options() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(0), last);
         leader.link_opened(NOW, A);
-        let told = LearnerInfo { history: HistoryId(8), ..our_info(2, KeyUse::Unable) }.to_bytes();
-        feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), told));
+        let reported = LearnerInfo { history: HistoryId(8), ..our_info(2, KeyUse::Unable) }.to_bytes();
+        feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), reported));
         assert_eq!(leader.history(), HistoryId(taken));
         leader.epochs_saved(NOW, EPOCH, Epoch(0));
-        let told = leader_info(HistoryId(taken));
-        let said = sent(A, QuorumPacket::with_data(PacketType::LEADERINFO, START, told));
-        assert_eq!(actions(&mut leader), [said]);
+        let reported = leader_info(HistoryId(taken));
+        let announcement = sent(A, QuorumPacket::with_data(PacketType::LEADERINFO, START, reported));
+        assert_eq!(actions(&mut leader), [announcement]);
     }
 }
 
@@ -425,14 +425,14 @@ fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     let caused: Vec<_> = caused.into_iter().filter(|action| *action != LeaderAction::SyncDone).collect();
     assert_eq!(kinds(&caused, C), [PacketType::LEADERINFO, PacketType::SNAP]);
     assert_eq!(caused[2], LeaderAction::SendSnapshot { link: C, zxid: first });
-    assert_eq!(caused[3], LeaderAction::TellWhenSent { link: C });
-    leader.sent(NOW, C, &history);
+    assert_eq!(caused[3], LeaderAction::ReportWhenSent { link: C });
+    leader.on_sent(NOW, C, &history);
     assert_eq!(kinds(&actions(&mut leader), C), [PacketType::NEWLEADER], "nothing uncommitted for an observer");
 }
 
 #[test]
 fn new_leader_carries_the_configuration() {
-    let mut leader = said();
+    let mut leader = after_leader_info();
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
     let Some(LeaderAction::Send { packet, .. }) = caused.last() else { panic!("{caused:?}") };
     let text = String::from_utf8(packet.data.as_ref().unwrap().to_vec()).unwrap();
@@ -550,7 +550,7 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
 #[test]
 fn every_wait_for_a_quorum_is_bounded() {
     let late = NOW + Duration::from_secs(20);
-    for (mut leader, words) in [(said(), "to accept the epoch"), (synchronizing(), "to synchronize")] {
+    for (mut leader, words) in [(after_leader_info(), "to accept the epoch"), (synchronizing(), "to synchronize")] {
         assert_eq!(leader.timer(), Some(late));
         leader.tick(late);
         assert!(steps_down(&actions(&mut leader), words));
@@ -565,24 +565,24 @@ fn every_wait_for_a_quorum_is_bounded() {
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
 }
 
-/// A new leader steps down after `epoch_patience_ms` if no voter connects, because the votes that elected it may be
-/// stale. Apache's leader waits for the whole initLimit instead. The replica doubles `epoch_patience_ms` after each
+/// A new leader steps down after `epoch_timeout_ms` if no voter connects, because the votes that elected it may be
+/// stale. Apache's leader waits for the whole initLimit instead. The replica doubles `epoch_timeout_ms` after each
 /// failed attempt to lead.
 #[test]
 fn a_leader_steps_down_early_if_no_voter_connects() {
-    let impatient = |epoch_patience_ms| {
-        let options = Options { epoch_patience_ms, ..options() };
+    let epoch_deadline = |epoch_timeout_ms| {
+        let options = Options { epoch_timeout_ms, ..options() };
         Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7))
     };
     let soon = NOW + Duration::from_secs(4);
-    let mut leader = impatient(4000);
+    let mut leader = epoch_deadline(4000);
     assert_eq!(leader.timer(), Some(soon));
     leader.tick(soon);
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
-    assert_eq!(impatient(1 << 60).timer(), Some(NOW + Duration::from_secs(20)), "never longer than initLimit");
+    assert_eq!(epoch_deadline(1 << 60).timer(), Some(NOW + Duration::from_secs(20)), "never longer than initLimit");
     // Once a quorum has connected, the short timeout no longer applies, because the remaining steps may wait for slow
     // disks or learners.
-    let mut leader = impatient(4000);
+    let mut leader = epoch_deadline(4000);
     leader.link_opened(NOW, A);
     feed(&mut leader, A, follower_info(2, 4));
     leader.tick(soon);
@@ -608,8 +608,8 @@ fn snapshot_progress_extends_the_learners_deadline() {
 
 #[test]
 fn snapshot_progress_of_a_voter_extends_the_quorums_sync_deadline() {
-    for (server, moves) in [(2, true), (4, false)] {
-        let mut leader = said();
+    for (server, is_voter) in [(2, true), (4, false)] {
+        let mut leader = after_leader_info();
         // A quorum has accepted the epoch, but has not received the history yet.
         feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
         leader.link_opened(NOW, B);
@@ -619,7 +619,7 @@ fn snapshot_progress_of_a_voter_extends_the_quorums_sync_deadline() {
         let step = Duration::from_secs(15);
         leader.sync_progress(NOW + step, B);
         leader.tick(NOW + step + Duration::from_secs(5));
-        assert_eq!(steps_down(&actions(&mut leader), "to synchronize"), !moves, "server {server}");
+        assert_eq!(steps_down(&actions(&mut leader), "to synchronize"), !is_voter, "server {server}");
         leader.tick(NOW + step + Duration::from_secs(20));
         assert_eq!(leader.phase(), LeaderPhase::Dead);
     }
@@ -635,7 +635,7 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
         let mut leader = established();
         leader.link_opened(NOW, B);
         assert_eq!(feed(&mut leader, B, promised(kind, server, 7)), [], "a new leader does not step down at once");
-        assert_eq!(leader.promised_beyond(), Some(Epoch(7)));
+        assert_eq!(leader.higher_accepted_epoch(), Some(Epoch(7)));
         let mut now = NOW;
         while now + Duration::from_secs(5) < NOW + init {
             now = now + Duration::from_secs(5);
@@ -646,7 +646,7 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
         leader.tick(NOW + init);
         assert!(steps_down(&actions(&mut leader), "has promised epoch 0x7 to another leader"), "server {server}");
         // The next term uses epoch 8, which is higher than the epoch that the member promised to another leader.
-        let accepted = leader.promised_beyond().unwrap();
+        let accepted = leader.higher_accepted_epoch().unwrap();
         let mut next = Leader::new(options(), NOW, accepted, EPOCH, zxid(5, 1));
         next.link_opened(NOW, A);
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
@@ -680,7 +680,7 @@ fn a_leader_does_not_step_down_for_a_member_whose_history_may_be_beyond_its_own(
             leader.link_opened(late, B);
             leader.packet(late, B, greeting, &history());
             assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "server {server}: {case}");
-            assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
+            assert_eq!((leader.phase(), leader.higher_accepted_epoch()), (LeaderPhase::Established, None));
         }
     }
 }
@@ -695,7 +695,7 @@ fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
     leader.link_opened(late, C);
     leader.packet(late, C, promised(PacketType::FOLLOWERINFO, 3, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
     assert!(is_closed(&actions(&mut leader), C, "is its data from another ensemble?"));
-    assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
+    assert_eq!((leader.phase(), leader.higher_accepted_epoch()), (LeaderPhase::Established, None));
 }
 
 /// A connecting member may raise the leader's new epoch only by a bounded amount, and a non-member may not raise it at
@@ -799,9 +799,9 @@ fn the_leader_handles_forwarded_requests_touches_and_revalidations() {
     let touch = LeaderAction::Touch { link: A, sessions: vec![(SessionId(9), 4000)] };
     assert_eq!(feed(&mut leader, A, pong), [touch]);
 
-    let question = QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), touches);
+    let revalidation = QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), touches);
     let revalidate = LeaderAction::Revalidate { link: A, session: SessionId(9), timeout_ms: 4000, password: None };
-    assert_eq!(feed(&mut leader, A, question), [revalidate]);
+    assert_eq!(feed(&mut leader, A, revalidation), [revalidate]);
     leader.revalidated(A, SessionId(9), true);
     let answer = Bytes::from_static(b"\0\0\0\0\0\0\0\x09\x01");
     let answer = QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), answer);
@@ -859,7 +859,7 @@ fn a_sync_waits_for_earlier_proposals_and_for_a_quorum_to_confirm_the_leader() {
     actions(&mut leader);
     ask_sync(&mut leader, A);
     leader.sync_request(None, first);
-    assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), [ping(first)], "a round for the second sync");
+    assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), [ping(first)], "a ping for the second sync");
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), []);
     let commit = sent(A, packet(PacketType::COMMIT, first));
     let committed = LeaderAction::Commit { through: first };
@@ -939,7 +939,7 @@ fn proposals_are_bounded() {
     let mut leader = established();
     let big = Bytes::from(vec![0; OUTSTANDING_BYTES_MAX / 4]);
     for counter in 1..=8 {
-        assert_eq!(leader.has_room(), counter <= 4);
+        assert_eq!(leader.has_space(), counter <= 4);
         leader.propose(NOW, zxid(5, counter), big.clone(), true);
     }
     actions(&mut leader);
@@ -1003,7 +1003,7 @@ fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
     assert_eq!(leader.serves_until(), NOW + tick + lease);
-    leader.woke_up(woken);
+    leader.on_resume(woken);
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken + tick, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
@@ -1034,7 +1034,7 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
 /// learner's clients are blocked meanwhile.
 #[test]
 fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
-    let question = || {
+    let lease_request = || {
         let data = crate::wire::quorum::revalidate_to_bytes(SessionId::NONE, 0);
         QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data)
     };
@@ -1043,12 +1043,12 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     actions(&mut leader);
     let data = revalidated_to_bytes(SessionId::NONE, false);
     let answer = sent(A, QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
-    assert_eq!(feed(&mut leader, A, question()), std::slice::from_ref(&answer), "nothing is committed");
+    assert_eq!(feed(&mut leader, A, lease_request()), std::slice::from_ref(&answer), "nothing is committed");
     // While the leader's process was suspended, another leader may have been elected. So the leader pings its followers
     // before it answers the lease request.
     let woken = NOW + Duration::from_secs(10);
-    leader.woke_up(woken);
-    leader.packet(woken, A, question(), &history());
+    leader.on_resume(woken);
+    leader.packet(woken, A, lease_request(), &history());
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
@@ -1056,7 +1056,7 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     // learner asks twice, but one ping serves both requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
-        leader.packet(later, A, question(), &history());
+        leader.packet(later, A, lease_request(), &history());
         assert_eq!(kinds(&actions(&mut leader), A), pings);
     }
     leader.packet(later, A, packet(PacketType::PING, START), &history());
@@ -1074,10 +1074,10 @@ fn a_learner_is_notified_of_sessions_that_moved_away() {
         let data = (!sessions.is_empty()).then(|| crate::wire::quorum::moved_to_bytes(sessions));
         sent(A, QuorumPacket { data, ..packet(PacketType::PING, START) })
     };
-    leader.moved_away(A, one);
+    leader.notify_moved(A, one);
     assert_eq!(actions(&mut leader), [ping(&[one])]);
-    leader.still_elsewhere(A, one);
-    leader.still_elsewhere(A, two);
+    leader.queue_moved_notice(A, one);
+    leader.queue_moved_notice(A, two);
     assert_eq!(actions(&mut leader), []);
     leader.revalidated(A, one, true);
     actions(&mut leader);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::sync::record_of;
-use super::{Learner, LearnerAction, LearnerPhase, Refusal};
+use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::acl::Id;
 use crate::wire::capabilities::Capabilities;
@@ -21,7 +21,7 @@ use crate::zab::follows;
 const PINGS_MAX: usize = 4096;
 
 impl Learner {
-    pub(super) fn follow_packet(&mut self, packet: QuorumPacket) -> Result<(), Refusal> {
+    pub(super) fn follow_packet(&mut self, packet: QuorumPacket) -> Result<(), AbandonReason> {
         let QuorumPacket { kind, zxid, data, .. } = packet;
         match kind {
             PacketType::PROPOSAL if !self.observer => {
@@ -32,19 +32,19 @@ impl Learner {
             }
             PacketType::COMMIT if !self.observer => self.commit(zxid),
             PacketType::COMMITANDACTIVATE if !self.observer => {
-                self.will_activate(zxid, data.as_ref())?;
+                self.note_activation(zxid, data.as_ref())?;
                 self.commit(zxid)
             }
             PacketType::INFORM if self.observer => self.inform(zxid, data),
             PacketType::INFORMANDACTIVATE if self.observer => {
-                self.will_activate(zxid, data.as_ref())?;
+                self.note_activation(zxid, data.as_ref())?;
                 self.inform(zxid, data.map(|data| data.slice(8..)))
             }
             PacketType::PING => {
                 let moved = decode_moved(data.as_deref().unwrap_or_default())
-                    .map_err(|error| Refusal::protocol(format!("PING: {error}")))?;
+                    .map_err(|error| AbandonReason::protocol(format!("PING: {error}")))?;
                 for session in moved {
-                    self.act(LearnerAction::MovedAway { session });
+                    self.act(LearnerAction::SessionMoved { session });
                 }
                 let mut reply = QuorumPacket::new(PacketType::PING, zxid);
                 reply.authinfo = packet.authinfo;
@@ -68,7 +68,7 @@ impl Learner {
             }
             PacketType::REVALIDATE => {
                 let (session, valid) = decode_revalidated(data.as_deref().unwrap_or_default())
-                    .map_err(|error| Refusal::protocol(format!("REVALIDATE: {error}")))?;
+                    .map_err(|error| AbandonReason::protocol(format!("REVALIDATE: {error}")))?;
                 if session == SessionId::NONE {
                     self.lease.answered();
                 } else {
@@ -80,7 +80,9 @@ impl Learner {
             | PacketType::DIFF
             | PacketType::TRUNC
             | PacketType::NEWLEADER
-            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {kind:?} while following"))),
+            | PacketType::LEADERINFO => {
+                Err(AbandonReason::protocol(format!("unexpected packet {kind:?} while following")))
+            }
             // Ignore other packet types. Apache's learner also keeps following, and only logs a warning.
             _ => Ok(()),
         }
@@ -88,13 +90,13 @@ impl Learner {
 
     /// Checks that a proposal directly follows the last appended record. A gap means that records were lost, so the
     /// learner reconnects to get them (ZOOKEEPER-1208, ZOOKEEPER-4925).
-    fn check_follows(&self, zxid: Zxid) -> Result<(), Refusal> {
+    fn check_follows(&self, zxid: Zxid) -> Result<(), AbandonReason> {
         if zxid.epoch() != self.epoch {
-            Err(Refusal::protocol(format!("proposal {zxid} is not in the leader's epoch {:#x}", self.epoch.0)))
+            Err(AbandonReason::protocol(format!("proposal {zxid} is not in the leader's epoch {:#x}", self.epoch.0)))
         } else if follows(self.appended, zxid) {
             Ok(())
         } else {
-            Err(Refusal::protocol(format!("proposal {zxid} does not follow {}", self.appended)))
+            Err(AbandonReason::protocol(format!("proposal {zxid} does not follow {}", self.appended)))
         }
     }
 
@@ -104,7 +106,7 @@ impl Learner {
         if !self.observer {
             self.unacknowledged.push_back(zxid);
         }
-        self.see_configuration(zxid, &record);
+        self.note_configuration(zxid, &record);
         self.act(LearnerAction::Append(zxid, record));
     }
 
@@ -117,7 +119,7 @@ impl Learner {
 
     /// Handles COMMIT, which must name the oldest uncommitted proposal, unless it is a duplicate. Apache's follower
     /// exits if a COMMIT names another proposal.
-    fn commit(&mut self, zxid: Zxid) -> Result<(), Refusal> {
+    fn commit(&mut self, zxid: Zxid) -> Result<(), AbandonReason> {
         match self.pending.front() {
             Some(next) if *next == zxid => {
                 self.commit_pending(zxid);
@@ -127,12 +129,12 @@ impl Learner {
             next if next.is_none_or(|next| zxid < *next) && zxid <= self.appended => Ok(()),
             next => {
                 let why = format!("COMMIT of {zxid}, while the next proposal is {next:?}");
-                Err(Refusal::protocol(why))
+                Err(AbandonReason::protocol(why))
             }
         }
     }
 
-    fn inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
+    fn inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), AbandonReason> {
         let record = record_of(zxid, data)?;
         self.check_follows(zxid)?;
         self.append(zxid, record);
@@ -154,7 +156,7 @@ impl Learner {
     /// # Panics
     /// If synchronization is not complete. No clients are served before that.
     pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], identities: Vec<Id<'static>>) {
-        if !self.may_speak() {
+        if !self.can_send() {
             return;
         }
         if op == OpCode::SYNC {
@@ -165,16 +167,16 @@ impl Learner {
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
     }
 
-    /// Whether the leader answers [`Learner::ask_about_handover`]. Apache's leader does not.
-    /// A learner that is still synchronizing cannot ask.
-    pub fn can_ask_about_handover(&self) -> bool {
+    /// Whether the leader answers [`Learner::report_handover_saved`]. Apache's leader does not. A learner that is still
+    /// synchronizing cannot ask.
+    pub fn supports_handover_ack(&self) -> bool {
         self.leader_has(Capabilities::HANDOVER_ACK) && self.phase == LearnerPhase::Following
     }
 
     /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. Call this only
     /// after this server has saved that configuration. The answer is [`LearnerAction::HandoverConfirmed`].
-    pub fn ask_about_handover(&mut self, version: i64) {
-        if self.may_speak() {
+    pub fn report_handover_saved(&mut self, version: i64) {
+        if self.can_send() {
             self.send(QuorumPacket::new(PacketType::SYNC, Zxid(version)));
         }
     }
@@ -185,7 +187,7 @@ impl Learner {
     /// # Panics
     /// If synchronization is not complete. [`Learner::request`] panics in the same case.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32, password: Option<&Password>) {
-        if self.may_speak() {
+        if self.can_send() {
             let data = match password {
                 None => revalidate_to_bytes(session, timeout_ms),
                 Some(password) => revalidate_with_password(session, timeout_ms, password),
@@ -203,7 +205,7 @@ impl Learner {
         }
     }
 
-    fn may_speak(&self) -> bool {
+    fn can_send(&self) -> bool {
         assert!(
             matches!(self.phase, LearnerPhase::Following | LearnerPhase::Dead),
             "a request was forwarded before synchronization finished ({:?})",

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Learner, LearnerAction, LearnerPhase, Refusal};
+use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
@@ -11,11 +11,11 @@ use crate::zab::EPOCH_MAX;
 
 /// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
 /// leader without any transactions is at zero itself, and would send a DIFF.
-const HIDDEN: Zxid = Zxid(-1);
+const FORCE_SNAPSHOT: Zxid = Zxid(-1);
 
 /// What the operator must do about a member whose history is beyond the leader's. A single occurrence is harmless: the
 /// member may have reached a leader that is about to step down.
-const IF_AHEAD: &str = ", and this member may have data that the leader lacks. If this repeats, stop this member now, \
+const ADVICE_IF_AHEAD: &str = ", and this member may have data that the leader lacks. If this repeats, stop this member now, \
     because it could win the next election and undo the leader's writes. If the ensemble was restored or reinstalled, \
     move the folder `zoo-1` out of this member's dataDir and dataLogDir, then start it again";
 
@@ -25,7 +25,7 @@ impl Learner {
         if self.phase != LearnerPhase::Dialling {
             return;
         }
-        self.heard = now;
+        self.last_received = now;
         self.phase = LearnerPhase::AwaitLeaderInfo;
         let kind = if self.observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
         let info = LearnerInfo {
@@ -33,7 +33,7 @@ impl Learner {
             protocol: PROTOCOL_VERSION,
             config_version: self.options.membership.version,
             capabilities: Capabilities::own(self.options.key),
-            history: self.told_history(),
+            history: self.reported_history(),
             summary: Some(StateSummary { current: self.current, last: self.last_logged }),
         };
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info.to_bytes()));
@@ -43,7 +43,7 @@ impl Learner {
     ///
     /// If the learner has accepted exactly this epoch before, it may have promised the epoch to a different leader. In
     /// that case it still sends ACKEPOCH, but asks this leader not to count it towards the quorum.
-    pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
+    pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), AbandonReason> {
         if packet.kind != PacketType::LEADERINFO {
             let why = match packet.kind {
                 PacketType::NEWLEADER => {
@@ -51,34 +51,34 @@ impl Learner {
                 }
                 kind => format!("received {kind:?} instead of LEADERINFO"),
             };
-            return Err(Refusal::protocol(why));
+            return Err(AbandonReason::protocol(why));
         }
         let info = packet.body().and_then(|data| LeaderInfo::decode(data));
-        let info = info.map_err(|error| Refusal::protocol(format!("LEADERINFO: {error}")))?;
+        let info = info.map_err(|error| AbandonReason::protocol(format!("LEADERINFO: {error}")))?;
         self.leaders_history = info.history;
         self.leaders_capabilities = info.capabilities;
         if info.protocol < PROTOCOL_VERSION {
-            return Err(Refusal::protocol(format!("the leader speaks protocol {:#x}", info.protocol)));
+            return Err(AbandonReason::protocol(format!("the leader speaks protocol {:#x}", info.protocol)));
         }
         if self.awaits_restore() {
             let why = "this member and the leader were not restored from the same snapshot: restore the same file on \
                        every member, or move this member's data away to take the leader's";
-            return Err(Refusal::protocol(why.to_owned()));
+            return Err(AbandonReason::protocol(why.to_owned()));
         }
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
-            let advice = if self.current >= epoch { IF_AHEAD } else { "" };
+            let advice = if self.current >= epoch { ADVICE_IF_AHEAD } else { "" };
             let why = format!("the leader's epoch {:#x} is below the accepted {:#x}{advice}", epoch.0, self.accepted.0);
-            return Err(Refusal::protocol(why));
+            return Err(AbandonReason::protocol(why));
         }
         if epoch > EPOCH_MAX {
             // Accepting an epoch cannot be undone, and this one would leave no higher epoch for a later leader.
-            return Err(Refusal::protocol(format!(
+            return Err(AbandonReason::protocol(format!(
                 "the leader's epoch {:#x} exceeds the maximum {:#x}",
                 epoch.0, EPOCH_MAX.0
             )));
         }
-        self.check_leap(epoch)?;
+        self.check_epoch_jump(epoch)?;
         self.epoch = epoch;
         if epoch > self.accepted {
             self.phase = LearnerPhase::SavingAccepted;
@@ -92,12 +92,12 @@ impl Learner {
     /// Rejects an epoch that is far beyond the last known epoch. Otherwise a peer posing as the leader could use up all
     /// epochs by sending a huge one, because epochs never decrease. A server that has never accepted an epoch skips the
     /// check, because it may join any ensemble.
-    fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
+    fn check_epoch_jump(&self, epoch: Epoch) -> Result<(), AbandonReason> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
             return Ok(());
         }
-        Err(Refusal::protocol(format!(
+        Err(AbandonReason::protocol(format!(
             "the leader's epoch {:#x} is far beyond the last known epoch {:#x}: does it belong to another ensemble?",
             epoch.0, known.0
         )))
@@ -114,7 +114,7 @@ impl Learner {
     }
 
     /// The history id to report to the leader. A server without data reports none.
-    fn told_history(&self) -> HistoryId {
+    fn reported_history(&self) -> HistoryId {
         if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
     }
 
@@ -132,7 +132,7 @@ impl Learner {
     /// restore has had an id from the start. Data without an id cannot belong to such a history.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
-        let (own, leaders) = (self.told_history(), self.leaders_history);
+        let (own, leaders) = (self.reported_history(), self.leaders_history);
         own.contradicts(leaders)
             || self.has_younger_leader()
             || leaders.is_restored() && own != leaders && self.last_logged > Zxid::ZERO
@@ -152,13 +152,13 @@ impl Learner {
     /// It is normal for a leader to truncate the last records of an earlier epoch. A truncation is suspect only if it
     /// removes all records, or records of the leader's own epoch.
     pub fn is_suspect_rollback(&self, zxid: Zxid) -> bool {
-        let is_unproven = self.told_history() == HistoryId::UNKNOWN || self.leaders_history == HistoryId::UNKNOWN;
-        is_unproven && zxid < self.last_logged && (zxid == Zxid::ZERO || self.epoch <= self.last_logged.epoch())
+        let lacks_id = self.reported_history() == HistoryId::UNKNOWN || self.leaders_history == HistoryId::UNKNOWN;
+        lacks_id && zxid < self.last_logged && (zxid == Zxid::ZERO || self.epoch <= self.last_logged.epoch())
     }
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {
         self.accepted = self.epoch;
-        self.heard = now;
+        self.last_received = now;
         self.acknowledge_epoch(Some(self.current));
     }
 
@@ -167,9 +167,10 @@ impl Learner {
     fn acknowledge_epoch(&mut self, current: Option<Epoch>) {
         // With `want_snapshot`, this learner hides its last zxid. The leader then cannot tell whether the learner is
         // ahead, so it must not count the learner toward a quorum.
-        let (current, last) = if self.options.want_snapshot { (None, HIDDEN) } else { (current, self.last_logged) };
+        let (current, last) =
+            if self.options.want_snapshot { (None, FORCE_SNAPSHOT) } else { (current, self.last_logged) };
         let current =
-            current.filter(|_| self.options.is_counted).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
+            current.filter(|_| self.options.counts_in_quorum).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
         self.phase = LearnerPhase::AwaitPlan;
         let data = Bytes::copy_from_slice(&current.to_be_bytes());
         self.send(QuorumPacket::with_data(PacketType::ACKEPOCH, last, data));

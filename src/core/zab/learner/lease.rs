@@ -21,7 +21,7 @@ use super::{Learner, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, revalidate_to_bytes};
-use crate::zab::QUESTIONS_MAX;
+use crate::zab::LEASE_REQUESTS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
@@ -29,15 +29,15 @@ pub(super) struct Lease {
     /// learner sent that request.
     start: Option<Instant>,
     /// When the unanswered lease requests were sent, oldest first.
-    questions: VecDeque<Instant>,
-    next_question: Instant,
+    lease_requests: VecDeque<Instant>,
+    next_request: Instant,
 }
 
 impl Lease {
     /// Records that the leader has answered the oldest pending lease request. The lease now starts at the time when
     /// that request was sent.
     pub(super) fn answered(&mut self) {
-        self.start = self.questions.pop_front().or(self.start);
+        self.start = self.lease_requests.pop_front().or(self.start);
     }
 }
 
@@ -52,9 +52,9 @@ impl Learner {
     /// process resumes after a suspension. Otherwise the request is not sent until the next [`Learner::tick`], and
     /// clients may have to wait.
     pub fn renew_lease(&mut self, now: Instant) {
-        if self.asks_at().is_some_and(|due| due <= now) {
-            self.lease.questions.push_back(now);
-            self.lease.next_question = now + self.options.settings.half_tick();
+        if self.next_lease_request().is_some_and(|due| due <= now) {
+            self.lease.lease_requests.push_back(now);
+            self.lease.next_request = now + self.options.settings.half_tick();
             let data = revalidate_to_bytes(SessionId::NONE, 0);
             self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
         }
@@ -62,8 +62,8 @@ impl Learner {
 
     /// When the next lease request is due. The learner sends it even if earlier requests are unanswered, so that a slow
     /// link causes no gap between leases.
-    pub(super) fn asks_at(&self) -> Option<Instant> {
-        let may_ask = self.phase == LearnerPhase::Following && self.lease.questions.len() < QUESTIONS_MAX;
-        may_ask.then_some(self.lease.next_question)
+    pub(super) fn next_lease_request(&self) -> Option<Instant> {
+        let can_request = self.phase == LearnerPhase::Following && self.lease.lease_requests.len() < LEASE_REQUESTS_MAX;
+        can_request.then_some(self.lease.next_request)
     }
 }

@@ -10,10 +10,10 @@
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
 //! Installing a large snapshot may take minutes. To keep the link open during that time, the learner sends PING twice
-//! per tick. It does so only if the leader accepts such keep-alive pings
-//! ([`Capabilities::KEEPALIVE`]). That leader then sends nothing until the snapshot is installed.
+//! per tick. It does so only if the leader accepts such keepalive pings ([`Capabilities::KEEPALIVE`]). That leader then
+//! sends nothing until the snapshot is installed.
 //!
-//! An Apache leader does not accept keep-alive pings, and closes the link after `initLimit`.
+//! An Apache leader does not accept keepalive pings, and closes the link after `initLimit`.
 //!
 //! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed
 //! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions.
@@ -119,7 +119,7 @@ pub enum LearnerAction {
     /// The oldest unanswered `sync` request from this server's clients is complete. The learner has already emitted all
     /// commits that came before it.
     SyncDone,
-    /// The answer to [`Learner::ask_about_handover`]: a quorum has saved the new configuration.
+    /// The answer to [`Learner::report_handover_saved`]: a quorum has saved the new configuration.
     HandoverConfirmed,
     /// The leader's answer to a request to revalidate a session.
     Revalidated {
@@ -129,7 +129,7 @@ pub enum LearnerAction {
         valid: bool,
     },
     /// This session has moved to another server. Close its local connection.
-    MovedAway {
+    SessionMoved {
         /// The session id.
         session: SessionId,
     },
@@ -200,9 +200,9 @@ pub struct Learner {
     leaders_history: HistoryId,
     leaders_capabilities: Capabilities,
     /// When the last packet arrived or the last disk operation completed.
-    heard: Instant,
+    last_received: Instant,
     /// When the last keepalive was sent.
-    sign_given: Instant,
+    last_keepalive: Instant,
     /// The zxid at which synchronization began. This server already has all records up to it.
     base: Zxid,
     /// The last record given to the log.
@@ -228,8 +228,8 @@ pub struct Learner {
     awaits_configuration: bool,
     /// Whether the learner has received UPTODATE but has not acknowledged it yet. That ACK lets the leader count this
     /// server toward quorums. So the learner sends it only when this server is known to hold every write that it ever
-    /// acknowledged ([`Learner::history_is_proven`]).
-    owes_proof: bool,
+    /// acknowledged ([`Learner::ack_up_to_date`]).
+    owes_up_to_date_ack: bool,
     /// Packets from the leader that cannot be handled until a disk operation completes.
     inbox: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
@@ -267,8 +267,8 @@ impl Learner {
             epoch: Epoch(0),
             leaders_history: HistoryId::UNKNOWN,
             leaders_capabilities: Capabilities::NONE,
-            heard: now,
-            sign_given: now,
+            last_received: now,
+            last_keepalive: now,
             base: last_logged,
             appended: last_logged,
             durable: last_logged,
@@ -280,7 +280,7 @@ impl Learner {
             activations: VecDeque::new(),
             leaders_configuration: None,
             awaits_configuration: false,
-            owes_proof: false,
+            owes_up_to_date_ack: false,
             inbox: VecDeque::new(),
             waiting_bytes: 0,
             pings: VecDeque::new(),
@@ -297,7 +297,7 @@ impl Learner {
     /// here.
     pub fn packet(&mut self, now: Instant, packet: QuorumPacket) {
         assert!(self.phase != LearnerPhase::ReceivingSnapshot, "a packet was read within a snapshot");
-        self.heard = now;
+        self.last_received = now;
         if self.phase == LearnerPhase::Dead {
             return;
         }
@@ -307,9 +307,9 @@ impl Learner {
             if packet.kind == PacketType::SNAP {
                 return self.abandon("unexpected packet SNAP");
             }
-            match self.hold(packet.encoded_len()) {
+            match self.add_waiting_bytes(packet.encoded_len()) {
                 Ok(()) => self.inbox.push_back(packet),
-                Err(refusal) => self.give_up(refusal),
+                Err(reason) => self.abandon_with(reason),
             }
         } else {
             self.handle(now, packet);
@@ -322,17 +322,17 @@ impl Learner {
             LearnerPhase::AwaitPlan => self.sync_plan(&packet),
             LearnerPhase::Synchronizing | LearnerPhase::AwaitUpToDate => self.sync_packet(now, packet),
             LearnerPhase::Following => self.follow_packet(packet),
-            _ => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
+            _ => Err(AbandonReason::protocol(format!("unexpected packet {:?}", packet.kind))),
         };
-        if let Err(refusal) = result {
-            self.give_up(refusal);
+        if let Err(reason) = result {
+            self.abandon_with(reason);
         }
     }
 
     /// Enters `phase` after a disk operation, and handles the queued packets.
     fn unblocked(&mut self, now: Instant, phase: LearnerPhase) {
         self.phase = phase;
-        self.heard = now;
+        self.last_received = now;
         while !self.phase.is_blocked() && self.phase != LearnerPhase::Dead {
             let Some(packet) = self.inbox.pop_front() else {
                 // Replace the empty queue to free its memory. It may have grown to hold hundreds of thousands of
@@ -346,8 +346,8 @@ impl Learner {
     }
 
     /// Reports that snapshot bytes arrived. This shows that the leader is alive, so the learner restarts its timeout.
-    pub fn heard(&mut self, now: Instant) {
-        self.heard = now;
+    pub fn on_snapshot_bytes(&mut self, now: Instant) {
+        self.last_received = now;
     }
 
     /// Handles the loss of the connection to the leader.
@@ -355,16 +355,18 @@ impl Learner {
         self.abandon("the leader's connection was closed");
     }
 
-    /// Checks timeouts and sends keep-alives. [`Learner::timer`] returns the time at which the next call is due. Extra
+    /// Checks timeouts and sends keepalives. [`Learner::timer`] returns the time at which the next call is due. Extra
     /// calls are harmless.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
         }
         if self.phase.is_blocked() {
-            self.sign_given = now;
-            self.give_sign(if self.phase == LearnerPhase::Installing { INSTALLING } else { self.appended });
-        } else if self.phase == LearnerPhase::Following && now < self.heard + self.options.settings.sync_timeout() {
+            self.last_keepalive = now;
+            self.send_keepalive(if self.phase == LearnerPhase::Installing { INSTALLING } else { self.appended });
+        } else if self.phase == LearnerPhase::Following
+            && now < self.last_received + self.options.settings.sync_timeout()
+        {
             self.renew_lease(now);
         } else {
             self.abandon(format!("the leader, server {}, was silent too long ({:?})", self.leader.0, self.phase));
@@ -373,23 +375,26 @@ impl Learner {
 
     /// The deadline for the next call to [`Learner::tick`]. Normally, that call checks whether the leader has timed
     /// out. The learner skips this check while it waits for its own disk. During that wait, the deadline only schedules
-    /// keep-alive pings.
+    /// keepalive pings.
     pub fn timer(&self) -> Option<Instant> {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
-            phase if phase.is_blocked() => {
-                self.leader_has(Capabilities::KEEPALIVE).then(|| self.sign_given + self.options.settings.half_tick())
-            }
+            phase if phase.is_blocked() => self
+                .leader_has(Capabilities::KEEPALIVE)
+                .then(|| self.last_keepalive + self.options.settings.half_tick()),
             LearnerPhase::AwaitUpToDate | LearnerPhase::Following => {
-                let silent_until = self.heard + self.options.settings.sync_timeout();
-                Some(self.asks_at().map_or(silent_until, |asks_at| asks_at.min(silent_until)))
+                let silent_until = self.last_received + self.options.settings.sync_timeout();
+                Some(
+                    self.next_lease_request()
+                        .map_or(silent_until, |next_lease_request| next_lease_request.min(silent_until)),
+                )
             }
-            _ => Some(self.heard + self.options.settings.init_timeout()),
+            _ => Some(self.last_received + self.options.settings.init_timeout()),
         }
     }
 
-    /// Sends a keep-alive ping with this learner's progress, if the leader accepts such pings.
-    fn give_sign(&mut self, zxid: Zxid) {
+    /// Sends a keepalive ping with this learner's progress, if the leader accepts such pings.
+    fn send_keepalive(&mut self, zxid: Zxid) {
         if self.leader_has(Capabilities::KEEPALIVE) {
             self.send(QuorumPacket::new(PacketType::PING, zxid));
         }
@@ -407,7 +412,7 @@ impl Learner {
 
     /// Whether the backlog is approaching its limit. If so, the caller should pause for a long time between reads from
     /// the leader.
-    pub const fn is_nearly_overfull(&self) -> bool {
+    pub const fn is_near_limit(&self) -> bool {
         self.phase.is_blocked() && self.waiting_bytes > WAITING_BYTES_MAX / 2
     }
 
@@ -432,8 +437,8 @@ impl Learner {
 
     /// Tells the leader that it may count this server towards quorums. Call this only once it is certain that this
     /// server holds every write that it ever acknowledged. The caller must first record that fact on disk.
-    pub fn history_is_proven(&mut self) {
-        if std::mem::take(&mut self.owes_proof) {
+    pub fn ack_up_to_date(&mut self) {
+        if std::mem::take(&mut self.owes_up_to_date_ack) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));
         }
     }
@@ -441,7 +446,7 @@ impl Learner {
     /// Call this when the configuration that came with NEWLEADER is durable, or if there is no configuration to save.
     pub fn configuration_saved(&mut self, now: Instant) {
         if std::mem::take(&mut self.awaits_configuration) && self.phase == LearnerPhase::SavingHistory {
-            self.heard = now;
+            self.last_received = now;
             self.history_may_be_durable(now);
         }
     }
@@ -498,36 +503,36 @@ impl Learner {
         self.actions.push_back(LearnerAction::Send(packet));
     }
 
-    fn hold(&mut self, bytes: usize) -> Result<(), Refusal> {
+    fn add_waiting_bytes(&mut self, bytes: usize) -> Result<(), AbandonReason> {
         self.waiting_bytes += bytes;
         if self.waiting_bytes > WAITING_BYTES_MAX {
             let why = format!("more than {WAITING_BYTES_MAX} bytes wait for the disk or for UPTODATE");
-            return Err(Refusal::protocol(why));
+            return Err(AbandonReason::protocol(why));
         }
         Ok(())
     }
 
     fn abandon(&mut self, why: impl Into<String>) {
-        self.give_up(Refusal::protocol(why.into()));
+        self.abandon_with(AbandonReason::protocol(why.into()));
     }
 
-    fn give_up(&mut self, refusal: Refusal) {
+    fn abandon_with(&mut self, reason: AbandonReason) {
         if self.phase != LearnerPhase::Dead {
             self.phase = LearnerPhase::Dead;
             self.inbox.clear();
             self.unlogged.clear();
-            self.act(LearnerAction::Abandon { why: refusal.why, want_snapshot: refusal.want_snapshot });
+            self.act(LearnerAction::Abandon { why: reason.why, want_snapshot: reason.want_snapshot });
         }
     }
 }
 
 /// The reason for abandoning the leader.
-struct Refusal {
+struct AbandonReason {
     why: String,
     want_snapshot: bool,
 }
 
-impl Refusal {
+impl AbandonReason {
     const fn protocol(why: String) -> Self {
         Self { why, want_snapshot: false }
     }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{Learner, LearnerAction, Refusal};
+use super::{AbandonReason, Learner, LearnerAction};
 use crate::ids::{ServerId, Zxid};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
@@ -13,10 +13,10 @@ use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 impl Learner {
     /// Remembers which server a reconfiguration designates as the leader. That server's id is the first field in the
     /// data of COMMITANDACTIVATE and INFORMANDACTIVATE.
-    pub(super) fn will_activate(&mut self, zxid: Zxid, data: Option<&Bytes>) -> Result<(), Refusal> {
+    pub(super) fn note_activation(&mut self, zxid: Zxid, data: Option<&Bytes>) -> Result<(), AbandonReason> {
         let leader = data.and_then(|data| Reader::new(data).i64().ok()).map(ServerId);
-        let leader =
-            leader.ok_or_else(|| Refusal::protocol("a configuration is activated without a leader".to_owned()))?;
+        let leader = leader
+            .ok_or_else(|| AbandonReason::protocol("a configuration is activated without a leader".to_owned()))?;
         if self.activations.back().is_none_or(|(last, _)| *last < zxid) {
             self.activations.push_back((zxid, leader));
         }
@@ -25,7 +25,7 @@ impl Learner {
 
     /// If the record is a reconfiguration, asks the learner's caller to save the proposed configuration. Call this
     /// function before appending the record to the log, so that the configuration is saved before the record.
-    pub(super) fn see_configuration(&mut self, zxid: Zxid, record: &Bytes) {
+    pub(super) fn note_configuration(&mut self, zxid: Zxid, record: &Bytes) {
         if let Some(text) = configuration_of(record) {
             self.proposed_configurations.push_back((zxid, text.clone()));
             self.act(LearnerAction::ConfigurationSeen { text, is_awaited: false });

@@ -13,7 +13,7 @@
 use bytes::Bytes;
 
 use super::reconfig::configuration_of;
-use super::{Learner, LearnerAction, LearnerPhase, Refusal};
+use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::Zxid;
 use crate::quorum::Membership;
 use crate::time::Instant;
@@ -23,36 +23,36 @@ use crate::zab::{INSTALLING, follows};
 
 impl Learner {
     /// Handles the packet that starts synchronization: DIFF, TRUNC or SNAP.
-    pub(super) fn sync_plan(&mut self, packet: &QuorumPacket) -> Result<(), Refusal> {
+    pub(super) fn sync_plan(&mut self, packet: &QuorumPacket) -> Result<(), AbandonReason> {
         let zxid = packet.zxid;
         // Reject a zxid from an epoch after the leader's. A server that adopted it would win every later election.
         if zxid < Zxid::ZERO || zxid.epoch() > self.epoch {
-            return Err(Refusal::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
+            return Err(AbandonReason::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
         }
         match packet.kind {
             PacketType::SNAP => {
                 self.phase = LearnerPhase::ReceivingSnapshot;
                 self.base = zxid;
-                self.give_sign(INSTALLING);
+                self.send_keepalive(INSTALLING);
                 self.act(LearnerAction::ReceiveSnapshot { zxid });
                 Ok(())
             }
             // This server reported a false last zxid to force a snapshot, so a DIFF would not match its real log.
             PacketType::DIFF | PacketType::TRUNC if self.options.want_snapshot => {
-                Err(Refusal::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
+                Err(AbandonReason::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
             PacketType::DIFF | PacketType::TRUNC if self.is_of_another_history() => {
                 let why = format!(
                     "received {kind:?}, but this server's data may be from another history",
                     kind = packet.kind
                 );
-                Err(Refusal::gap(why))
+                Err(AbandonReason::gap(why))
             }
             // The leader may have lost its data, so reject this TRUNC and request a snapshot. A snapshot is safer than
             // a truncation for two reasons. The learner can first compare it with its own data, to see what would be
             // lost. The learner also keeps its old files when it installs a snapshot.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
-                Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
+                Err(AbandonReason::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
             PacketType::DIFF => {
                 self.phase = LearnerPhase::Synchronizing;
@@ -61,7 +61,7 @@ impl Learner {
             }
             PacketType::TRUNC if zxid > self.last_logged => {
                 let why = format!("TRUNC to {zxid}, while the log ends at {}", self.last_logged);
-                Err(Refusal::gap(why))
+                Err(AbandonReason::gap(why))
             }
             PacketType::TRUNC => {
                 self.phase = LearnerPhase::Truncating;
@@ -69,7 +69,7 @@ impl Learner {
                 self.act(LearnerAction::Truncate { to: zxid });
                 Ok(())
             }
-            kind => Err(Refusal::protocol(format!("received {kind:?} instead of DIFF, TRUNC or SNAP"))),
+            kind => Err(AbandonReason::protocol(format!("received {kind:?} instead of DIFF, TRUNC or SNAP"))),
         }
     }
 
@@ -97,14 +97,14 @@ impl Learner {
             self.adopt(self.base);
             self.unblocked(now, LearnerPhase::Synchronizing);
         } else {
-            self.give_up(Refusal::gap(format!("after truncation to {}, the log ends at {last}", self.base)));
+            self.abandon_with(AbandonReason::gap(format!("after truncation to {}, the log ends at {last}", self.base)));
         }
     }
 
     /// Tells the learner that a complete, valid snapshot has arrived.
     pub fn snapshot_received(&mut self, now: Instant) {
         if self.phase == LearnerPhase::ReceivingSnapshot {
-            self.heard = now;
+            self.last_received = now;
             self.phase = LearnerPhase::Installing;
             self.act(LearnerAction::InstallSnapshot { zxid: self.base });
         }
@@ -114,30 +114,30 @@ impl Learner {
     pub fn snapshot_installed(&mut self, now: Instant, zxid: Zxid) {
         if self.phase == LearnerPhase::Installing && zxid == self.base {
             (self.appended, self.durable) = (zxid, zxid);
-            self.give_sign(zxid);
+            self.send_keepalive(zxid);
             self.unblocked(now, LearnerPhase::Synchronizing);
         }
     }
 
     /// Handles one of the packets that follow DIFF, TRUNC or SNAP. The last such packet is UPTODATE.
-    pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), Refusal> {
+    pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), AbandonReason> {
         let is_before_new_leader = self.phase == LearnerPhase::Synchronizing;
         match packet.kind {
             PacketType::PROPOSAL => self.sync_proposal(packet.zxid, packet.data),
             PacketType::COMMIT => self.sync_commit(packet.zxid),
             PacketType::COMMITANDACTIVATE => {
-                self.will_activate(packet.zxid, packet.data.as_ref())?;
+                self.note_activation(packet.zxid, packet.data.as_ref())?;
                 self.sync_commit(packet.zxid)
             }
             PacketType::INFORM => self.sync_inform(packet.zxid, packet.data),
             PacketType::INFORMANDACTIVATE => {
-                self.will_activate(packet.zxid, packet.data.as_ref())?;
+                self.note_activation(packet.zxid, packet.data.as_ref())?;
                 self.sync_inform(packet.zxid, packet.data.map(|data| data.slice(8..)))
             }
             PacketType::NEWLEADER if is_before_new_leader => {
                 if packet.zxid != Zxid::new(self.epoch, 0) {
                     let why = format!("NEWLEADER of {} in epoch {:#x}", packet.zxid, self.epoch.0);
-                    return Err(Refusal::protocol(why));
+                    return Err(AbandonReason::protocol(why));
                 }
                 if let Some(text) = packet.data.filter(|text| text.len() > 1) {
                     self.check_version(&text)?;
@@ -158,7 +158,7 @@ impl Learner {
             | PacketType::DIFF
             | PacketType::TRUNC
             | PacketType::SNAP
-            | PacketType::LEADERINFO => Err(Refusal::protocol(format!("unexpected packet {:?}", packet.kind))),
+            | PacketType::LEADERINFO => Err(AbandonReason::protocol(format!("unexpected packet {:?}", packet.kind))),
             // Ignore other packets, including pings. Like Apache's learner, this one answers pings only after UPTODATE.
             _ => Ok(()),
         }
@@ -169,13 +169,13 @@ impl Learner {
     ///
     /// A version is still accepted if its epoch exceeds the leader's epoch only slightly. Such a version occurs if the
     /// leader's data was restored to an earlier state, but its configuration files were not.
-    fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
+    fn check_version(&self, text: &[u8]) -> Result<(), AbandonReason> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {
             return Ok(());
         }
         let epoch = self.epoch.0;
-        Err(Refusal::protocol(format!(
+        Err(AbandonReason::protocol(format!(
             "the leader's configuration has version {version}, far beyond its epoch, {epoch:#x}"
         )))
     }
@@ -204,7 +204,7 @@ impl Learner {
         self.unlogged.back().map_or(self.appended, |(zxid, _)| *zxid)
     }
 
-    fn sync_proposal(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
+    fn sync_proposal(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), AbandonReason> {
         let record = record_of(zxid, data)?;
         if zxid <= self.base {
             // Skip a record that this server already has. An Apache leader's snapshot can overlap the records sent
@@ -213,20 +213,20 @@ impl Learner {
         }
         let last = self.last_queued();
         if zxid.epoch() > self.epoch {
-            return Err(Refusal::protocol(format!(
+            return Err(AbandonReason::protocol(format!(
                 "proposal {zxid} is from a later epoch than the leader's ({:#x})",
                 self.epoch.0
             )));
         }
         if !follows(last, zxid) {
-            return Err(Refusal::gap(format!("proposal {zxid} does not follow {last}")));
+            return Err(AbandonReason::gap(format!("proposal {zxid} does not follow {last}")));
         }
-        self.hold(record.len())?;
+        self.add_waiting_bytes(record.len())?;
         self.unlogged.push_back((zxid, record));
         Ok(())
     }
 
-    fn sync_commit(&mut self, zxid: Zxid) -> Result<(), Refusal> {
+    fn sync_commit(&mut self, zxid: Zxid) -> Result<(), AbandonReason> {
         if zxid <= self.base {
             return Ok(());
         }
@@ -238,12 +238,12 @@ impl Learner {
             }
             next => {
                 let next = next.map(|(next, _)| *next);
-                Err(Refusal::protocol(format!("COMMIT of {zxid}, while the next proposal is {next:?}")))
+                Err(AbandonReason::protocol(format!("COMMIT of {zxid}, while the next proposal is {next:?}")))
             }
         }
     }
 
-    fn sync_inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
+    fn sync_inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), AbandonReason> {
         if self.unlogged.get(self.committed_count).is_none_or(|(next, _)| *next != zxid) {
             // This INFORM is not for the next queued proposal. Drop the uncommitted proposals and use the INFORM's
             // record.
@@ -277,7 +277,7 @@ impl Learner {
                 continue;
             }
             self.appended = zxid;
-            self.see_configuration(zxid, &record);
+            self.note_configuration(zxid, &record);
             self.act(LearnerAction::Append(zxid, record));
             self.act(LearnerAction::Commit(zxid));
             self.activate_committed(zxid);
@@ -311,9 +311,9 @@ impl Learner {
     /// If this server may have lost acknowledged writes, it delays the ACK of UPTODATE. It sends that ACK only after
     /// the caller has recorded that this server's history is complete again.
     fn up_to_date(&mut self) {
-        self.owes_proof = true;
-        if self.options.is_counted {
-            self.history_is_proven();
+        self.owes_up_to_date_ack = true;
+        if self.options.counts_in_quorum {
+            self.ack_up_to_date();
         }
         if self.observer {
             self.drop_uncommitted();
@@ -344,12 +344,12 @@ fn version_of(text: &[u8]) -> Option<i64> {
 
 /// Validates a proposal's record, whose zxid must equal the packet's. The record is fully decoded before it is logged,
 /// because an invalid record in the log would prevent this server from restarting.
-pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, Refusal> {
+pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, AbandonReason> {
     let record = data.as_deref().map(|data| TxnRecord::decode(data).map(|record| record.header.zxid));
     match (data, record) {
         (Some(data), Some(Ok(own))) if own == zxid => Ok(data),
-        (_, Some(Ok(own))) => Err(Refusal::protocol(format!("proposal {zxid} contains transaction {own}"))),
-        (_, Some(Err(error))) => Err(Refusal::protocol(format!("proposal {zxid} has no transaction: {error}"))),
-        (_, None) => Err(Refusal::protocol(format!("proposal {zxid} has no transaction"))),
+        (_, Some(Ok(own))) => Err(AbandonReason::protocol(format!("proposal {zxid} contains transaction {own}"))),
+        (_, Some(Err(error))) => Err(AbandonReason::protocol(format!("proposal {zxid} has no transaction: {error}"))),
+        (_, None) => Err(AbandonReason::protocol(format!("proposal {zxid} has no transaction"))),
     }
 }

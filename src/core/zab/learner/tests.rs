@@ -293,10 +293,10 @@ fn commits_before_up_to_date_are_logged_at_once_and_acknowledged_after_it() {
         learner.durable(NOW, zxid(5, counter));
         assert_eq!(actions(&mut learner), [], "Apache's leader expects these ACKs after UPTODATE");
     }
-    let told = feed(&mut learner, [up_to_date()]);
+    let reported = feed(&mut learner, [up_to_date()]);
     let acks = (1..=9).map(|counter| ack(zxid(5, counter)));
     let serving = LearnerAction::Serving { epoch: EPOCH };
-    assert_eq!(told, [ack(START)].into_iter().chain(acks).chain([serving]).collect::<Vec<_>>());
+    assert_eq!(reported, [ack(START)].into_iter().chain(acks).chain([serving]).collect::<Vec<_>>());
 }
 
 #[test]
@@ -472,17 +472,17 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
         let info = if accepts { info } else { info.slice(..4) };
         let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::LEADERINFO, START, info)]);
         assert!(matches!(caused.last(), Some(LearnerAction::Send(_))), "{caused:?}");
-        let sign = |zxid| LearnerAction::Send(packet(PacketType::PING, zxid));
+        let keepalive = |zxid| LearnerAction::Send(packet(PacketType::PING, zxid));
         let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
-        assert_eq!(caused.contains(&sign(INSTALLING)), accepts, "{caused:?}");
+        assert_eq!(caused.contains(&keepalive(INSTALLING)), accepts, "{caused:?}");
         learner.snapshot_received(NOW);
         actions(&mut learner);
         assert_eq!(learner.timer(), accepts.then_some(NOW + half_tick));
         for number in 1..100 {
             learner.tick(NOW + half_tick * number);
-            let signs = actions(&mut learner);
-            assert_eq!(signs.len(), usize::from(accepts));
-            assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
+            let keepalives = actions(&mut learner);
+            assert_eq!(keepalives.len(), usize::from(accepts));
+            assert!(keepalives.iter().all(|action| *action == keepalive(INSTALLING)), "{keepalives:?}");
         }
         // While the learner installs a snapshot, it reads more slowly as soon as its queue exceeds
         // `INSTALLING_BYTES_MAX`. This limit does not apply with an Apache leader (`accepts` is false), because Apache
@@ -491,7 +491,7 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
         learner.snapshot_installed(NOW, zxid(4, 20));
-        assert_eq!(actions(&mut learner).contains(&sign(zxid(4, 20))), accepts);
+        assert_eq!(actions(&mut learner).contains(&keepalive(zxid(4, 20))), accepts);
     }
 }
 
@@ -628,7 +628,7 @@ fn a_silent_leader_times_out_after_init_limit_or_after_sync_limit_once_following
 
     let mut learner = following(false);
     learner.tick(NOW + sync - Duration::from_millis(1));
-    assert_eq!(actions(&mut learner), [question()]);
+    assert_eq!(actions(&mut learner), [lease_request()]);
     assert_eq!(learner.timer(), Some(NOW + sync));
     learner.packet(NOW + sync, packet(PacketType::PING, zxid(5, 0)));
     learner.tick(NOW + sync);
@@ -764,7 +764,7 @@ fn a_proposal_of_another_epoch_than_the_leaders_is_refused() {
 
 mod reconfig;
 
-fn question() -> LearnerAction {
+fn lease_request() -> LearnerAction {
     let data = revalidate_to_bytes(SessionId::NONE, 0);
     LearnerAction::Send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data))
 }
@@ -782,7 +782,7 @@ fn the_lease_starts_when_the_answered_request_was_sent() {
     assert!(learner.serves_until() < NOW, "the learner has not requested a lease yet");
     learner.renew_lease(NOW);
     learner.renew_lease(NOW);
-    assert_eq!(actions(&mut learner), [question()]);
+    assert_eq!(actions(&mut learner), [lease_request()]);
     // Simulate a suspended process: the learner reads the leader's answer ten ticks late.
     let woken = NOW + tick * 10;
     learner.renew_lease(woken);
@@ -808,8 +808,8 @@ fn a_lagging_learner_loses_its_lease() {
         learner.tick(now);
     }
     assert_eq!((learner.phase(), learner.serves_until()), (LearnerPhase::Following, NOW + lease));
-    let questions = actions(&mut learner).iter().filter(|action| **action == question()).count();
-    assert_eq!(questions, crate::zab::QUESTIONS_MAX);
+    let lease_requests = actions(&mut learner).iter().filter(|action| **action == lease_request()).count();
+    assert_eq!(lease_requests, crate::zab::LEASE_REQUESTS_MAX);
 }
 
 /// The learner must renew its lease on its own timer, without relying on the leader's pings. The leader in this test
@@ -826,6 +826,6 @@ fn the_lease_has_no_gaps_if_answers_take_a_tick() {
             learner.packet(now, answer());
         }
         learner.tick(now);
-        answers.extend(actions(&mut learner).iter().filter(|action| **action == question()).map(|_| now + tick));
+        answers.extend(actions(&mut learner).iter().filter(|action| **action == lease_request()).map(|_| now + tick));
     }
 }

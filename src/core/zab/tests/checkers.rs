@@ -64,8 +64,8 @@ impl Cluster {
 
     /// Checks that every committed transaction is on the disks of a quorum.
     pub(super) fn check_durability(&self) {
-        let holds = |node: &Node| node.disk.log.starts_with(&self.canonical);
-        let holders: BTreeSet<_> = self.nodes.iter().filter(|(_, node)| holds(node)).map(|(id, _)| *id).collect();
+        let contains = |node: &Node| node.disk.log.starts_with(&self.canonical);
+        let holders: BTreeSet<_> = self.nodes.iter().filter(|(_, node)| contains(node)).map(|(id, _)| *id).collect();
         assert!(
             self.membership.contains_quorum(holders.iter().copied()),
             "only {holders:?} hold the committed records up to {:?}",

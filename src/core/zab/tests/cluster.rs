@@ -245,8 +245,8 @@ impl Cluster {
             }
         }
         let mut idle = 0;
-        for round in 0..20_000 {
-            assert!(round < 19_999, "no progress after healing: {}", self.describe());
+        for iteration in 0..20_000 {
+            assert!(iteration < 19_999, "no progress after healing: {}", self.describe());
             let (queued, waiting) = (self.disk_pending(), self.messages_pending());
             if queued {
                 self.some_disk_works();
@@ -350,7 +350,7 @@ impl Cluster {
             match message {
                 Message::Open => leader.link_opened(now, id),
                 Message::Packet(packet) => leader.packet(now, id, through_wire(&packet), history),
-                Message::Sent => leader.sent(now, id, history),
+                Message::Sent => leader.on_sent(now, id, history),
                 Message::Closed => leader.link_closed(id),
                 Message::Snapshot(..) => unreachable!("a learner sends no snapshot"),
             }
@@ -362,7 +362,7 @@ impl Cluster {
                     Message::Packet(packet) => learner.packet(now, through_wire(&packet)),
                     Message::Snapshot(part, is_last) => {
                         snapshot.extend(part);
-                        learner.heard(now);
+                        learner.on_snapshot_bytes(now);
                         if is_last {
                             learner.snapshot_received(now);
                         }
@@ -512,7 +512,7 @@ impl Cluster {
         let (now, number) = (self.now, self.next_number);
         let node = self.node(id);
         let Role::Leading(leader, _) = &mut node.role else { return };
-        if leader.phase() != LeaderPhase::Established || !leader.has_room() {
+        if leader.phase() != LeaderPhase::Established || !leader.has_space() {
             return;
         }
         let txn = (leader.last_proposed().next(), number);
@@ -556,7 +556,7 @@ impl Cluster {
         match &mut self.node(id).role {
             Role::Leading(leader, history) => {
                 leader.tick(now);
-                leader.look_into_log(history);
+                leader.resume_catch_ups(history);
             }
             Role::Learning(learner, ..) => learner.tick(now),
             _ => return,
@@ -663,7 +663,7 @@ impl Cluster {
     fn crash(&mut self) {
         let Some(id) = self.pick(|node| !matches!(node.role, Role::Down)) else { return };
         self.marks.crashes += 1;
-        self.leave(id);
+        self.disconnect(id);
         let fault = self.fault;
         let done = self.random.index(1 + self.nodes[&id].queue.len());
         let node = self.node(id);
@@ -692,7 +692,7 @@ impl Cluster {
     }
 
     /// Closes the server's links and drops its state machine.
-    fn leave(&mut self, id: ServerId) {
+    fn disconnect(&mut self, id: ServerId) {
         let links: Vec<_> = self.wires.iter().filter(|(_, wire)| wire.leader == id || wire.learner == id).collect();
         let links: Vec<_> = links.into_iter().map(|(link, wire)| (*link, wire.leader == id)).collect();
         for (link, at_leader) in links {
@@ -702,7 +702,7 @@ impl Cluster {
     }
 
     fn end_term(&mut self, id: ServerId) {
-        self.leave(id);
+        self.disconnect(id);
         let node = self.node(id);
         node.role = if node.queue.is_empty() { Role::Looking } else { Role::Draining };
     }
@@ -791,7 +791,7 @@ impl Cluster {
                 }
             }
             LeaderAction::Throttled { .. } | LeaderAction::Unthrottled => {}
-            LeaderAction::TellWhenSent { link } => {
+            LeaderAction::ReportWhenSent { link } => {
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     wire.to_leader.push_back(Message::Sent);
                 }
@@ -887,7 +887,7 @@ impl Cluster {
             LearnerAction::Serving { .. } => self.check_learner(id),
             LearnerAction::HandoverConfirmed => panic!("no learner here asks about a handover"),
             LearnerAction::SyncDone => self.check_sync(id),
-            LearnerAction::Revalidated { .. } | LearnerAction::MovedAway { .. } => {}
+            LearnerAction::Revalidated { .. } | LearnerAction::SessionMoved { .. } => {}
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),
             LearnerAction::Abandon { want_snapshot, .. } => {
                 node.want_snapshot = want_snapshot;

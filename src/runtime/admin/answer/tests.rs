@@ -7,9 +7,9 @@ use zoo_core::ids::Zxid;
 use zoo_core::latency::{Kind, Operations, Stages};
 use zoo_core::time::WallTime;
 
-use super::super::figures::{Counter, Figures, Latency, Measure};
 use super::super::four_letter::ALL_COMMANDS;
 use super::super::keyed::Keyed;
+use super::super::metrics::{Counter, Latency, Measure, Metrics};
 use super::super::status::{
     About, ConfStatus, ConnectionSession, EnsembleStatus, EnvironmentStatus, LeaderStatus, MemberStatus, MemoryStatus,
     MonitorStatus, ResponseBytes, ServerStatus, SessionStatus,
@@ -42,21 +42,21 @@ fn connection(peer: &str, session: Option<ConnectionSession>, expires: i64) -> C
 }
 
 fn monitor() -> MonitorStatus {
-    let mut figures = Figures::of(&[Counter::WatchBytes], &[Measure::SyncTime], &[Latency::Read]);
-    figures.add(Counter::ConnectionRequests, 1);
-    figures.record(Measure::SyncTime, 1_500);
-    figures.record(Measure::SyncTime, 500);
-    figures.record(Measure::SyncBatchSize, 3);
+    let mut metrics = Metrics::of(&[Counter::WatchBytes], &[Measure::SyncTime], &[Latency::Read]);
+    metrics.add(Counter::ConnectionRequests, 1);
+    metrics.record(Measure::SyncTime, 1_500);
+    metrics.record(Measure::SyncTime, 500);
+    metrics.record(Measure::SyncBatchSize, 3);
     let mut operations = Operations::default();
     for us in [2_000, 8_000, 10_000] {
         operations.record_n(OpCode::SET_DATA, Duration::from_micros(us), 1);
     }
-    figures.add_latency(Latency::Update, &operations.of_kind(Kind::Update));
+    metrics.add_latency(Latency::Update, &operations.of_kind(Kind::Update));
     let mut stages = Stages::default();
     stages.record_n(Stage::Sync, Duration::from_micros(1_500), 1);
     stages.record_n(Stage::Sync, Duration::from_micros(500), 1);
     MonitorStatus {
-        figures,
+        metrics,
         keyed: Keyed::default(),
         operations,
         stages,
@@ -300,7 +300,7 @@ const APACHES: &str = include_str!("apache_mntr_keys.txt");
 fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
-    status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
+    status.monitor.metrics = Metrics::of(Counter::ALL, Measure::ALL, Latency::ALL);
     // These are the prefixes of the keys that this server adds to Apache's `mntr` output. The last one counts slow
     // fsyncs. Apache has that counter too, but since 3.5 it reports the counter only through its admin server.
     let ours = [
@@ -311,21 +311,21 @@ fn mntr_uses_apaches_names_only() {
         "zk_write_slowdown_count",
         "zk_fsync_threshold_exceed_count",
     ];
-    let strangers: Vec<_> = answer(FourLetterCommand::Mntr, &status)
+    let unknown: Vec<_> = answer(FourLetterCommand::Mntr, &status)
         .lines()
         .map(|line| line.split('\t').next().unwrap().to_owned())
         .filter(|key| !known.contains(key.as_str()) && !ours.iter().any(|ours| key.starts_with(ours)))
         .collect();
-    assert!(strangers.is_empty(), "{strangers:?}");
+    assert!(unknown.is_empty(), "{unknown:?}");
 }
 
 #[test]
 fn mntr_has_all_of_apaches_names() {
     let mut status = status();
-    status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
+    status.monitor.metrics = Metrics::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let text = answer(FourLetterCommand::Mntr, &status);
-    let told: BTreeSet<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
-    let missing: Vec<_> = APACHES.lines().filter(|key| !told.contains(key)).collect();
+    let printed: BTreeSet<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
+    let missing: Vec<_> = APACHES.lines().filter(|key| !printed.contains(key)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 
@@ -374,7 +374,7 @@ fn members_of_an_ensemble() {
         "zk_last_proposal_size\t-1",
         "zk_4_learner_lag\t7",
     ] {
-        assert!(text.lines().any(|told| told == line), "{line}: {text}");
+        assert!(text.lines().any(|printed| printed == line), "{line}: {text}");
     }
     assert!(answer(FourLetterCommand::Dump, &leader).contains("Session Sets (1)/(1):"));
 

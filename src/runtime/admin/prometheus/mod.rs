@@ -21,7 +21,7 @@ mod window;
 
 pub use family::Family;
 pub use format::Format;
-pub use own::{Disk, Facts, Learner, Process, Progress, Voting};
+pub use own::{Disk, Learner, Process, Progress, ScrapeData, Voting};
 pub use window::Window;
 
 use zoo_core::time::Instant;
@@ -30,9 +30,9 @@ use super::Status;
 
 /// All metric families, sorted by name. Prometheus expects counters never to decrease, but `srst` resets them. The
 /// caller must therefore call [`undo_resets`](super::status::MonitorStatus::undo_resets) first.
-pub fn families(status: &Status, facts: &Facts, window: &Window, now: Instant) -> Vec<Family> {
-    let mut families = apache::families(status, facts.role(), window.start(now));
-    families.extend(own::families(status, facts));
+pub fn families(status: &Status, data: &ScrapeData, window: &Window, now: Instant) -> Vec<Family> {
+    let mut families = apache::families(status, data.role(), window.start(now));
+    families.extend(own::families(status, data));
     families.sort_unstable_by_key(|family| family.name);
     families
 }

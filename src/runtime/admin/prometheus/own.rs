@@ -9,7 +9,7 @@ use zoo_core::latency::{Histogram, Stage};
 use zoo_core::time::WallTime;
 
 use super::family::{Family, Kind, Series, Value};
-use crate::admin::figures::{Counter, Figures};
+use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::status::{Mode, MonitorStatus, Status};
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
@@ -30,7 +30,7 @@ const COUNTERS: &[(Counter, &str, &str)] = &[
 
 /// The data that a Prometheus scrape needs in addition to [`Status`].
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct ScrapeData {
     /// The server's role and counters, or `None` while the server is starting.
     pub progress: Option<Progress>,
     /// The values for the `process_*` metrics, or `None` if those metrics are disabled.
@@ -106,7 +106,7 @@ pub struct Disk {
     pub size_bytes: u64,
 }
 
-impl Facts {
+impl ScrapeData {
     /// The server's role, or `None` during startup and elections.
     pub(super) fn role(&self) -> Option<Mode> {
         self.progress.as_ref()?.role
@@ -121,35 +121,35 @@ const fn counter(name: &'static str, help: &'static str) -> Family {
     Family::new(Kind::Counter, name, help)
 }
 
-pub(super) fn families(status: &Status, facts: &Facts) -> Vec<Family> {
-    let mut families = Vec::from(of_identity(facts));
+pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
+    let mut families = Vec::from(of_identity(data));
     families.extend(of_requests(&status.monitor));
-    families.extend(of_counters(&status.monitor.figures));
-    families.extend(of_resources(facts));
+    families.extend(of_counters(&status.monitor.metrics));
+    families.extend(of_resources(data));
     families.extend(status.io_backend.map(|backend| {
         gauge("zoo_io_backend_info", "Always 1. The label names the I/O backend.").by("backend", [(backend, true)])
     }));
-    if let Some(progress) = &facts.progress {
+    if let Some(progress) = &data.progress {
         families.extend(of_progress(status, progress));
         families.extend(progress.voting.iter().flat_map(of_member));
     }
-    if let Some(process) = &facts.process {
+    if let Some(process) = &data.process {
         families.extend(of_process(process, &status.monitor));
     }
     families
 }
 
-fn of_identity(facts: &Facts) -> [Family; 3] {
+fn of_identity(data: &ScrapeData) -> [Family; 3] {
     let labels = vec![("version", VERSION.to_owned()), ("zookeeper_version", ZOOKEEPER_VERSION.to_owned())];
     let build = gauge("zoo_build_info", "Always 1. The labels give this version and the compatible ZooKeeper version.");
-    let role = facts.progress.as_ref().map_or("starting", |progress| progress.role.map_or("looking", Mode::name));
+    let role = data.progress.as_ref().map_or("starting", |progress| progress.role.map_or("looking", Mode::name));
     let modes = [Mode::Standalone, Mode::Leader, Mode::Follower, Mode::Observer, Mode::ReadOnly];
     let roles = ["starting", "looking"].into_iter().chain(modes.map(Mode::name));
     [
         Family { series: vec![Series { labels, value: Value::Number(1.0) }], ..build },
         gauge("zoo_role", "1 for the present role, 0 for the others.").by("role", roles.map(|it| (it, it == role))),
         gauge("zoo_serving", "1 if the server accepts clients.")
-            .with(facts.progress.as_ref().is_some_and(|progress| progress.is_serving)),
+            .with(data.progress.as_ref().is_some_and(|progress| progress.is_serving)),
     ]
 }
 
@@ -175,19 +175,19 @@ pub(super) fn renames(name: &str) -> bool {
     COUNTERS.iter().any(|(source, ..)| source.name() == name)
 }
 
-fn of_counters(figures: &Figures) -> impl Iterator<Item = Family> {
-    COUNTERS.iter().filter_map(|&(source, name, help)| Some(counter(name, help).with(figures.counter(source)?)))
+fn of_counters(metrics: &Metrics) -> impl Iterator<Item = Family> {
+    COUNTERS.iter().filter_map(|&(source, name, help)| Some(counter(name, help).with(metrics.counter(source)?)))
 }
 
-fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {
+fn of_resources(data: &ScrapeData) -> impl Iterator<Item = Family> {
     let disks = [
         gauge("zoo_disk_available_bytes", "Free space on the file system of the data or the log.")
-            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.available_bytes))),
+            .by("directory", data.disks.iter().map(|disk| (disk.directory, disk.available_bytes))),
         gauge("zoo_disk_size_bytes", "Size of the file system of the data or the log.")
-            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.size_bytes))),
+            .by("directory", data.disks.iter().map(|disk| (disk.directory, disk.size_bytes))),
     ];
     let memory = gauge("zoo_memory_limit_bytes", "The lowest memory limit of the machine, control groups and ulimit.");
-    disks.into_iter().chain(facts.memory_limit.map(|bytes| memory.with(bytes)))
+    disks.into_iter().chain(data.memory_limit.map(|bytes| memory.with(bytes)))
 }
 
 fn of_progress(status: &Status, progress: &Progress) -> [Family; 4] {

@@ -12,7 +12,7 @@ use super::histogram::{self, SCHEMA, ZERO_THRESHOLD};
 pub(super) fn encode(families: &[Family]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for family in families.iter().filter(|family| !family.series.is_empty()) {
-        MetricFamily::new(family).encode_length_delimited(&mut bytes).expect("a Vec has room for any message");
+        MetricFamily::new(family).encode_length_delimited(&mut bytes).expect("a Vec has space for any message");
     }
     bytes
 }

@@ -9,7 +9,7 @@ use zoo_core::wire::op::OpCode;
 use super::family::Kind;
 use super::histogram::Histogram;
 use super::*;
-use crate::admin::figures::{Latency, Measure};
+use crate::admin::metrics::{Latency, Measure};
 
 const fn minute(number: u64) -> Instant {
     Instant(number * 60_000_000)
@@ -24,8 +24,8 @@ fn samples(families: &[Family], names: &[&str]) -> Vec<String> {
 fn quantiles_cover_ten_minutes_and_totals_cover_all() {
     let (mut status, mut window) = (Status::default(), Window::new(minute(0)));
     let record = |status: &mut Status, us, count| {
-        status.monitor.figures.record_n(Measure::SyncTime, us, count);
-        status.monitor.figures.record_latency(Latency::Read, std::time::Duration::from_micros(us), count);
+        status.monitor.metrics.record_n(Measure::SyncTime, us, count);
+        status.monitor.metrics.record_latency(Latency::Read, std::time::Duration::from_micros(us), count);
     };
     record(&mut status, 30, 10);
     for now in 1..=30 {
@@ -40,7 +40,7 @@ fn quantiles_cover_ten_minutes_and_totals_cover_all() {
             10..16 => "0.005",
             _ => "NaN",
         };
-        let families = families(&status, &Facts::default(), &window, minute(now));
+        let families = families(&status, &ScrapeData::default(), &window, minute(now));
         for name in ["fsynctime", "readlatency"] {
             assert_eq!(samples(&families, &[name])[0], format!("{name}{{quantile=\"0.5\",}} {median}"), "{now}");
         }
@@ -63,7 +63,7 @@ fn unknown_operations_share_one_series() {
     for op in (-20..200).map(OpCode) {
         status.monitor.operations.record_n(op, std::time::Duration::ZERO, 1);
     }
-    let families = families(&status, &Facts::default(), &Window::new(minute(0)), minute(0));
+    let families = families(&status, &ScrapeData::default(), &Window::new(minute(0)), minute(0));
     let samples = samples(&families, &["zoo_requests_total"]);
     assert_eq!(samples.iter().filter(|sample| sample.contains("unknown")).count(), 1);
     let counts = samples.iter().map(|sample| sample.rsplit(' ').next().unwrap().parse::<f64>().unwrap());

@@ -62,8 +62,12 @@ impl Durability {
         // whole disk.
         let queues = [Some(device.join("queue")), device.parent().map(|disk| disk.join("queue"))];
         let Some(queue) = queues.into_iter().flatten().find(|queue| queue.is_dir()) else { return Self::WriteThenSync };
-        let says = |name, word| fs::read_to_string(queue.join(name)).is_ok_and(|text| text.trim() == word);
-        if says("write_cache", "write through") || says("fua", "1") { Self::WriteThrough } else { Self::WriteThenSync }
+        let has_value = |name, word| fs::read_to_string(queue.join(name)).is_ok_and(|text| text.trim() == word);
+        if has_value("write_cache", "write through") || has_value("fua", "1") {
+            Self::WriteThrough
+        } else {
+            Self::WriteThenSync
+        }
     }
 }
 
@@ -106,7 +110,7 @@ pub enum OpenError {
     /// The disk failed its test at startup: data that was written to a test file and synced read back differently.
     #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
              cannot be trusted", folder = folder.display())]
-    Rotten {
+    SelfTestFailed {
         /// The path of the data folder.
         folder: PathBuf,
         /// The offset of the first byte that differs from what was written.

@@ -20,7 +20,7 @@ use crate::rt::limits;
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
 /// The `user_data` value of the ring entry that polls the doorbell's eventfd. For a disk operation, `user_data` is the
-/// operation's index in `under_way`.
+/// operation's index in `in_flight`.
 const BELL_DATA: u64 = u64::MAX;
 /// A durable write of up to this many bytes may use a blocking system call. Longer writes always run in the background.
 /// The documentation of `rt::ring` gives the reason.
@@ -83,7 +83,7 @@ impl Queue {
                     return Some((entry.user_data(), entry.result()));
                 }
                 uring.bell_polled = false;
-                bell.silence();
+                bell.reset_event_fd();
             },
             Self::Threads(threads) => threads.outcomes.try_recv().ok(),
         }
@@ -125,7 +125,7 @@ fn poll(bell: &Bell, other: Option<BorrowedFd<'_>>, limit: Option<Duration>) -> 
     if !awaited[0].revents().is_empty() {
         // Reset the bell's eventfd, or the next sleep would end at once. The wake-up is not lost: it stays in the
         // bell's state bits.
-        bell.silence();
+        bell.reset_event_fd();
     }
     Ok(())
 }
@@ -158,7 +158,7 @@ impl Uring {
         }
     }
 
-    /// Adds an entry to the ring's submission queue. The queue always has room. It is large enough for all in-flight
+    /// Adds an entry to the ring's submission queue. The queue always has space. It is large enough for all in-flight
     /// disk operations, plus the entry that polls for new messages.
     ///
     /// # Safety
@@ -187,7 +187,7 @@ impl Threads {
         for _ in 0..THREADS {
             let (pending, report, bell) = (pending.clone(), this.report.clone(), Arc::clone(bell));
             this.threads.push(limits::spawn_thread("zoo-disk", None, move || {
-                limits::take_short_turns(limits::TURN_MIN);
+                limits::request_time_slice(limits::TIME_SLICE_MIN);
                 for (number, call) in pending {
                     // SAFETY: the caller of `Queue::submit` keeps the descriptor and the memory valid until it has
                     // received the outcome.

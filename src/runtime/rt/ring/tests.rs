@@ -273,7 +273,7 @@ fn ring_when_asleep(ring: &Ring) -> thread::JoinHandle<()> {
         while !bell.0.is_armed() {
             thread::yield_now();
         }
-        bell.ring();
+        bell.wake();
     })
 }
 

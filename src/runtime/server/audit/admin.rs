@@ -10,7 +10,7 @@ use zoo_core::wire::acl::Id;
 
 use super::clients::{REPEATED_BYTES_MAX, user_name};
 use super::queue::Queue;
-use super::record::{Actor, Client, Operation, Outcome, Record};
+use super::schema::{Actor, Client, Operation, Outcome, Record};
 use crate::rt::clock;
 
 /// Creates the audit records for one invocation of an admin command.

@@ -14,7 +14,7 @@ use foldhash::HashMap;
 use zoo_core::replica::message::{ConnectionId, Write};
 use zoo_core::wire::acl::Id;
 
-use super::record::Client;
+use super::schema::Client;
 
 /// The maximum length, in bytes, of the list of user names that is repeated in every audit line of a connection.
 pub(super) const REPEATED_BYTES_MAX: usize = 512;
@@ -26,9 +26,9 @@ const OMITTED: &str = "...";
 /// connection's shard and slot number. When a new connection reuses a slot, it overwrites the old entry, so the map
 /// needs no cleanup.
 #[derive(Default)]
-pub(super) struct Clients(HashMap<(u8, u32), Known>);
+pub(super) struct Clients(HashMap<(u8, u32), Entry>);
 
-struct Known {
+struct Entry {
     connection: ConnectionId,
     /// The identities that have already appeared in an audit line for this connection.
     identities: Arc<[Id<'static>]>,
@@ -70,7 +70,7 @@ impl Clients {
         }
         let logged: BTreeSet<_> = known.iter().flat_map(|known| known.identities.iter()).collect();
         let (first, further) = (describe(write, |id| !logged.contains(id)), describe(write, |_| false));
-        self.0.insert(slot, Known { connection: *connection, identities: identities.clone(), client: further.clone() });
+        self.0.insert(slot, Entry { connection: *connection, identities: identities.clone(), client: further.clone() });
         Sender { first, further }
     }
 }
@@ -78,10 +78,10 @@ impl Clients {
 /// Builds the client's description for an audit line. It lists as many user names as fit into [`REPEATED_BYTES_MAX`]. A
 /// name for which `is_new` returns true is listed even if it does not fit.
 fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client> {
-    let (mut names, mut room, mut is_complete) = (Vec::new(), REPEATED_BYTES_MAX, true);
+    let (mut names, mut space, mut is_complete) = (Vec::new(), REPEATED_BYTES_MAX, true);
     for (id, name) in write.identities.iter().filter_map(|id| Some((id, user_name(id)?))) {
-        if let Some(rest) = room.checked_sub(name.len() + 1) {
-            room = rest;
+        if let Some(rest) = space.checked_sub(name.len() + 1) {
+            space = rest;
         } else if !is_new(id) {
             is_complete = false;
             continue;

@@ -10,7 +10,7 @@ use zoo_core::pipeline::{CONFIG_PATH, auth};
 use zoo_core::wire::acl::{AclList, Perms};
 use zoo_core::wire::create_mode::CreateMode;
 
-use super::record::{Actor, Operation, Outcome, Record};
+use super::schema::{Actor, Operation, Outcome, Record};
 use crate::admin::iso_time;
 
 /// The maximum number of special characters that are escaped in one value. Any further ones are written as `?`. This

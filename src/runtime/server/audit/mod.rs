@@ -27,9 +27,9 @@ mod clients;
 mod line;
 mod pending;
 mod queue;
-mod record;
 mod recorder;
 mod request;
+mod schema;
 #[cfg(test)]
 mod tests;
 mod writer;

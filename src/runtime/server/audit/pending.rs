@@ -14,11 +14,11 @@ use zoo_core::wire::header::Xid;
 use zoo_core::wire::op::OpCode;
 
 use super::clients::Sender;
-use super::record::{Actor, Operation, Outcome, Record};
 use super::request::Operations;
+use super::schema::{Actor, Operation, Outcome, Record};
 
 /// A connection's requests are abandoned if none of them is answered for this long.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum total size, in bytes, of the requests that wait for their responses. Above this limit, the recorder
 /// picks the connections with the largest backlogs. It stops waiting for their responses, and abandons all their
@@ -119,9 +119,9 @@ impl Pending {
     }
 
     /// Abandons the requests that have waited too long. Also forgets each connection that has no pending requests and
-    /// has made no progress for `PATIENCE`.
+    /// has made no progress for `RESPONSE_TIMEOUT`.
     pub(super) fn abandon_overdue(&mut self, now: Instant) -> Vec<Audited> {
-        let is_overdue = |backlog: &Backlog| now.since(backlog.since) >= PATIENCE;
+        let is_overdue = |backlog: &Backlog| now.since(backlog.since) >= RESPONSE_TIMEOUT;
         self.backlogs.retain(|_, backlog| !backlog.requests.is_empty() || !is_overdue(backlog));
         self.abandon(now, is_overdue)
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use zoo_core::ids::SessionId;
 
-use super::record::{Actor, Record};
+use super::schema::{Actor, Record};
 
 /// The queue that passes records from the server to the writer thread of an [`AuditLog`](super::AuditLog). No thread
 /// does I/O while it holds the queue's lock.

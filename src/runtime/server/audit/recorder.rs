@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::replica::Now;
-use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use zoo_core::replica::message::{ShardBatch, ShardItem};
 use zoo_core::time::Instant;
 use zoo_core::wire::header::ReplyHeader;
@@ -14,9 +14,9 @@ use zoo_core::wire::jute::Reader;
 use super::clients::{Clients, Sender};
 use super::pending::{Audited, Pending, Request};
 use super::queue::Queue;
-use super::record::{Actor, Operation, Outcome, Record};
 use super::request;
-use crate::admin::figures::{Counter, Figures};
+use super::schema::{Actor, Operation, Outcome, Record};
+use crate::admin::metrics::{Counter, Metrics};
 
 /// How often the recorder runs its periodic checks. It gives up on requests that have waited too long for a response,
 /// and it warns if audit records were dropped.
@@ -35,8 +35,8 @@ pub(in crate::server) struct Recorder {
     pending: Pending,
     /// The records of this turn, in order.
     records: Vec<Record>,
-    /// A buffer in which `published` collects the records of one batch segment, to sort them by zxid. It is empty
-    /// between segments.
+    /// A buffer in which `published` collects the records of one batch sub-batch, to sort them by zxid. It is empty
+    /// between sub-batches.
     unsorted: Vec<(Zxid, Record)>,
     /// When this turn began.
     now: Now,
@@ -81,11 +81,11 @@ impl Recorder {
     /// Creates the audit records for a published batch, in transaction order. The records cover the requests that the
     /// batch answers, and the ephemeral znodes deleted because their session ended.
     pub(in crate::server) fn published(&mut self, published: &Published) {
-        for segment in &published.segments {
-            for reply in segment.replies.iter().flatten() {
-                self.answered(segment, reply);
+        for sub_batch in &published.sub_batches {
+            for reply in sub_batch.replies.iter().flatten() {
+                self.answered(sub_batch, reply);
             }
-            for change in segment.changes.iter().filter(|change| change.ended_session != SessionId::NONE) {
+            for change in sub_batch.changes.iter().filter(|change| change.ended_session != SessionId::NONE) {
                 let actor = Actor::SessionEnd(change.ended_session);
                 let operation = Operation::EphemeralDeletion((*change.path).into());
                 let record = Record { time: self.now.wall, actor, operation, outcome: Outcome::Success };
@@ -96,9 +96,9 @@ impl Recorder {
         }
     }
 
-    fn answered(&mut self, segment: &Segment, reply: &Reply) {
+    fn answered(&mut self, sub_batch: &SubBatch, reply: &Reply) {
         let (ReplyKind::Answer(frame) | ReplyKind::Last(frame)) = &reply.kind else { return };
-        let mut response = Reader::new(&segment.frames[frame.clone()]);
+        let mut response = Reader::new(&sub_batch.frames[frame.clone()]);
         let Ok(header) = response.bytes(LENGTH_FIELD_LEN).and_then(|_| ReplyHeader::decode(&mut response)) else {
             return;
         };
@@ -149,11 +149,11 @@ impl Recorder {
     }
 
     /// The metrics of the audit log.
-    pub(in crate::server) fn figures(&self) -> Figures {
-        let (mut figures, counts) = (Figures::default(), self.queue.counts());
-        figures.add(Counter::AuditWritten, counts.written);
-        figures.add(Counter::AuditDropped, counts.dropped);
-        figures
+    pub(in crate::server) fn metrics(&self) -> Metrics {
+        let (mut metrics, counts) = (Metrics::default(), self.queue.counts());
+        metrics.add(Counter::AuditWritten, counts.written);
+        metrics.add(Counter::AuditDropped, counts.dropped);
+        metrics
     }
 }
 

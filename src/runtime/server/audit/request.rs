@@ -9,7 +9,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{CreateRequest, SetAclRequest};
 use zoo_core::wire::stat::Stat;
 
-use super::record::{Operation, Outcome};
+use super::schema::{Operation, Outcome};
 
 /// The operations of one request. Each operation becomes one line of the audit log.
 pub(super) type Operations = SmallVec<[Operation; 1]>;

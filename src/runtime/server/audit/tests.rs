@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::replica::Now;
-use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use zoo_core::replica::message::{ConnectionId, ShardBatch, ShardItem, Write};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::{self, Tree};
@@ -20,8 +20,8 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::PathVersionRequest;
 use zoo_core::wire::response::put_header_reply;
 
-use super::pending::{BYTES_MAX, PATIENCE};
-use super::record::{Actor, Client, Operation, Outcome, Record};
+use super::pending::{BYTES_MAX, RESPONSE_TIMEOUT};
+use super::schema::{Actor, Client, Operation, Outcome, Record};
 use super::{AuditLog, Format, Queue, Recorder};
 
 const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1 };
@@ -61,7 +61,7 @@ impl Rig {
             identities: self.identities.clone(),
             body: 0..bodies.len(),
             after_read: false,
-            handed: Instant(0),
+            enqueued_at: Instant(0),
         };
         self.recorder.received(&ShardBatch { bodies, items: vec![ShardItem::Write(write)] });
     }
@@ -75,14 +75,14 @@ impl Rig {
     /// Publishes responses, each with its connection, zxid and result.
     fn answer(&mut self, responses: &[(ConnectionId, i64, ErrorCode)]) {
         let version = Tree::new(tree::Options::default()).create_version();
-        let mut segment = Segment { version, changes: Vec::new(), replies: vec![Vec::new(); 2], frames: Vec::new() };
+        let mut sub_batch = SubBatch { version, changes: Vec::new(), replies: vec![Vec::new(); 2], frames: Vec::new() };
         for &(connection, zxid, err) in responses {
-            let start = segment.frames.len();
-            put_header_reply(&mut segment.frames, Xid(1), Zxid(zxid), err);
-            let kind = ReplyKind::Answer(start..segment.frames.len());
-            segment.replies[usize::from(connection.shard)].push(Reply { connection, changes_before: 0, kind });
+            let start = sub_batch.frames.len();
+            put_header_reply(&mut sub_batch.frames, Xid(1), Zxid(zxid), err);
+            let kind = ReplyKind::Answer(start..sub_batch.frames.len());
+            sub_batch.replies[usize::from(connection.shard)].push(Reply { connection, changes_before: 0, kind });
         }
-        self.recorder.published(&Published { segments: vec![segment], decided: Instant(0) });
+        self.recorder.published(&Published { sub_batches: vec![sub_batch], decided: Instant(0) });
     }
 
     /// Stops the recorder, and returns all of its records.
@@ -134,7 +134,7 @@ fn records_of_all_shards_are_in_the_order_of_their_transactions() {
 fn a_repeated_xid_cannot_borrow_the_result_of_another_request() {
     let mut rig = Rig::new();
     rig.delete(CONNECTION, "/overdue");
-    rig.recorder.begin_turn(Now { instant: Instant(0) + PATIENCE, wall: WallTime(0) });
+    rig.recorder.begin_turn(Now { instant: Instant(0) + RESPONSE_TIMEOUT, wall: WallTime(0) });
     rig.recorder.end_turn();
     rig.send(CONNECTION, OpCode::SYNC, Vec::new());
     rig.delete(CONNECTION, "/deleted");
@@ -185,7 +185,7 @@ fn each_name_of_a_long_list_appears_once() {
 }
 
 #[test]
-fn a_flood_leaves_room_for_other_sessions_and_addresses() {
+fn a_flood_leaves_space_for_other_sessions_and_addresses() {
     let queue = Queue::new(1 << 20);
     let is_accepted = |address, session| {
         let before = queue.counts().accepted;
@@ -231,7 +231,7 @@ fn the_writer_survives_errors_and_reports_drops_between_start_and_stop() {
     queue.offer((0..1000).map(|_| record("10.0.0.1", 1, "/a")));
     log.record_start();
     drop(log);
-    queue.wait_until_flushed(PATIENCE);
+    queue.wait_until_flushed(RESPONSE_TIMEOUT);
     let text = String::from_utf8(bytes.lock().unwrap().clone()).unwrap();
     let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let [start, deletes @ .., dropped, stop] = &lines[..] else { panic!("{text}") };

@@ -12,7 +12,7 @@ use std::{fmt, thread};
 
 use super::line::Format;
 use super::queue::{Batch, Counts, Queue};
-use super::record::{Actor, Operation, Outcome, Record};
+use super::schema::{Actor, Operation, Outcome, Record};
 use crate::rt::log_file::{self, Rotation};
 use crate::rt::{clock, limits, process};
 

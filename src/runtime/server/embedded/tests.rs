@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use zoo_core::ids::SessionId;
-use zoo_core::replica::message::{Ask, ConnectionId, Question, ShardBatch, ShardItem, Write};
+use zoo_core::replica::message::{ConnectionId, Query, QueryKind, ShardBatch, ShardItem, Write};
 use zoo_core::wire::header::Xid;
 use zoo_core::wire::jute::Put;
 use zoo_core::wire::op::OpCode;
@@ -18,7 +18,7 @@ use crate::server::node::{Hosting, Server, ServerFailed};
 use crate::server::options::Options;
 
 /// How long anything may take before the test fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&mut Options)) {
     let mut options = server.node().options(server.group.settings);
@@ -29,7 +29,7 @@ fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&m
 
 /// Makes a server thread panic, and checks that client calls then fail with that panic instead of timing out. `part` is
 /// the thread's name. Also checks that a restart recovers the acknowledged writes.
-fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
+fn check_panic<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
     // An embedded replica runs on the first shard's thread, so its panic is reported as `zoo-shard-0`.
     for (hosting, part) in [(Hosting::Dedicated, part), (Hosting::Embedded, &part.replace("replica", "shard-0"))] {
         let server = ZookeeperServer::builder().temporary().start().expect("starts");
@@ -41,11 +41,11 @@ fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -
         let _cause = panic(&server.node().running().as_ref().expect("runs").server);
         let begin = clock::now();
         let failure = (1..).find_map(|version| {
-            assert!(clock::now().since(begin) < PATIENCE, "the server did not detect the panic");
+            assert!(clock::now().since(begin) < TIMEOUT, "the server did not detect the panic");
             server.set("/before", b"kept", version).err()
         });
         let error = failure.expect("fails");
-        assert!(clock::now().since(begin) < PATIENCE, "the request must fail without timing out");
+        assert!(clock::now().since(begin) < TIMEOUT, "the request must fail without timing out");
         assert!(
             matches!(error.kind(), ErrorKind::ServerFailed(ServerFailed::Panicked(name)) if name == part),
             "{error}"
@@ -56,14 +56,14 @@ fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -
     }
 }
 
-fn tell_replica(server: &Server, item: ShardItem, bodies: Vec<u8>) {
+fn send_to_replica(server: &Server, item: ShardItem, bodies: Vec<u8>) {
     let batch = ShardBatch { bodies, items: vec![item] };
     assert!(server.replica_inbox().send_blocking(ToReplicaInbox::Shard(batch)).is_ok(), "the replica is running");
 }
 
 #[test]
 fn a_shard_panic_stops_the_server() {
-    lose(
+    check_panic(
         "zoo-shard-0",
         |_| (),
         |server| {
@@ -80,9 +80,9 @@ fn a_shard_panic_stops_the_server() {
                 identities: Vec::new().into(),
                 body: 0..path.len(),
                 after_read: false,
-                handed: clock::now(),
+                enqueued_at: clock::now(),
             };
-            tell_replica(server, ShardItem::Write(write), path);
+            send_to_replica(server, ShardItem::Write(write), path);
             idle
         },
     );
@@ -90,20 +90,20 @@ fn a_shard_panic_stops_the_server() {
 
 #[test]
 fn a_replica_panic_stops_the_server() {
-    lose(
+    check_panic(
         "zoo-replica",
         |_| (),
         |server| {
             // Make the replica panic: send it a request from a shard that does not exist.
-            let ask = Ask { shard: 200, ticket: 1, question: Question::Stats };
-            tell_replica(server, ShardItem::Ask(ask), Vec::new());
+            let query = Query { shard: 200, ticket: 1, kind: QueryKind::Stats };
+            send_to_replica(server, ShardItem::Query(query), Vec::new());
         },
     );
 }
 
 #[test]
 fn a_log_thread_panic_stops_the_server() {
-    lose("zoo-log", |options| options.fault = Some("panic:40".parse().expect("a fault")), |_| ());
+    check_panic("zoo-log", |options| options.fault = Some("panic:40".parse().expect("a fault")), |_| ());
 }
 
 #[test]

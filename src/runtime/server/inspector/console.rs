@@ -11,7 +11,7 @@ use zoo_core::wire::acl::Id;
 use super::{Inspector, Unavailable};
 use crate::rt::inbox::{Sender, TrySendError};
 use crate::rt::listener::Accepted;
-use crate::server::shard::{Door, Findings, Survey, ToShardInbox};
+use crate::server::shard::{ListQuery, ListResult, PortKind, ToShardInbox};
 
 /// An open client port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,25 +27,25 @@ pub struct ClientPort {
 impl Inspector {
     /// The client ports that are open now. A reconfiguration can move them.
     pub fn client_ports(&self) -> Vec<ClientPort> {
-        let doors = self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner);
-        let port = |&(address, door): &(SocketAddr, Door)| ClientPort {
+        let ports = self.shared.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let port = |&(address, port_kind): &(SocketAddr, PortKind)| ClientPort {
             address,
-            accepts_plaintext: door != Door::Secure,
-            accepts_tls: door != Door::Plain,
+            accepts_plaintext: port_kind != PortKind::Secure,
+            accepts_tls: port_kind != PortKind::Plain,
         };
-        doors.iter().map(port).collect()
+        ports.iter().map(port).collect()
     }
 
-    /// Lists the connections or watches that `survey` asks for, querying one shard after another. The caller must limit
+    /// Lists the connections or watches that `query` asks for, querying one shard after another. The caller must limit
     /// how often it calls this.
     ///
     /// # Errors
     /// If the server is stopping, or if a shard's inbox is full.
-    pub async fn survey(&self, survey: &Survey) -> Result<Findings, Unavailable> {
-        let mut all = Findings::new(self.shared.listings.begin());
+    pub async fn list(&self, query: &ListQuery) -> Result<ListResult, Unavailable> {
+        let mut all = ListResult::new(self.shared.listings.begin());
         for shard in self.shards.iter() {
             let (reply, answer) = oneshot::channel();
-            send(shard, ToShardInbox::Survey(survey.clone(), Box::new(all), reply))?;
+            send(shard, ToShardInbox::ListQuery(query.clone(), Box::new(all), reply))?;
             all = answer.await.map_err(|_| Unavailable::Stopping)?;
         }
         Ok(all)

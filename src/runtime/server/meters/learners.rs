@@ -9,14 +9,14 @@ use zoo_core::replica::{LearnerRank, Replica};
 use zoo_core::time::Instant;
 
 use super::Turn;
-use crate::admin::keyed::LearnerFigures;
+use crate::admin::keyed::LearnerMetrics;
 use crate::server::peers::{Peers, SendQueue};
 
 /// The maximum number of learners that get their own metrics. A voter gets its metrics even when this limit is reached.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]
-pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
+pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerMetrics, Probe)>);
 
 /// The delay measurements that are in progress on one learner's connection.
 #[derive(Default)]
@@ -36,15 +36,15 @@ impl LearnerMeter {
             if !self.0.contains_key(&learner.server) && !self.admits(replica.learner_rank(learner.link)) {
                 continue;
             }
-            let (figures, probe) = self.0.entry(learner.server).or_default();
+            let (metrics, probe) = self.0.entry(learner.server).or_default();
             if probe.link != Some(learner.link) {
                 *probe = Probe { link: Some(learner.link), ..Probe::default() };
             }
             if let Some(queue) = peers.send_queue(learner.link) {
-                probe.sample_queue(figures, &queue, turn, now);
+                probe.sample_queue(metrics, &queue, turn, now);
             }
             if !learner.observer {
-                probe.sample_ack(figures, learner.acked, turn);
+                probe.sample_ack(metrics, learner.acked, turn);
             }
         }
     }
@@ -57,25 +57,25 @@ impl LearnerMeter {
         }
     }
 
-    pub(super) fn figures(&self) -> BTreeMap<ServerId, LearnerFigures> {
-        self.0.iter().map(|(server, (figures, _))| (*server, figures.clone())).collect()
+    pub(super) fn metrics(&self) -> BTreeMap<ServerId, LearnerMetrics> {
+        self.0.iter().map(|(server, (metrics, _))| (*server, metrics.clone())).collect()
     }
 }
 
 impl Probe {
-    fn sample_queue(&mut self, figures: &mut LearnerFigures, queue: &SendQueue, turn: &Turn, now: Instant) {
+    fn sample_queue(&mut self, metrics: &mut LearnerMetrics, queue: &SendQueue, turn: &Turn, now: Instant) {
         if std::mem::replace(&mut self.pushed_bytes, queue.pushed_bytes) != queue.pushed_bytes {
-            figures.queue_size.record(queue.len as u64);
+            metrics.queue_size.record(queue.len as u64);
             self.unsent.get_or_insert((queue.pushed_bytes, turn.handled_at));
         }
         if let Some((_, since)) = self.unsent.take_if(|(position, _)| *position <= queue.sent_bytes) {
-            figures.queue_time.record_n(now.since(since), 1);
+            metrics.queue_time.record_n(now.since(since), 1);
         }
     }
 
-    fn sample_ack(&mut self, figures: &mut LearnerFigures, acked: Zxid, turn: &Turn) {
+    fn sample_ack(&mut self, metrics: &mut LearnerMetrics, acked: Zxid, turn: &Turn) {
         if let Some((_, since)) = self.unacked.take_if(|(zxid, _)| *zxid <= acked) {
-            figures.ack_latency.get_or_insert_default().record_n(turn.handled_at.since(since), 1);
+            metrics.ack_latency.get_or_insert_default().record_n(turn.handled_at.since(since), 1);
         }
         if let Some(zxid) = turn.last_appended {
             self.unacked.get_or_insert((zxid, turn.handled_at));

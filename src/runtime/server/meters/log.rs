@@ -8,7 +8,7 @@ use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
 use super::share;
-use crate::admin::figures::{Counter, Figures, Latency, Measure};
+use crate::admin::metrics::{Counter, Latency, Measure, Metrics};
 
 #[derive(Default)]
 pub(super) struct LogMeter {
@@ -25,24 +25,24 @@ struct Pending {
 }
 
 impl LogMeter {
-    pub(super) fn appended(&mut self, figures: &mut Figures, last: Zxid, records: u64, now: Instant) {
-        figures.add(Counter::SyncProcessorQueued, records);
-        figures.record(Measure::SyncQueueSize, self.pending_records);
+    pub(super) fn appended(&mut self, metrics: &mut Metrics, last: Zxid, records: u64, now: Instant) {
+        metrics.add(Counter::SyncProcessorQueued, records);
+        metrics.record(Measure::SyncQueueSize, self.pending_records);
         self.pending_records += records;
         self.pending.push_back(Pending { last, records, since: now });
     }
 
-    pub(super) fn durable(&mut self, figures: &mut Figures, through: Zxid, took: Took, now: Instant) {
+    pub(super) fn durable(&mut self, metrics: &mut Metrics, through: Zxid, took: Took, now: Instant) {
         let flush = took.write.unwrap_or_default() + took.sync.unwrap_or_default();
         let mut records = 0;
         while let Some(batch) = self.pending.pop_front_if(|batch| batch.last <= through) {
             let total = now.since(batch.since);
-            figures.record_latency(Latency::SyncQueue, total.saturating_sub(flush), batch.records);
-            figures.record_latency(Latency::SyncQueueAndFlush, total, batch.records);
+            metrics.record_latency(Latency::SyncQueue, total.saturating_sub(flush), batch.records);
+            metrics.record_latency(Latency::SyncQueueAndFlush, total, batch.records);
             records += batch.records;
         }
         self.pending_records -= records;
-        figures.record_latency(Latency::SyncFlush, flush, 1);
-        share(figures, Measure::SyncProcessTime, flush, records);
+        metrics.record_latency(Latency::SyncFlush, flush, 1);
+        share(metrics, Measure::SyncProcessTime, flush, records);
     }
 }

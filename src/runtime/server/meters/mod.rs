@@ -1,7 +1,7 @@
 //! Collects metrics of the write path. Collection runs only if `mntr` or an HTTP interface is enabled, because nothing
 //! else reports these metrics.
 //!
-//! The replica's event loop (`replica_shell`) updates the metrics once per turn or batch. The loop reuses timestamps
+//! The replica's event loop (`replica_loop`) updates the metrics once per turn or batch. The loop reuses timestamps
 //! that it already has, so the metrics need no extra clock reads.
 
 mod learners;
@@ -14,7 +14,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Namespaces};
 use zoo_core::replica::Replica;
 use zoo_core::replica::batch::Published;
-use zoo_core::replica::message::{Part, Standing, WorkDone};
+use zoo_core::replica::message::{Part, ServingState, WorkDone};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::log::Batch;
 use zoo_core::time::Instant;
@@ -23,13 +23,13 @@ use zoo_core::wire::watch_event::EventType;
 use self::learners::LearnerMeter;
 use self::log::LogMeter;
 use super::peers::Peers;
-use crate::admin::figures::{Figures, Latency, Measure};
 use crate::admin::keyed::Keyed;
+use crate::admin::metrics::{Latency, Measure, Metrics};
 use crate::admin::recorded::Recorded;
 
 #[derive(Default)]
 pub(super) struct Meters {
-    figures: Figures,
+    metrics: Metrics,
     writes: Namespaces<Distribution>,
     log: LogMeter,
     learners: LearnerMeter,
@@ -60,11 +60,11 @@ impl Meters {
         let records = u64::from(batch.records());
         self.turn.appended += records;
         self.turn.last_appended = Some(batch.last());
-        self.log.appended(&mut self.figures, batch.last(), records, self.turn.handled_at);
+        self.log.appended(&mut self.metrics, batch.last(), records, self.turn.handled_at);
     }
 
     pub(super) fn durable(&mut self, through: Zxid, took: Took, now: Instant) {
-        self.log.durable(&mut self.figures, through, took, now);
+        self.log.durable(&mut self.metrics, through, took, now);
     }
 
     /// Called when the log is truncated or replaced. Forgets the batches that are not yet durable, because the log may
@@ -74,9 +74,9 @@ impl Meters {
     }
 
     pub(super) fn published(&mut self, published: &Published) {
-        for segment in &published.segments {
-            self.turn.replies += segment.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
-            for change in segment.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
+        for sub_batch in &published.sub_batches {
+            self.turn.replies += sub_batch.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
+            for change in sub_batch.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
                 if let Some(bytes) = self.writes.of_path(change.path.as_bytes()) {
                     bytes.record(change.path.len() as u64 + u64::from(change.data_len));
                 }
@@ -87,19 +87,19 @@ impl Meters {
     /// Records the metrics of a turn that lasted from `woken` to `now`. Transactions are not timed individually: each
     /// gets an equal share of the turn's time.
     pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
-        let (turn, done, figures) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.figures);
+        let (turn, done, metrics) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.metrics);
         let before = std::mem::replace(&mut self.before, done);
-        let standing = replica.standing();
-        if matches!(standing, Standing::Standalone | Standing::Leading) {
+        let serving_state = replica.serving_state();
+        if matches!(serving_state, ServingState::Standalone | ServingState::Leading) {
             let handling = turn.handled_at.since(woken);
-            share(figures, Measure::PrepTime, handling, done.transactions - before.transactions);
-            share(figures, Measure::ProposalTime, now.since(turn.handled_at), turn.appended);
-            figures.record_latency(Latency::CloseSessionPrep, handling, done.ended_sessions - before.ended_sessions);
+            share(metrics, Measure::PrepTime, handling, done.transactions - before.transactions);
+            share(metrics, Measure::ProposalTime, now.since(turn.handled_at), turn.appended);
+            metrics.record_latency(Latency::CloseSessionPrep, handling, done.ended_sessions - before.ended_sessions);
         }
         let Some(peers) = peers else { return };
         let of_others = done.commits.saturating_sub(before.commits + turn.replies);
-        figures.record_latency(Latency::ServerWriteCommitted, now.since(woken), of_others);
-        if standing == Standing::Leading {
+        metrics.record_latency(Latency::ServerWriteCommitted, now.since(woken), of_others);
+        if serving_state == ServingState::Leading {
             self.learners.sample(replica, peers, &turn, now);
         } else {
             self.learners = LearnerMeter::default();
@@ -113,22 +113,22 @@ impl Meters {
             removed.add_earlier(earlier);
         }
         self.before_reset = Some(Arc::new(removed));
-        self.figures.reset();
+        self.metrics.reset();
         self.writes = Namespaces::default();
         self.learners = LearnerMeter::default();
     }
 
     /// The current metrics, wrapped as `Part`s for the response to a four-letter command.
     pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
-        let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.figures(), ..Keyed::default() };
+        let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.metrics(), ..Keyed::default() };
         let before_reset = self.before_reset.clone().map(|recorded| Part(recorded));
-        [Part(Arc::new(self.figures.clone())), Part(Arc::new(keyed))].into_iter().chain(before_reset)
+        [Part(Arc::new(self.metrics.clone())), Part(Arc::new(keyed))].into_iter().chain(before_reset)
     }
 }
 
 /// Divides `took` equally among `count` transactions, and records one sample for each.
-fn share(figures: &mut Figures, measure: Measure, took: Duration, count: u64) {
+fn share(metrics: &mut Metrics, measure: Measure, took: Duration, count: u64) {
     if let Some(each) = (took.as_micros() as u64 + count / 2).checked_div(count) {
-        figures.record_n(measure, each, count);
+        metrics.record_n(measure, each, count);
     }
 }

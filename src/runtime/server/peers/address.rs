@@ -13,7 +13,7 @@ use std::time::Duration;
 use zoo_core::quorum::{HostPort, Member, PeerAddress};
 
 use super::PeerOptions;
-use super::view::View;
+use super::view::PeerView;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, timeout};
 use crate::rt::listener::Listener;
@@ -33,7 +33,7 @@ pub(super) fn seen_at(stream: &Stream) -> Option<SocketAddr> {
 
 /// Resolves the members' names again and again. An outage of DNS then finds this server with a recent address for each
 /// member, even for one that it has never had to dial.
-pub(super) async fn refresh_names(resolver: &Resolver, view: &View) {
+pub(super) async fn refresh_names(resolver: &Resolver, view: &PeerView) {
     loop {
         for host in view.hosts() {
             // Only the lookup matters: the resolver remembers its answer, however late that comes.
@@ -78,7 +78,7 @@ pub(super) async fn connect(
 }
 
 /// Resolves the configured addresses of a member. Skips an address if its lookup fails or takes longer than `limit`.
-pub(super) async fn all_of(resolver: &Resolver, member: Option<&Member>, limit: Duration) -> Vec<IpAddr> {
+pub(super) async fn resolve_member(resolver: &Resolver, member: Option<&Member>, limit: Duration) -> Vec<IpAddr> {
     let mut found = Vec::new();
     for PeerAddress { quorum, .. } in member.iter().flat_map(|member| &member.addresses) {
         if let Some(Ok(addresses)) = timeout(limit, resolver.resolve(&quorum.host, quorum.port)).await {

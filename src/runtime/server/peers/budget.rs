@@ -1,4 +1,4 @@
-//! Limits the total size of the send queues of non-voting learners. Observers have one limit. Unknown servers, which
+//! Limits the total size of the send queues of non-voting learners. Observers have one limit. Non-members, which
 //! are not listed in any configuration, have another.
 //!
 //! Each connection queues its own copy of every proposal or commit. If many learners stop reading, these copies use a
@@ -8,7 +8,7 @@
 use zoo_core::replica::LearnerRank;
 use zoo_core::replica::event::LinkId;
 
-/// The shared limit on the bytes queued for all unknown servers. By default, the leader also keeps this many bytes of
+/// The shared limit on the bytes queued for all non-members. By default, the leader also keeps this many bytes of
 /// recent transactions in memory. So a server that is disconnected for exceeding the limit can usually catch up with a
 /// DIFF.
 pub(super) const UNKNOWN_BYTES_MAX: usize = 64 << 20;
@@ -21,7 +21,7 @@ pub(super) struct Queue {
 }
 
 /// Returns the links to close because too many bytes are queued for sending. All observers share one budget for queued
-/// bytes, and all unknown servers share another. If a group exceeds its budget, this function picks the links with the
+/// bytes, and all non-members share another. If a group exceeds its budget, this function picks the links with the
 /// longest queues until the remaining queues fit. It never picks a voter's link, because each voter has its own limit.
 pub(super) fn excess(mut queues: Vec<Queue>, unknown_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
@@ -46,7 +46,7 @@ mod tests {
     use LearnerRank::{Observer, Unknown, Voter};
 
     /// Returns the ids of the links that `excess` chooses to close. The entries of `queues` belong to links 1, 2, 3 and
-    /// so on. The budget is 100 bytes for unknown servers and 1000 for observers.
+    /// so on. The budget is 100 bytes for non-members and 1000 for observers.
     fn closed(queues: &[(LearnerRank, usize)]) -> Vec<u32> {
         let queue = |(index, &(rank, bytes))| Queue { link: LinkId(index as u32 + 1), rank, bytes };
         excess(queues.iter().enumerate().map(queue).collect(), 100, 1000).into_iter().map(|link| link.0).collect()

@@ -1,5 +1,5 @@
 //! The queue that carries events from the peer sockets to the replica. The sockets and the replica run on the same
-//! executor. The replica's event loop (`replica_shell`) drains the queue in every turn.
+//! executor. The replica's event loop (`replica_loop`) drains the queue in every turn.
 //!
 //! Each socket has a reader task. The task pushes the data of one read, and does not read again until the event loop
 //! has taken that data. This back-pressure keeps a peer from filling the memory.
@@ -15,26 +15,26 @@ use zoo_core::replica::event::{DialId, LinkId};
 #[derive(Default)]
 pub(super) struct Events {
     queue: RefCell<VecDeque<Event>>,
-    taker: RefCell<Option<Waker>>,
+    consumer: RefCell<Option<Waker>>,
     /// The number of times that the queue has been drained. When this number changes, a waiting task knows that its
     /// events were taken.
-    turn: Cell<u64>,
+    drain_count: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
 }
 
 impl Events {
     pub(super) fn push(&self, event: Event) {
         self.queue.borrow_mut().push_back(event);
-        if let Some(taker) = self.taker.borrow_mut().take() {
-            taker.wake();
+        if let Some(consumer) = self.consumer.borrow_mut().take() {
+            consumer.wake();
         }
     }
 
     /// Waits until all queued events have been taken.
-    pub(super) async fn taken(&self) {
-        let turn = self.turn.get();
+    pub(super) async fn drained(&self) {
+        let drain_count = self.drain_count.get();
         poll_fn(|cx| {
-            if self.turn.get() != turn || self.queue.borrow().is_empty() {
+            if self.drain_count.get() != drain_count || self.queue.borrow().is_empty() {
                 return Poll::Ready(());
             }
             let mut waiting = self.waiting.borrow_mut();
@@ -51,25 +51,25 @@ impl Events {
         if !self.queue.borrow().is_empty() {
             return Poll::Ready(());
         }
-        *self.taker.borrow_mut() = Some(cx.waker().clone());
+        *self.consumer.borrow_mut() = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    /// Removes and returns all queued events. Wakes the tasks that wait in `taken`.
-    pub(super) fn take(&self) -> VecDeque<Event> {
-        self.turn.set(self.turn.get() + 1);
+    /// Removes and returns all queued events. Wakes the tasks that wait in `drained`.
+    pub(super) fn drain(&self) -> VecDeque<Event> {
+        self.drain_count.set(self.drain_count.get() + 1);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
         std::mem::take(&mut *self.queue.borrow_mut())
     }
 
     /// Discards the queued events of links that the replica has closed.
-    pub(super) fn forget_links(&self, is_given_up: impl Fn(LinkId) -> bool) {
+    pub(super) fn forget_links(&self, is_closed: impl Fn(LinkId) -> bool) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LinkOpened(link, _)
             | Event::LinkBytes(link, _)
             | Event::LinkProgress(link)
             | Event::LinkSent(link)
-            | Event::LinkClosed(link) => !is_given_up(*link),
+            | Event::LinkClosed(link) => !is_closed(*link),
             _ => true,
         });
     }

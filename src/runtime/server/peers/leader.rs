@@ -26,7 +26,7 @@ use super::PeerOptions;
 use super::address;
 use super::events::Events;
 use super::outbox::{Outbox, Overflow};
-use super::view::View;
+use super::view::PeerView;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
@@ -34,7 +34,7 @@ use crate::rt::socket::Stream;
 
 /// Limits how long the learner tries to connect to the leader. The pause between two attempts doubles until it reaches
 /// `dial_pause`. After this many pauses of that length, the learner gives up.
-const WHOLE_PAUSES: u32 = 5;
+const FULL_PAUSES_MAX: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -48,9 +48,9 @@ const CLOSED_PAUSES_MS: [u64; 4] = [20, 80, 200, 400];
 /// The reader task splits `read_pause` into sleeps of this length, so that it soon notices if the pause is shortened.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
 
-pub(super) struct Leader {
+pub(super) struct LeaderConnection {
     options: Rc<PeerOptions>,
-    view: Rc<View>,
+    view: Rc<PeerView>,
     resolver: Rc<Resolver>,
     events: Rc<Events>,
     dial: RefCell<Option<Dial>>,
@@ -66,10 +66,10 @@ struct Dial {
     unanswered: Option<Vec<u8>>,
 }
 
-impl Leader {
+impl LeaderConnection {
     pub(super) fn new(
         options: Rc<PeerOptions>,
-        view: Rc<View>,
+        view: Rc<PeerView>,
         resolver: Rc<Resolver>,
         events: Rc<Events>,
     ) -> Rc<Self> {
@@ -184,7 +184,7 @@ impl Leader {
                 None => return Ok(()),
             }
             self.events.push(Event::LeaderBytes(id, bytes));
-            self.events.taken().await;
+            self.events.drained().await;
             let mut waited = Duration::ZERO;
             while waited < self.read_pause.get() {
                 sleep(SLOW_READ_STEP).await;
@@ -214,10 +214,10 @@ impl Leader {
         };
         let begun = clock::now();
         let mut last = None;
-        let whole = self.options.dial_pause;
-        let (mut pause, mut whole_pauses) = (PAUSE_MIN.min(whole), 0);
+        let full_pause = self.options.dial_pause;
+        let (mut pause, mut full_pauses) = (PAUSE_MIN.min(full_pause), 0);
         let mut limit = address::FIRST_TIMEOUT;
-        while whole_pauses < WHOLE_PAUSES {
+        while full_pauses < FULL_PAUSES_MAX {
             for address in &member.addresses {
                 let left = self.options.dial_budget.saturating_sub(clock::now().since(begun));
                 if left.is_zero() || !self.is_current(id) {
@@ -236,8 +236,8 @@ impl Leader {
                 }
             }
             sleep(pause).await;
-            whole_pauses += u32::from(pause == whole);
-            pause = (pause * 2).min(whole);
+            full_pauses += u32::from(pause == full_pause);
+            pause = (pause * 2).min(full_pause);
             limit = (limit * 2).min(self.options.connect_timeout.max(limit));
         }
         Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))

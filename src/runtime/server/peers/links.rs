@@ -22,7 +22,7 @@ use super::address::{self, Bind};
 use super::budget::{self, Queue};
 use super::events::{Events, Signal};
 use super::outbox::{Outbox, SendQueue};
-use super::view::View;
+use super::view::PeerView;
 use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
@@ -36,7 +36,7 @@ const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) struct Links {
     options: Rc<PeerOptions>,
-    view: Rc<View>,
+    view: Rc<PeerView>,
     resolver: Rc<Resolver>,
     events: Rc<Events>,
     links: RefCell<BTreeMap<LinkId, Link>>,
@@ -58,7 +58,7 @@ struct Link {
 impl Links {
     pub(super) fn new(
         options: Rc<PeerOptions>,
-        view: Rc<View>,
+        view: Rc<PeerView>,
         resolver: Rc<Resolver>,
         events: Rc<Events>,
     ) -> Rc<Self> {
@@ -99,11 +99,11 @@ impl Links {
     /// Opens the quorum port, retrying until that succeeds. Then accepts learner connections until this future is
     /// dropped.
     async fn accept(self: Rc<Self>, bind: Bind) {
-        let mut is_told = false;
+        let mut is_logged = false;
         let listener = loop {
             match bind.listen(&self.resolver, BACKLOG).await {
                 Ok(listener) => break listener,
-                Err(error) if is_told => tracing::debug!(
+                Err(error) if is_logged => tracing::debug!(
                     target: "ensemble",
                     %error, "still cannot open the quorum port, retrying"
                 ),
@@ -112,7 +112,7 @@ impl Links {
                         target: "ensemble",
                         %error, "cannot open the quorum port, retrying; followers cannot connect"
                     );
-                    is_told = true;
+                    is_logged = true;
                 }
             }
             sleep(RETRY).await;
@@ -124,7 +124,7 @@ impl Links {
                     self.opened(Rc::new(Stream::adopt(accepted)));
                     // Wait until the replica has seen this link. The replica can then close excess links before this
                     // loop accepts another connection.
-                    self.events.taken().await;
+                    self.events.drained().await;
                 }
                 Err(error) => {
                     tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection, retrying");
@@ -163,7 +163,7 @@ impl Links {
             match read {
                 Ok(1..) => {
                     self.events.push(Event::LinkBytes(id, bytes));
-                    self.events.taken().await;
+                    self.events.drained().await;
                 }
                 ended => {
                     tracing::debug!(
@@ -213,7 +213,7 @@ impl Links {
     }
 
     /// Reports `Event::LinkSent` to the replica once everything queued on this link so far has been sent.
-    pub(super) fn tell_when_sent(self: &Rc<Self>, id: LinkId) {
+    pub(super) fn report_when_sent(self: &Rc<Self>, id: LinkId) {
         if let Some(link) = self.links.borrow().get(&id) {
             let links = Rc::downgrade(self);
             link.outbox.push_call(Box::new(move || {

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 pub(super) use events::Signal;
 pub(super) use outbox::SendQueue;
-pub use view::View;
+pub use view::PeerView;
 
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Membership;
@@ -49,25 +49,25 @@ use crate::rt::executor::spawn_local;
 use crate::rt::listener::{BindError, Listener};
 use crate::rt::resolver::Resolver;
 use events::Events;
-use leader::Leader;
+use leader::LeaderConnection;
 use links::Links;
-use votes::Votes;
+use votes::VoteTransport;
 
 /// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Timeout for resolving a member's host names. When two connections claim the same member id, the leader uses the
 /// member's addresses to decide which connection is genuine. The newer connection waits until the lookup ends.
-const LOOK_UP_MAX: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.
 pub(super) struct Peers {
     my_id: ServerId,
-    view: Rc<View>,
+    view: Rc<PeerView>,
     events: Rc<Events>,
-    votes: Rc<Votes>,
+    votes: Rc<VoteTransport>,
     links: Rc<Links>,
-    leader: Rc<Leader>,
+    leader: Rc<LeaderConnection>,
     resolver: Rc<Resolver>,
     streams: LearnerStreams,
 }
@@ -76,15 +76,15 @@ impl Peers {
     /// Starts the peer networking on the current executor. `election_port` holds the listeners from
     /// [`open_election_port`].
     pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
-        let (options, view) = (Rc::new(options.clone()), Rc::new(View::new(&options)));
+        let (options, view) = (Rc::new(options.clone()), Rc::new(PeerView::new(&options)));
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
         let (names, members) = (resolver.clone(), view.clone());
         spawn_local(async move { address::refresh_names(&names, &members).await });
         Self {
             my_id: options.my_id,
-            votes: Votes::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
+            votes: VoteTransport::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
             links: Links::new(options.clone(), view.clone(), resolver.clone(), events.clone()),
-            leader: Leader::new(options, view.clone(), resolver.clone(), events.clone()),
+            leader: LeaderConnection::new(options, view.clone(), resolver.clone(), events.clone()),
             resolver,
             view,
             events,
@@ -100,14 +100,14 @@ impl Peers {
         self.votes.configured();
     }
 
-    /// Returns `Ready` when [`Peers::take`] has an event to return.
+    /// Returns `Ready` when [`Peers::drain`] has an event to return.
     pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
         self.events.poll_ready(cx)
     }
 
     /// Removes and returns the events that have arrived since the last call.
-    pub(super) fn take(&self) -> VecDeque<Event> {
-        self.events.take()
+    pub(super) fn drain(&self) -> VecDeque<Event> {
+        self.events.drain()
     }
 
     /// Sends a vote to the server `to`, as [`Action::Notify`](zoo_core::replica::Action::Notify) requests.
@@ -141,10 +141,10 @@ impl Peers {
         self.links.send_stream(link, self.streams.log(rank, after, through));
     }
 
-    /// Carries out [`Action::TellWhenSent`](zoo_core::replica::Action::TellWhenSent): the replica is notified when the
-    /// kernel has accepted all data queued for this learner so far.
-    pub(super) fn tell_when_sent(&self, link: LinkId) {
-        self.links.tell_when_sent(link);
+    /// Carries out [`Action::ReportWhenSent`](zoo_core::replica::Action::ReportWhenSent): the replica is notified when
+    /// the kernel has accepted all data queued for this learner so far.
+    pub(super) fn report_when_sent(&self, link: LinkId) {
+        self.links.report_when_sent(link);
     }
 
     /// Performs [`Action::CloseLink`](zoo_core::replica::Action::CloseLink): sends the link's queued output, then closes
@@ -158,7 +158,7 @@ impl Peers {
     pub(super) fn look_up(&self, server: ServerId) {
         let (member, resolver, events) = (self.view.member(server), self.resolver.clone(), self.events.clone());
         spawn_local(async move {
-            let addresses = address::all_of(&resolver, member.as_ref(), LOOK_UP_MAX).await;
+            let addresses = address::resolve_member(&resolver, member.as_ref(), LOOKUP_TIMEOUT).await;
             events.push(Event::MemberAddresses(server, addresses));
         });
     }

@@ -56,7 +56,7 @@ pub(super) struct Outbox {
     is_writing: Cell<bool>,
     is_ending: Cell<bool>,
     /// Whether the socket has been shut down.
-    is_cut: Cell<bool>,
+    is_shut_down: Cell<bool>,
     ended: Signal,
     on_progress: RefCell<Option<Box<dyn Fn()>>>,
 }
@@ -85,16 +85,16 @@ impl Outbox {
             queue_bytes_max,
             is_writing: Cell::new(false),
             is_ending: Cell::new(false),
-            is_cut: Cell::new(false),
+            is_shut_down: Cell::new(false),
             ended: Signal::default(),
             on_progress: RefCell::default(),
         })
     }
 
-    /// Registers `tell` as the progress callback for streams. While a stream is sent, `tell` is called at most once per
-    /// [`PROGRESS_PAUSE`]. It is also called at the end of the stream.
-    pub(super) fn on_progress(&self, tell: impl Fn() + 'static) {
-        self.on_progress.replace(Some(Box::new(tell)));
+    /// Registers `callback` as the progress callback for streams. While a stream is sent, `callback` is called at most
+    /// once per [`PROGRESS_PAUSE`]. It is also called at the end of the stream.
+    pub(super) fn on_progress(&self, callback: impl Fn() + 'static) {
+        self.on_progress.replace(Some(Box::new(callback)));
     }
 
     /// Queues bytes for the next [`Outbox::flush`].
@@ -146,18 +146,18 @@ impl Outbox {
         let outbox = self.clone();
         spawn_local(async move {
             let _ = timeout(LINGER, outbox.ended.wait()).await;
-            outbox.cut();
+            outbox.shut_down();
         });
     }
 
     /// Ends the connection at once.
     pub(super) fn abandon(&self) {
         self.is_ending.set(true);
-        self.cut();
+        self.shut_down();
     }
 
-    fn cut(&self) {
-        self.is_cut.set(true);
+    fn shut_down(&self) {
+        self.is_shut_down.set(true);
         self.stream.shutdown();
     }
 
@@ -175,7 +175,7 @@ impl Outbox {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
                 Err(_) => {
                     // No need to report the error: the reader task also sees it and reports it.
-                    self.cut();
+                    self.shut_down();
                     return;
                 }
             };
@@ -211,7 +211,7 @@ impl Outbox {
 
     /// Sends until the queue is empty or the connection ends.
     async fn write(self: Rc<Self>) {
-        let mut told = clock::now();
+        let mut reported_at = clock::now();
         loop {
             if let Some(bytes) = self.next_bytes() {
                 let sent = self.stream.write_all(&bytes).await;
@@ -228,7 +228,7 @@ impl Outbox {
                     return;
                 }
                 Some(Item::Stream(start)) => {
-                    if self.write_stream(start, &mut told).await.is_err() {
+                    if self.write_stream(start, &mut reported_at).await.is_err() {
                         break;
                     }
                 }
@@ -237,14 +237,14 @@ impl Outbox {
                 Some(Item::Bytes(_)) => panic!("`next_bytes` left bytes at the head of the queue"),
             }
         }
-        self.give_up();
+        self.discard_and_close();
     }
 
-    async fn write_stream(&self, mut start: Start, told: &mut Instant) -> io::Result<()> {
+    async fn write_stream(&self, mut start: Start, reported_at: &mut Instant) -> io::Result<()> {
         let mut stream = loop {
             // Do not start a stream for a closed connection. It would waste one of the few streams that may run at
             // once.
-            if self.is_cut.get() {
+            if self.is_shut_down.get() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match start() {
@@ -252,7 +252,7 @@ impl Outbox {
                 Ok(None) => {
                     // Too many other streams are running, so this one must wait. Report progress anyway, so that the
                     // leader does not time out the learner during the wait.
-                    self.tell_progress(told, false);
+                    self.report_progress(reported_at, false);
                     sleep(START_PAUSE).await;
                 }
                 Err(error) => {
@@ -265,17 +265,17 @@ impl Outbox {
             }
         };
         let mut pieces = Vec::new();
-        while !self.is_cut.get() {
+        while !self.is_shut_down.get() {
             // An error means that the thread that produces the stream has failed. That thread has logged the cause.
             stream.next(&mut pieces).await.map_err(|_| ErrorKind::UnexpectedEof)?;
             for piece in pieces.drain(..) {
                 let Piece::Bytes(bytes) = piece else {
-                    self.tell_progress(told, true);
+                    self.report_progress(reported_at, true);
                     return Ok(());
                 };
                 for part in bytes.chunks(PROGRESS_BYTES) {
                     self.stream.write_all(part).await?;
-                    self.tell_progress(told, false);
+                    self.report_progress(reported_at, false);
                 }
             }
             // If every write completed without waiting, this task has not yielded yet. Yield now, so that the tasks
@@ -285,23 +285,23 @@ impl Outbox {
         Err(ErrorKind::ConnectionAborted.into())
     }
 
-    fn tell_progress(&self, told: &mut Instant, is_end: bool) {
+    fn report_progress(&self, reported_at: &mut Instant, is_end: bool) {
         let now = clock::now();
-        if now.since(*told) >= PROGRESS_PAUSE || is_end {
-            *told = now;
-            if let Some(tell) = &*self.on_progress.borrow() {
-                tell();
+        if now.since(*reported_at) >= PROGRESS_PAUSE || is_end {
+            *reported_at = now;
+            if let Some(callback) = &*self.on_progress.borrow() {
+                callback();
             }
         }
     }
 
     /// Discards the queue and closes the connection. Leaves `is_writing` set, so that later calls to `flush` do
     /// nothing.
-    fn give_up(&self) {
+    fn discard_and_close(&self) {
         self.queue.borrow_mut().clear();
         self.queue_bytes.set(0);
         self.is_ending.set(true);
-        self.cut();
+        self.shut_down();
         self.ended.set();
     }
 }

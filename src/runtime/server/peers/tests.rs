@@ -56,24 +56,28 @@ fn options(my_id: i64, membership: &Arc<Membership>) -> PeerOptions {
 /// A server's peer connections, and the events that it has received.
 struct Server {
     peers: Peers,
-    heard: VecDeque<Event>,
+    received: VecDeque<Event>,
     skips_peers: bool,
 }
 
 impl Server {
     fn start(options: PeerOptions, election_port: Vec<Listener>) -> Self {
-        Self { peers: Peers::start(options, election_port, PathBuf::new()), heard: VecDeque::new(), skips_peers: true }
+        Self {
+            peers: Peers::start(options, election_port, PathBuf::new()),
+            received: VecDeque::new(),
+            skips_peers: true,
+        }
     }
 
     async fn next(&mut self) -> Event {
-        while self.heard.is_empty() {
+        while self.received.is_empty() {
             timeout(LIMIT, poll_fn(|cx| self.peers.poll_ready(cx))).await.expect("an event arrives in time");
-            self.heard.extend(self.peers.take());
+            self.received.extend(self.peers.drain());
             // Skip connect and disconnect events unless the test asks for them.
-            self.heard
+            self.received
                 .retain(|event| !self.skips_peers || !matches!(event, Event::PeerConnected(_) | Event::PeerLost(_)));
         }
-        self.heard.pop_front().expect("an event was received")
+        self.received.pop_front().expect("an event was received")
     }
 
     async fn notification(&mut self) -> (i64, Vec<u8>) {
@@ -95,10 +99,10 @@ impl Server {
     }
 
     /// Checks that no event arrives within 100 ms.
-    async fn hears_nothing(&mut self) {
+    async fn receives_nothing(&mut self) {
         sleep(Duration::from_millis(100)).await;
-        self.heard.extend(self.peers.take());
-        if let Some(event) = self.heard.front() {
+        self.received.extend(self.peers.drain());
+        if let Some(event) = self.received.front() {
             panic!("nothing was expected, not {}", name(event));
         }
     }
@@ -134,10 +138,10 @@ impl Other {
 
     /// Connects to `port` as server `id`, and announces `own` as its election port.
     async fn dial(port: u16, id: i64, own: u16) -> Self {
-        Self::introduce(connect(port).await, id, own).await
+        Self::send_handshake(connect(port).await, id, own).await
     }
 
-    async fn introduce(stream: Stream, id: i64, own: u16) -> Self {
+    async fn send_handshake(stream: Stream, id: i64, own: u16) -> Self {
         let mut hello = Vec::new();
         let addresses = vec![("127.0.0.1".to_owned(), own)];
         Hello { form: HelloForm::V1, server: ServerId(id), addresses }.encode(&mut hello);
@@ -208,14 +212,14 @@ fn votes_are_delivered_both_ways_regardless_of_which_peer_sends_first() {
                 Server::start(options(1, &members), vec![port_one]),
                 Server::start(options(2, &members), vec![port_two]),
             ];
-            let (speaker, hearer) = (first - 1, 2 - first);
-            servers[speaker].notify(hearer as i64 + 1, b"first");
-            assert_eq!(servers[hearer].notification().await, (first as i64, b"first".to_vec()));
-            servers[hearer].notify(first as i64, b"second");
-            assert_eq!(servers[speaker].notification().await, (hearer as i64 + 1, b"second".to_vec()));
+            let (sender, receiver) = (first - 1, 2 - first);
+            servers[sender].notify(receiver as i64 + 1, b"first");
+            assert_eq!(servers[receiver].notification().await, (first as i64, b"first".to_vec()));
+            servers[receiver].notify(first as i64, b"second");
+            assert_eq!(servers[sender].notification().await, (receiver as i64 + 1, b"second".to_vec()));
             for number in 0..50_u8 {
-                servers[speaker].notify(hearer as i64 + 1, &[number]);
-                assert_eq!(servers[hearer].notification().await.1, [number]);
+                servers[sender].notify(receiver as i64 + 1, &[number]);
+                assert_eq!(servers[receiver].notification().await.1, [number]);
             }
         }
     });
@@ -408,7 +412,7 @@ async fn becomes(is_open: bool, address: SocketAddr) {
 
 /// Checks that a peer can connect to `address` and deliver its vote.
 async fn takes_votes(server: &mut Server, address: SocketAddr) {
-    let other = Other::introduce(Stream::connect(address, LIMIT).await.expect("connects"), 9, 1).await;
+    let other = Other::send_handshake(Stream::connect(address, LIMIT).await.expect("connects"), 9, 1).await;
     other.send(b"vote").await;
     assert_eq!(server.notification().await, (9, b"vote".to_vec()), "{address}");
 }
@@ -532,8 +536,8 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
 /// running.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
-    let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
-    (made, Box::new(move || Ok(turns.next().expect("the stream starts only once"))))
+    let mut attempts = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
+    (made, Box::new(move || Ok(attempts.next().expect("the stream starts only once"))))
 }
 
 #[test]
@@ -567,10 +571,10 @@ fn learners_connect_exchange_data_and_disconnect() {
                 }
                 assert!(state.send(Piece::End).await.is_ok());
             });
-            let mut heard = Vec::new();
-            while learner.read(&mut heard).await.is_ok_and(|len| len > 0) {}
-            assert_eq!(heard.len(), 10 + 10_000_000 + 10);
-            assert!(heard.starts_with(b"before it x") && heard.ends_with(b"x behind it"));
+            let mut received = Vec::new();
+            while learner.read(&mut received).await.is_ok_and(|len| len > 0) {}
+            assert_eq!(received.len(), 10 + 10_000_000 + 10);
+            assert!(received.starts_with(b"before it x") && received.ends_with(b"x behind it"));
 
             // The replica receives `LinkProgress` during a snapshot transfer. When the learner disconnects, the replica
             // receives exactly one `LinkClosed`.
@@ -590,7 +594,7 @@ fn learners_connect_exchange_data_and_disconnect() {
             let _ = server.opened().await;
             server.peers.listen(false);
             assert!(!Other::new(other).more().await, "closing the port closes every link");
-            server.hears_nothing().await;
+            server.receives_nothing().await;
         }
     });
 }
@@ -608,24 +612,24 @@ fn a_log_stream_is_sent_in_order_with_packets_and_its_failure_closes_the_link() 
             server.peers.to_link(link, b"before ".to_vec());
             server.peers.links.send_stream(link, start);
             server.peers.to_link(link, b" behind".to_vec());
-            server.peers.tell_when_sent(link);
+            server.peers.report_when_sent(link);
             server.peers.flush();
             assert!(log.send(Piece::Bytes(b"the log".to_vec())).await.is_ok());
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             if is_whole {
                 assert!(log.send(Piece::End).await.is_ok());
                 assert!(matches!(server.next().await, Event::LinkProgress(of) if of == link));
                 assert!(matches!(server.next().await, Event::LinkSent(of) if of == link));
-                while heard.len() < 21 {
-                    learner.read(&mut heard).await.expect("more");
+                while received.len() < 21 {
+                    learner.read(&mut received).await.expect("more");
                 }
-                assert_eq!(heard, b"before the log behind");
+                assert_eq!(received, b"before the log behind");
                 server.peers.close_link(link);
             } else {
                 drop(log);
                 assert!(matches!(server.next().await, Event::LinkClosed(of) if of == link));
-                while learner.read(&mut heard).await.is_ok_and(|len| len > 0) {}
-                assert_eq!(heard, b"before the log");
+                while learner.read(&mut received).await.is_ok_and(|len| len > 0) {}
+                assert_eq!(received, b"before the log");
             }
         }
     });
@@ -646,8 +650,8 @@ fn a_learner_that_does_not_read_is_disconnected() {
             server.peers.flush();
             sent += 1;
             executor::yield_now().await;
-            server.heard.extend(server.peers.take());
-            if let Some(event) = server.heard.pop_front() {
+            server.received.extend(server.peers.drain());
+            if let Some(event) = server.received.pop_front() {
                 break event;
             }
             assert!(sent < 1000, "100 MB do not fit into 1 MiB and the kernel's buffers");
@@ -676,7 +680,7 @@ fn non_voting_learners_share_a_send_queue_budget() {
         server.peers.flush();
         let max = 60 << 20;
         server.peers.links.limit_queues(|_| LearnerRank::Voter, max);
-        server.hears_nothing().await;
+        server.receives_nothing().await;
         let voter = links[2];
         let rank = |link| if link == voter { LearnerRank::Voter } else { LearnerRank::Unknown };
         server.peers.links.limit_queues(rank, max);
@@ -685,7 +689,7 @@ fn non_voting_learners_share_a_send_queue_budget() {
             "the non-member with the longest queue is disconnected"
         );
         server.peers.links.limit_queues(rank, max);
-        server.hears_nothing().await;
+        server.receives_nothing().await;
     });
 }
 
@@ -706,9 +710,9 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
         server.peers.to_leader(DialId(1), b"follower".to_vec());
         server.peers.to_leader(DialId(7), b"of another dial".to_vec());
         server.peers.flush();
-        let mut heard = Vec::new();
-        stream.read(&mut heard).await.expect("heard");
-        assert_eq!(heard, b"follower");
+        let mut received = Vec::new();
+        stream.read(&mut received).await.expect("heard");
+        assert_eq!(received, b"follower");
         stream.write_all(b"leader").await.expect("written");
         assert!(matches!(server.next().await, Event::LeaderBytes(DialId(1), bytes) if bytes == b"leader"));
 
@@ -726,7 +730,7 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
 
         server.peers.dial(DialId(3), ServerId(2));
         server.peers.hang_up(DialId(3));
-        server.hears_nothing().await;
+        server.receives_nothing().await;
     });
 }
 

@@ -11,11 +11,11 @@ use zoo_core::quorum::{HostPort, Member, Membership};
 use super::PeerOptions;
 
 /// The servers whose addresses this server knows, and so can connect to.
-pub struct View {
-    known: RefCell<Known>,
+pub struct PeerView {
+    known: RefCell<PeerState>,
 }
 
-struct Known {
+struct PeerState {
     committed: Arc<Membership>,
     last_seen: Option<Arc<Membership>>,
     /// This server's most recent entry in a configuration. It is kept after a reconfiguration removes this server, so
@@ -23,11 +23,11 @@ struct Known {
     own: Option<Member>,
 }
 
-impl View {
+impl PeerView {
     /// Creates a view from the membership configurations that the server loaded at startup.
     pub fn new(options: &PeerOptions) -> Self {
         let (committed, last_seen) = (options.membership.clone(), options.last_seen.clone());
-        Self { known: RefCell::new(Known { committed, last_seen, own: options.own.clone() }) }
+        Self { known: RefCell::new(PeerState { committed, last_seen, own: options.own.clone() }) }
     }
 
     /// Replaces the committed configuration and the proposed one (`last_seen`).
@@ -90,7 +90,7 @@ mod tests {
         let members = |text: &str| Arc::new(Membership::parse_text(text).unwrap());
         let last_seen = Some(members("server.1=a:1:2\nserver.3=c:1:2\nversion=5"));
         let options = PeerOptions { last_seen, ..PeerOptions::new(ServerId(1), members("server.1=a:1:2")) };
-        let view = View::new(&options);
+        let view = PeerView::new(&options);
         assert_eq!(view.member(ServerId(3)).unwrap().addresses[0].quorum.host, "c");
     }
 
@@ -98,7 +98,7 @@ mod tests {
     fn the_view_covers_both_configurations_and_a_removed_server_keeps_its_address() {
         let members = |text: &str| Arc::new(Membership::parse_text(text).unwrap());
         let first = members("server.1=a:1:2\nserver.2=b:1:2");
-        let view = View::new(&PeerOptions::new(ServerId(1), first.clone()));
+        let view = PeerView::new(&PeerOptions::new(ServerId(1), first.clone()));
         view.configure(ServerId(1), first, Some(members("server.2=x:1:2\nserver.3=c:1:2\nversion=5")));
         assert_eq!(view.member(ServerId(2)).unwrap().addresses[0].quorum.host, "b", "the active config wins");
         let hosts: Vec<_> = view.election_addresses(ServerId(2)).into_iter().map(|address| address.host).collect();

@@ -31,7 +31,7 @@ use zoo_core::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, 
 use super::PeerOptions;
 use super::address::{self, Bind};
 use super::events::{Events, Signal};
-use super::view::View;
+use super::view::PeerView;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, timeout};
 use crate::rt::listener::{Accepted, Listener};
@@ -58,7 +58,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The minimum pause before this server repeats its request that a peer with a larger id dial back. The peer needs time
 /// to open its connection. If the second request came too early, the peer would close that connection.
-const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
+const DIAL_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The maximum number of concurrent connection attempts (dials) to one peer. If the peer connects to this server while
 /// a dial is pending, the peer is reachable. This server then starts a second dial without waiting for the first.
@@ -73,9 +73,9 @@ const PORT_PAUSE: Duration = Duration::from_secs(1);
 /// Delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) struct Votes {
+pub(super) struct VoteTransport {
     options: Rc<PeerOptions>,
-    view: Rc<View>,
+    view: Rc<PeerView>,
     resolver: Rc<Resolver>,
     events: Rc<Events>,
     /// The open ports.
@@ -101,7 +101,7 @@ struct Peer {
     last_sent: Option<Arc<[u8]>>,
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
-    dialler: Option<Rc<Signal>>,
+    dialer: Option<Rc<Signal>>,
     /// Tracks the running dials (connection attempts) to this peer. Each dial holds a clone of this `Rc`, so the
     /// reference count shows how many dials are running. A dial sets the signal when it ends.
     ///
@@ -118,15 +118,15 @@ struct Peer {
     redial_pause: Duration,
     /// When that pause ends.
     redial_at: Instant,
-    is_unreachable_told: bool,
+    is_unreachable_logged: bool,
     /// A sequence number, assigned when the peer is added. When too many peers from outside the configuration connect,
     /// the one with the lowest number (the oldest) is evicted.
-    came: u64,
+    sequence: u64,
 }
 
 impl Peer {
-    fn is_dialled_by(&self, dialler: &Rc<Signal>) -> bool {
-        self.dialler.as_ref().is_some_and(|own| Rc::ptr_eq(own, dialler))
+    fn is_dialed_by(&self, dialer: &Rc<Signal>) -> bool {
+        self.dialer.as_ref().is_some_and(|own| Rc::ptr_eq(own, dialer))
     }
 }
 
@@ -137,18 +137,18 @@ struct Connection {
 }
 
 /// The result of a successful dial.
-enum Dialled {
+enum DialOutcome {
     /// The connection is established.
     Connected,
     /// This server has the smaller id, so it sent only its handshake. The other server will dial back.
     Announced,
 }
 
-impl Votes {
+impl VoteTransport {
     /// Starts accepting election connections from `listeners`.
     pub(super) fn start(
         options: Rc<PeerOptions>,
-        view: Rc<View>,
+        view: Rc<PeerView>,
         resolver: Rc<Resolver>,
         events: Rc<Events>,
         listeners: Vec<Listener>,
@@ -210,13 +210,13 @@ impl Votes {
         if *self.binds.borrow() != binds {
             self.binds.replace(binds.clone());
             let votes = self.clone();
-            spawn_local(async move { votes.open_elsewhere(binds).await });
+            spawn_local(async move { votes.rebind(binds).await });
         }
     }
 
     /// Moves the election ports to the addresses in `binds`. The old ports stay open until all new ones are open.
-    async fn open_elsewhere(self: Rc<Self>, binds: Vec<Bind>) {
-        let mut is_told = false;
+    async fn rebind(self: Rc<Self>, binds: Vec<Bind>) {
+        let mut is_logged = false;
         loop {
             let found = self.find_ports(&binds).await;
             if *self.binds.borrow() != binds {
@@ -235,7 +235,7 @@ impl Votes {
                     });
                     return self.open(listeners);
                 }
-                Err(error) if is_told => tracing::debug!(
+                Err(error) if is_logged => tracing::debug!(
                     target: "ensemble",
                     %error, "still cannot open the new election port, retrying"
                 ),
@@ -244,7 +244,7 @@ impl Votes {
                         target: "ensemble",
                         %error, "cannot open the new election port, keeping the old one and retrying"
                     );
-                    is_told = true;
+                    is_logged = true;
                 }
             }
             sleep(PORT_PAUSE).await;
@@ -281,17 +281,17 @@ impl Votes {
 
     /// Starts a task that dials the server `to`, unless such a task is already running.
     fn dial(self: &Rc<Self>, to: ServerId, peer: &mut Peer) {
-        if peer.dialler.is_none() {
-            let hurry = Rc::new(Signal::default());
-            peer.dialler = Some(hurry.clone());
+        if peer.dialer.is_none() {
+            let retry_now = Rc::new(Signal::default());
+            peer.dialer = Some(retry_now.clone());
             let votes = self.clone();
-            spawn_local(async move { votes.keep_dialling(to, hurry).await });
+            spawn_local(async move { votes.dial_loop(to, retry_now).await });
         }
     }
 
     /// Dials the server `to` repeatedly. Stops once a connection exists, or once there is no message left to send to
     /// that server.
-    async fn keep_dialling(self: Rc<Self>, to: ServerId, hurry: Rc<Signal>) {
+    async fn dial_loop(self: Rc<Self>, to: ServerId, retry_now: Rc<Signal>) {
         let outcome = Rc::new(RefCell::new(None));
         let mut pause = PAUSE_MIN;
         loop {
@@ -299,52 +299,52 @@ impl Votes {
                 let mut peers = self.peers.borrow_mut();
                 // End this task if the server `to` was removed. Do so even if the server was added again later, because
                 // a newer task is then responsible for dialing it.
-                let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
+                let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialed_by(&retry_now)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
-                    peer.dialler = None;
+                    peer.dialer = None;
                     return;
                 }
-                let going_on = Rc::strong_count(&peer.dials) - 1;
-                (peer.dials.clone(), going_on < DIALS_MAX, peer.redial_at.since(clock::now()))
+                let running = Rc::strong_count(&peer.dials) - 1;
+                (peer.dials.clone(), running < DIALS_MAX, peer.redial_at.since(clock::now()))
             };
             if !wait.is_zero() {
-                let _ = timeout(wait, hurry.wait()).await;
+                let _ = timeout(wait, retry_now.wait()).await;
                 continue;
             }
             outcome.replace(None);
             if may_dial {
                 let (votes, dials, outcome) = (self.clone(), dials.clone(), outcome.clone());
                 spawn_local(async move {
-                    let dialled = votes.dial_once(to).await;
-                    outcome.replace(Some(dialled));
+                    let result = votes.dial_once(to).await;
+                    outcome.replace(Some(result));
                     dials.set();
                 });
             }
-            let was_hurried = or(
+            let was_woken = or(
                 async {
                     dials.wait().await;
                     false
                 },
                 async {
-                    hurry.wait().await;
+                    retry_now.wait().await;
                     true
                 },
             )
             .await;
-            if was_hurried {
+            if was_woken {
                 pause = PAUSE_MIN;
                 continue;
             }
-            if !self.peers.borrow().get(&to).is_some_and(|peer| peer.is_dialled_by(&hurry)) {
+            if !self.peers.borrow().get(&to).is_some_and(|peer| peer.is_dialed_by(&retry_now)) {
                 // The peer was removed, and perhaps added again, while this server was dialing it. The dial's result is
                 // obsolete.
                 return;
             }
-            let left_alone = match outcome.borrow_mut().take() {
-                Some(Ok(Dialled::Connected)) => continue,
-                Some(Ok(Dialled::Announced)) => pause.max(DIALLED_BACK_PAUSE),
+            let backoff = match outcome.borrow_mut().take() {
+                Some(Ok(DialOutcome::Connected)) => continue,
+                Some(Ok(DialOutcome::Announced)) => pause.max(DIAL_BACK_PAUSE),
                 Some(Err(error)) => {
-                    self.tell_unreachable(to, &error);
+                    self.report_unreachable(to, &error);
                     if !self.is_member(to) {
                         // Forget this unreachable non-member, because `peers` may hold only a limited number of
                         // non-members.
@@ -356,19 +356,19 @@ impl Votes {
                 None => pause,
             };
             pause = (pause * 2).min(PAUSE_MAX);
-            let _ = timeout(left_alone, hurry.wait()).await;
+            let _ = timeout(backoff, retry_now.wait()).await;
         }
     }
 
     /// Reports a failed dial to the replica if `to` is a member. Logs the first failure of an outage at info level, and
     /// later failures at debug level.
-    fn tell_unreachable(&self, to: ServerId, error: &io::Error) {
+    fn report_unreachable(&self, to: ServerId, error: &io::Error) {
         if self.is_member(to) {
             self.events.push(Event::PeerLost(to));
         }
         let mut peers = self.peers.borrow_mut();
-        let is_told = peers.get_mut(&to).is_some_and(|peer| std::mem::replace(&mut peer.is_unreachable_told, true));
-        if is_told {
+        let is_logged = peers.get_mut(&to).is_some_and(|peer| std::mem::replace(&mut peer.is_unreachable_logged, true));
+        if is_logged {
             tracing::debug!(target: "ensemble", server = to.0, %error, "election port of peer is still unreachable");
         } else {
             tracing::info!(
@@ -379,7 +379,7 @@ impl Votes {
     }
 
     /// Connects to the election port of server `to`. Tries its addresses in turn until one works.
-    async fn dial_once(self: &Rc<Self>, to: ServerId) -> io::Result<Dialled> {
+    async fn dial_once(self: &Rc<Self>, to: ServerId) -> io::Result<DialOutcome> {
         let take = |peer: &mut Peer| (peer.announced.clone(), peer.seen_at.take(), peer.last_address);
         let (announced, seen, last_address) = self.peers.borrow_mut().get_mut(&to).map(take).unwrap_or_default();
         let mut addresses = Vec::new();
@@ -395,8 +395,8 @@ impl Votes {
         for ((seen, limit), address) in passes.flat_map(|pass| addresses.iter().map(move |address| (pass, address))) {
             let seen = seen.or_else(|| last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
             match address::connect(&self.resolver, address, seen, limit).await {
-                Ok(stream) => match self.introduce(to, stream).await {
-                    Ok(dialled) => return Ok(dialled),
+                Ok(stream) => match self.send_handshake(to, stream).await {
+                    Ok(result) => return Ok(result),
                     Err(error) => last = error,
                 },
                 Err(error) => last = error,
@@ -406,7 +406,7 @@ impl Votes {
     }
 
     /// Sends the handshake to server `to`. The connection stays open only if this server's id is larger than `to`.
-    async fn introduce(self: &Rc<Self>, to: ServerId, stream: Stream) -> io::Result<Dialled> {
+    async fn send_handshake(self: &Rc<Self>, to: ServerId, stream: Stream) -> io::Result<DialOutcome> {
         let mut hello = Vec::new();
         self.options.hello(self.view.own().as_ref()).encode(&mut hello);
         match timeout(self.options.connect_timeout, stream.write_all(&hello)).await {
@@ -414,10 +414,10 @@ impl Votes {
             None => return Err(io::ErrorKind::TimedOut.into()),
         }
         if to > self.options.my_id {
-            return Ok(Dialled::Announced);
+            return Ok(DialOutcome::Announced);
         }
         self.connected(to, stream, Vec::new());
-        Ok(Dialled::Connected)
+        Ok(DialOutcome::Connected)
     }
 
     async fn accept(self: Rc<Self>, listener: Listener) {
@@ -464,7 +464,7 @@ impl Votes {
                     );
                 }
                 Some(Ok(hello)) => match Rc::try_unwrap(stream) {
-                    Ok(stream) => votes.introduced(hello, stream, bytes),
+                    Ok(stream) => votes.on_handshake(hello, stream, bytes),
                     Err(_) => panic!("only the handshake may hold a reference to the stream"),
                 },
             }
@@ -472,7 +472,7 @@ impl Votes {
     }
 
     /// Handles a peer's handshake. `rest` holds the bytes received after it.
-    fn introduced(self: &Rc<Self>, hello: Hello, stream: Stream, rest: Vec<u8>) {
+    fn on_handshake(self: &Rc<Self>, hello: Hello, stream: Stream, rest: Vec<u8>) {
         let (from, my_id) = (hello.server, self.options.my_id);
         if from == my_id {
             tracing::warn!(
@@ -482,7 +482,7 @@ impl Votes {
             );
             return;
         }
-        if !self.make_place(from) {
+        if !self.ensure_entry(from) {
             tracing::debug!(
                 target: "ensemble",
                 peer = %stream.peer(), id = from.0, "invalid server id on the election port, closing connection"
@@ -512,15 +512,15 @@ impl Votes {
             // the peer could not send its own votes.
             peer.unsent = Some(Arc::new([]));
         }
-        match &peer.dialler {
-            Some(hurry) => hurry.set(),
+        match &peer.dialer {
+            Some(retry_now) => retry_now.set(),
             None => self.dial(from, peer),
         }
     }
 
     /// Ensures that server `id` has an entry in `peers`. If too many entries belong to servers outside the
     /// configuration, the oldest of them is evicted first. Returns false if `id` is invalid.
-    fn make_place(&self, id: ServerId) -> bool {
+    fn ensure_entry(&self, id: ServerId) -> bool {
         let mut peers = self.peers.borrow_mut();
         if peers.contains_key(&id) {
             return true;
@@ -529,7 +529,7 @@ impl Votes {
             return false;
         }
         let unknown = peers.iter().filter(|(id, _)| !self.view.is_member(**id));
-        let unknown: Vec<_> = unknown.map(|(id, peer)| (peer.came, *id)).collect();
+        let unknown: Vec<_> = unknown.map(|(id, peer)| (peer.sequence, *id)).collect();
         if unknown.len() >= UNKNOWN_MAX
             && let Some((_, oldest)) = unknown.iter().min()
             && let Some(Peer { connection: Some(connection), .. }) = peers.remove(oldest)
@@ -537,19 +537,19 @@ impl Votes {
             connection.stream.shutdown();
             connection.to_send.set();
         }
-        peers.insert(id, Peer { came: self.next_handshake.get(), ..Peer::default() });
+        peers.insert(id, Peer { sequence: self.next_handshake.get(), ..Peer::default() });
         true
     }
 
     /// Registers an established connection and closes the previous one.
     fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
-        stream.watch_peer(self.options.connect_timeout.max(Duration::from_secs(2)));
+        stream.set_peer_timeout(self.options.connect_timeout.max(Duration::from_secs(2)));
         tracing::debug!(target: "ensemble", server = id.0, peer = %stream.peer(), "election connection established");
         let connection = Rc::new(Connection { stream, to_send: Signal::default(), opened: clock::now() });
         {
             let mut peers = self.peers.borrow_mut();
             let peer = peers.entry(id).or_default();
-            peer.is_unreachable_told = false;
+            peer.is_unreachable_logged = false;
             peer.last_address = address::seen_at(&connection.stream);
             if let Some(older) = peer.connection.replace(connection.clone()) {
                 older.stream.shutdown();
@@ -558,9 +558,9 @@ impl Votes {
             if peer.unsent.is_none() {
                 peer.unsent = peer.last_sent.clone();
             }
-            if let Some(hurry) = &peer.dialler {
+            if let Some(retry_now) = &peer.dialer {
                 // Wake the dialing task so that it exits.
-                hurry.set();
+                retry_now.set();
             }
         }
         if self.is_member(id) {
@@ -611,7 +611,7 @@ impl Votes {
 
     async fn read(self: Rc<Self>, id: ServerId, connection: Rc<Connection>, mut bytes: Vec<u8>) {
         loop {
-            let burst = match self.hand_over(id, &mut bytes).await {
+            let burst = match self.forward_votes(id, &mut bytes).await {
                 Ok(burst) => burst,
                 Err(error) => {
                     tracing::warn!(
@@ -638,21 +638,21 @@ impl Votes {
 
     /// Removes all complete votes from `bytes`, and passes the newest `BURST_MAX` of them to the replica. Returns the
     /// number of votes removed.
-    async fn hand_over(&self, id: ServerId, bytes: &mut Vec<u8>) -> Result<usize, ElectionDecodeError> {
+    async fn forward_votes(&self, id: ServerId, bytes: &mut Vec<u8>) -> Result<usize, ElectionDecodeError> {
         let mut newest = VecDeque::new();
-        let (mut taken, mut count) = (0, 0);
-        while let Some((vote, len)) = read_frame(&bytes[taken..])? {
+        let (mut consumed, mut count) = (0, 0);
+        while let Some((vote, len)) = read_frame(&bytes[consumed..])? {
             if newest.len() == BURST_MAX {
                 newest.pop_front();
             }
             newest.push_back(vote.to_vec());
-            taken += len;
+            consumed += len;
             count += 1;
         }
-        bytes.drain(..taken);
+        bytes.drain(..consumed);
         if count > 0 {
             newest.into_iter().for_each(|bytes| self.events.push(Event::Notification { from: id, bytes }));
-            self.events.taken().await;
+            self.events.drained().await;
         }
         Ok(count)
     }
@@ -714,13 +714,13 @@ impl PeerOptions {
     /// Without an address, every release looks this server up in its own configuration.
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses).filter(|own| !own.election.is_wildcard());
-        let mut room = HELLO_ADDRESSES_MAX;
+        let mut space = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
                 // Besides its host, an address takes up to 9 bytes: two brackets, a colon, five digits for the port and
                 // a separator.
-                room = room.saturating_sub(host.len() + 9);
-                room > 0
+                space = space.saturating_sub(host.len() + 9);
+                space > 0
             });
         let addresses: Vec<_> = fitting.collect();
         let form = match (addresses.is_empty(), self.multi_address) {

@@ -1,4 +1,4 @@
-//! The state of a client connection: its stage, its pending requests and its unsent responses.
+//! The state of a client connection: its phase, its pending requests and its unsent responses.
 //!
 //! **Order.** A session's requests are answered in arrival order. A read is answered at once if no request is pending.
 //! A read that follows a pending write waits in [`Connection::queue`]. It runs once the write is answered, against the
@@ -14,9 +14,9 @@
 //! **Slow readers.** If a client does not read its responses, [`BackPressure`] decides when the shard stops executing
 //! its requests.
 //!
-//! **Shard-wide limits.** [`Load`] sets limits that all connections of a shard share. If too many requests wait for the
-//! disk, the shard stops reading from connections that send more such requests. It still serves the read requests that
-//! it can answer at once.
+//! **Shard-wide limits.** [`MemoryUsage`] sets limits that all connections of a shard share. If too many requests wait
+//! for the disk, the shard stops reading from connections that send more such requests. It still serves the read
+//! requests that it can answer at once.
 //!
 //! If unsent responses and partly received requests use too much memory, the shard closes the connection with the
 //! largest backlog.
@@ -37,15 +37,15 @@ use zoo_core::wire::connect::Password;
 use zoo_core::wire::header::Xid;
 use zoo_core::wire::op::OpCode;
 
-use crate::admin::figures::Counter;
+use crate::admin::metrics::Counter;
 use crate::rt::socket::Stream;
 use crate::server::back_pressure::BackPressure;
 
-use super::deferred::Deferred;
+use super::deferred::DeferredOutput;
 use super::identities::Identities;
-use super::load::Load;
-use super::secured::Secured;
+use super::memory_usage::MemoryUsage;
 use super::stats::ShardStats;
+use super::tls_output::TlsOutput;
 
 /// Reading from a connection pauses at this many pending requests.
 const QUEUE_MAX: usize = 4096;
@@ -77,7 +77,7 @@ pub(super) const OUT_MAX_BYTES: usize = 256 << 20;
 
 /// The life cycle of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum Phase {
     /// Waiting for a handshake or a four-letter command.
     New,
     /// A four-letter command is running. Nothing more is read.
@@ -86,13 +86,14 @@ pub(super) enum Stage {
     Connecting,
     /// The session is established.
     Open,
-    /// The session has moved to another server ([`ToShard::Left`](zoo_core::replica::message::ToShard::Left)). The value
-    /// is the time at which the shard learned of the move.
-    Left(Instant),
+    /// The session has moved to another server
+    /// ([`ToShard::SessionMoved`](zoo_core::replica::message::ToShard::SessionMoved)). The value is the time at which
+    /// the shard learned of the move.
+    Moved(Instant),
     /// No more requests are executed. The connection closes once the requests in progress are answered.
-    Finishing,
+    Draining,
     /// The shard reads no more requests, and closes the connection once the output buffer `out` is sent.
-    Ending,
+    Closing,
 }
 
 /// A request that is not answered yet.
@@ -109,7 +110,7 @@ pub(super) enum Queued {
     /// A read that waits for the connection's earlier writes.
     Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
     /// A finished response that waits for earlier requests.
-    Answer {
+    Response {
         frame: Box<[u8]>,
         /// Whether the connection closes after this response.
         is_last: bool,
@@ -121,11 +122,11 @@ impl Queued {
         match self {
             Self::Write { len, .. } => *len,
             Self::Read { body, .. } => body.len(),
-            Self::Answer { frame, .. } => frame.len(),
+            Self::Response { frame, .. } => frame.len(),
         }
     }
 
-    /// The request's contribution to [`Load::multi_bytes`].
+    /// The request's contribution to [`MemoryUsage::multi_bytes`].
     fn multi_len(&self) -> Option<usize> {
         if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
     }
@@ -182,7 +183,7 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) stream: Rc<Stream>,
     pub(super) peer: SocketAddr,
-    pub(super) stage: Stage,
+    pub(super) phase: Phase,
     pub(super) session: SessionId,
     pub(super) timeout_ms: i32,
     /// Whether the connect request had the optional `readOnly` byte. If so, the connect response includes it too.
@@ -191,41 +192,41 @@ pub(super) struct Connection {
     /// The state of the SASL exchange. `None` until the client begins one.
     pub(super) sasl: Option<Box<DigestMd5>>,
     /// The connection's TLS state, or `None` for a plaintext connection.
-    pub(super) tls: Option<Box<Secured>>,
+    pub(super) tls: Option<Box<TlsOutput>>,
     /// The unanswered requests, in arrival order. See [`Connection::queue`].
     queue: VecDeque<Queued>,
     /// Total size of the requests in `queue`.
     queue_bytes: usize,
     /// Number of reads in `queue`.
     waiting_reads: usize,
-    /// The load counters that all connections of the shard share.
-    load: Rc<Load>,
+    /// The memory counters that all connections of the shard share.
+    memory: Rc<MemoryUsage>,
     /// The arrival time of the request that is held back until the lease is renewed. `None` if no request is held back.
-    pub(super) held_since: Option<Instant>,
+    pub(super) awaits_lease_since: Option<Instant>,
     /// Whether reading from this connection is paused because a shard-wide limit has been reached.
-    pub(super) waits_for_room: bool,
+    pub(super) waits_for_space: bool,
     /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
-    pub(super) is_postponed: bool,
+    pub(super) is_suspended: bool,
     /// Whether the next request is a slow read that must wait for this connection's earlier writes. If so, the shard
     /// pauses the connection until those writes are answered.
     ///
     /// An ordinary read would wait in `queue` instead. But when writes complete, the shard runs the queued reads of all
     /// connections without yielding. A slow read among them would block the shard.
     pub(super) waits_with_long_read: bool,
-    /// This connection's contribution to [`Load::held`].
-    held: usize,
+    /// This connection's contribution to [`MemoryUsage::buffered`].
+    buffered: usize,
     /// Bytes of responses that the writer task has taken from this connection and is still sending.
     pub(super) in_writer: usize,
     /// The number of request bytes that have been read but not yet handled. They belong to incomplete requests, or to
     /// requests that wait while the connection is paused.
     read_ahead: usize,
     /// The bytes of requests that are still in this connection's buffer after it was closed. They are included in the
-    /// shard's total, [`Load::unfreed`].
+    /// shard's total, [`MemoryUsage::unfreed`].
     unfreed: usize,
     /// The number of bytes that were in the socket's receive buffer when [`Connection::poll_new_data`] last checked.
     unread: usize,
     /// Output that must be sent before `out`. When a large batch fires many watches, their events are queued here.
-    pub(super) deferred: Option<Box<Deferred>>,
+    pub(super) deferred: Option<Box<DeferredOutput>>,
     /// Frames to send.
     pub(super) out: Vec<u8>,
     /// Whether a writer task is waiting for the socket to become writable. That task will send `out`.
@@ -236,16 +237,16 @@ pub(super) struct Connection {
     /// Whether the connection is listed for the flush at the end of this turn.
     pub(super) is_dirty: bool,
     /// When responses were last written to the socket.
-    pub(super) given: Instant,
+    pub(super) flushed_at: Instant,
     /// The time at which the client asked for a new session. It is cleared once that session is open, and is never set
     /// for a resumed session.
-    pub(super) session_asked: Option<Instant>,
+    pub(super) session_requested_at: Option<Instant>,
     /// Set while the client waits for the response to a handshake that resumes its session.
     pub(super) resuming: Option<Box<Resuming>>,
-    /// `heard` is when the client was last active. `heard_told` is the last value of `heard` that was reported to the
-    /// replica.
-    pub(super) heard: Instant,
-    pub(super) heard_told: Instant,
+    /// `last_active` is when the client was last active. `last_reported` is the last value of `last_active` that was
+    /// reported to the replica.
+    pub(super) last_active: Instant,
+    pub(super) last_reported: Instant,
     pub(super) since: WallTime,
     pub(super) stats: ConnectionStats,
 }
@@ -255,7 +256,7 @@ impl Connection {
         id: ConnectionId,
         stream: Rc<Stream>,
         identities: Identities,
-        load: Rc<Load>,
+        memory: Rc<MemoryUsage>,
         now: Instant,
         since: WallTime,
     ) -> Self {
@@ -263,7 +264,7 @@ impl Connection {
             id,
             peer: stream.peer(),
             stream,
-            stage: Stage::New,
+            phase: Phase::New,
             session: SessionId::NONE,
             timeout_ms: 0,
             has_read_only: false,
@@ -273,12 +274,12 @@ impl Connection {
             queue: VecDeque::new(),
             queue_bytes: 0,
             waiting_reads: 0,
-            load,
-            held_since: None,
-            waits_for_room: false,
-            is_postponed: false,
+            memory,
+            awaits_lease_since: None,
+            waits_for_space: false,
+            is_suspended: false,
             waits_with_long_read: false,
-            held: 0,
+            buffered: 0,
             in_writer: 0,
             read_ahead: 0,
             unfreed: 0,
@@ -288,11 +289,11 @@ impl Connection {
             is_writing: false,
             reader: None,
             is_dirty: false,
-            given: now,
-            session_asked: None,
+            flushed_at: now,
+            session_requested_at: None,
             resuming: None,
-            heard: now,
-            heard_told: now,
+            last_active: now,
+            last_reported: now,
             since,
             stats: ConnectionStats::default(),
         }
@@ -302,16 +303,16 @@ impl Connection {
     #[expect(clippy::inline_always, reason = "the call cost 0.7 % of a read")]
     #[inline(always)]
     pub(super) fn is_paused(&self) -> bool {
-        match self.stage {
-            Stage::New => false,
-            Stage::Open | Stage::Left(_) => {
+        match self.phase {
+            Phase::New => false,
+            Phase::Open | Phase::Moved(_) => {
                 self.waits_for_disk()
                     || self.waits_for_client()
-                    || matches!(self.queue.back(), Some(Queued::Answer { is_last: true, .. }))
+                    || matches!(self.queue.back(), Some(Queued::Response { is_last: true, .. }))
             }
             // Stay paused until the queue is empty. After that, the reader task wakes up and closes the connection.
-            Stage::Finishing => !self.queue.is_empty(),
-            Stage::FourLetter | Stage::Connecting | Stage::Ending => true,
+            Phase::Draining => !self.queue.is_empty(),
+            Phase::FourLetter | Phase::Connecting | Phase::Closing => true,
         }
     }
 
@@ -319,8 +320,8 @@ impl Connection {
     /// may be waiting for the disk. Or the shard may still be firing the watches of a large batch that affects this
     /// connection.
     pub(super) fn waits_for_disk(&self) -> bool {
-        self.waits_for_room
-            || self.is_postponed
+        self.waits_for_space
+            || self.is_suspended
             || self.waits_with_long_read && !self.queue.is_empty()
             || self.queue.len() >= QUEUE_MAX
             || self.queue_bytes >= QUEUE_PAUSE_BYTES
@@ -351,22 +352,22 @@ impl Connection {
 
     /// Whether the shard should keep reading this connection's requests even though it cannot execute them yet.
     pub(super) fn reads_ahead(&self) -> bool {
-        self.stage == Stage::Open
+        self.phase == Phase::Open
             && self.back_pressure().reads_ahead()
             && !self.waits_for_disk()
-            && self.load.allows_reading_ahead()
+            && self.memory.allows_reading_ahead()
     }
 
     /// Whether the client's pings would go unnoticed, because the connection is not open or has too much unsent output.
     pub(super) fn misses_pings(&self) -> bool {
-        self.stage != Stage::Open || self.back_pressure().pauses_requests() && !self.reads_ahead()
+        self.phase != Phase::Open || self.back_pressure().pauses_requests() && !self.reads_ahead()
     }
 
     /// Stores the number of request bytes that have been read from the client but not handled yet.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {
             self.read_ahead = len;
-            self.book_held();
+            self.account_buffers();
         }
     }
 
@@ -375,9 +376,9 @@ impl Connection {
     /// Some clients do not ping while they wait for a response. A silent client therefore counts as alive for one
     /// session timeout. After that, the client must send new data to count as alive. Otherwise a dead client would keep
     /// its session and its locks.
-    pub(super) fn poll_liveness_while_held(&mut self, now: Instant) -> bool {
+    pub(super) fn poll_liveness_without_lease(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
-        self.held_since.is_some_and(|since| self.poll_new_data() || now.since(since).as_millis() <= timeout_ms)
+        self.awaits_lease_since.is_some_and(|since| self.poll_new_data() || now.since(since).as_millis() <= timeout_ms)
     }
 
     /// Returns whether the socket has received data since the last call.
@@ -387,14 +388,14 @@ impl Connection {
     }
 
     /// Returns a heartbeat message for the replica if the session's client has been active since the last call.
-    pub(super) fn unheard(&mut self) -> Option<ShardItem> {
-        let is_new = self.session != SessionId::NONE && self.heard > self.heard_told;
-        self.heard_told = self.heard;
-        is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
+    pub(super) fn poll_heartbeat(&mut self) -> Option<ShardItem> {
+        let is_new = self.session != SessionId::NONE && self.last_active > self.last_reported;
+        self.last_reported = self.last_active;
+        is_new.then_some(ShardItem::Heartbeat { connection: self.id, session: self.session, at: self.last_active })
     }
 
     /// The unanswered requests, in arrival order. Normally a read is queued only after a write, so the first request is
-    /// a write. While `is_postponed` is set, it can also be a read that waits for the shard to fire the postponed watch
+    /// a write. While `is_suspended` is set, it can also be a read that waits for the shard to fire the postponed watch
     /// events.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
@@ -409,9 +410,9 @@ impl Connection {
         let is_long = matches!(request, Queued::Read { op, .. } if read::is_long(op));
         assert!(!is_long, "a long read must not be queued");
         self.queue_bytes += request.len();
-        self.load.queued.update(|bytes| bytes + request.len());
+        self.memory.queued.update(|bytes| bytes + request.len());
         if let Some(len) = request.multi_len() {
-            self.load.multi_bytes.update(|bytes| bytes + len);
+            self.memory.multi_bytes.update(|bytes| bytes + len);
         }
         self.waiting_reads += usize::from(request.is_read());
         self.queue.push_back(request);
@@ -421,9 +422,9 @@ impl Connection {
     pub(super) fn dequeue(&mut self) -> Option<Queued> {
         let request = self.queue.pop_front()?;
         self.queue_bytes -= request.len();
-        self.load.queued.update(|bytes| bytes - request.len());
+        self.memory.queued.update(|bytes| bytes - request.len());
         if let Some(len) = request.multi_len() {
-            self.load.multi_bytes.update(|bytes| bytes - len);
+            self.memory.multi_bytes.update(|bytes| bytes - len);
         }
         self.waiting_reads -= usize::from(request.is_read());
         Some(request)
@@ -432,14 +433,14 @@ impl Connection {
     /// Records that the reader task has freed its buffer.
     pub(super) fn note_input_freed(&mut self) {
         let freed = std::mem::take(&mut self.unfreed);
-        self.load.unfreed.update(|bytes| bytes - freed);
+        self.memory.unfreed.update(|bytes| bytes - freed);
     }
 
     /// Forgets the queued requests of a connection that will get no more responses.
     pub(super) fn abandon_queue(&mut self) {
         let multis: usize = self.queue.drain(..).filter_map(|request| request.multi_len()).sum();
-        self.load.abandoned_multi_bytes.update(|bytes| bytes + multis);
-        self.load.queued.update(|bytes| bytes - self.queue_bytes);
+        self.memory.abandoned_multi_bytes.update(|bytes| bytes + multis);
+        self.memory.queued.update(|bytes| bytes - self.queue_bytes);
         (self.queue_bytes, self.waiting_reads) = (0, 0);
     }
 
@@ -458,10 +459,10 @@ impl Connection {
     /// copies some or all of them into the output. It counts the copied events as sent in `stats`.
     pub(super) fn unsent(&mut self, auth: &auth::Options, stats: &mut ShardStats) -> &mut Vec<u8> {
         if self.deferred.is_some() {
-            let copied = Deferred::advance(&mut self.deferred, &mut self.out, &self.identities, auth);
+            let copied = DeferredOutput::advance(&mut self.deferred, &mut self.out, &self.identities, auth);
             self.stats.sent += copied.events;
             stats.packets_sent += copied.events;
-            stats.figures.add(Counter::WatchBytes, copied.bytes);
+            stats.metrics.add(Counter::WatchBytes, copied.bytes);
         }
         let plain = self.deferred.as_mut().map_or(&mut self.out, |deferred| &mut deferred.ready);
         match &mut self.tls {
@@ -484,12 +485,12 @@ impl Connection {
 
     /// Updates the shard's memory count to reflect this connection's current backlog. The backlog excludes watch events
     /// that are shared with other connections. The shard counts each shared event separately, and only once.
-    pub(super) fn book_held(&mut self) {
+    pub(super) fn account_buffers(&mut self) {
         let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
         let now = self.out.len() + deferred + self.in_writer + self.read_ahead;
-        if now != self.held {
-            self.load.book(self.held, now);
-            self.held = now;
+        if now != self.buffered {
+            self.memory.account(self.buffered, now);
+            self.buffered = now;
         }
     }
 
@@ -504,8 +505,8 @@ impl Connection {
     }
 
     /// Closes the connection and discards unsent data.
-    pub(super) fn give_up(&mut self) {
-        self.stage = Stage::Ending;
+    pub(super) fn abort(&mut self) {
+        self.phase = Phase::Closing;
         self.out = Vec::new();
         self.deferred = None;
         if let Some(tls) = &mut self.tls {
@@ -516,9 +517,9 @@ impl Connection {
         // shard could exceed its limit and close other connections needlessly.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
-        self.load.unfreed.update(|bytes| bytes + self.read_ahead);
+        self.memory.unfreed.update(|bytes| bytes + self.read_ahead);
         self.read_ahead = 0;
-        self.book_held();
+        self.account_buffers();
         self.stream.shutdown();
         self.wake_reader();
     }
@@ -535,6 +536,6 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.abandon_queue();
         self.note_input_freed();
-        self.load.book(self.held, 0);
+        self.memory.account(self.buffered, 0);
     }
 }

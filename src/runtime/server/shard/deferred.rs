@@ -17,14 +17,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zoo_core::pipeline::{auth, may_hear_under};
+use zoo_core::pipeline::{acl_allows_event, auth};
 use zoo_core::tree::{AclEntry, Change};
 use zoo_core::watch::{Events, positions};
 use zoo_core::wire::acl::{Id, Perms};
 use zoo_core::wire::watch_event::put_event_frame;
 
 use super::LENGTH_FIELD_LEN;
-use super::load::Load;
+use super::memory_usage::MemoryUsage;
 
 /// Roughly how many bytes of watch events a connection's task processes before it yields. This includes events that the
 /// task skips because an ACL hides them from the client.
@@ -35,8 +35,8 @@ const SLICE_BYTES: usize = 16 << 10;
 const SLICE_LOOKUPS: usize = 64;
 
 /// Holds the encoded events of one burst: a group of changes whose watches fire together. Many watchers can share this
-/// block, but its size is added to the shard's [`Load`] only once. The block is freed when the last watcher has copied
-/// its events.
+/// block, but its size is added to the shard's [`MemoryUsage`] only once. The block is freed when the last watcher has
+/// copied its events.
 #[derive(Debug)]
 pub(super) struct Block {
     frames: Vec<u8>,
@@ -48,11 +48,11 @@ pub(super) struct Block {
     own_bytes: usize,
     /// `own_bytes` plus the size of the ACLs in `acls`, except ACLs that another block already counted.
     bytes: usize,
-    load: Rc<Load>,
+    memory: Rc<MemoryUsage>,
 }
 
 impl Block {
-    pub(super) fn new(changes: &[&Change], load: Rc<Load>) -> Rc<Self> {
+    pub(super) fn new(changes: &[&Change], memory: Rc<MemoryUsage>) -> Rc<Self> {
         let (mut frames, mut events) = (Vec::new(), Vec::with_capacity(changes.len()));
         let mut acls: Vec<Arc<AclEntry>> = Vec::new();
         for change in changes {
@@ -68,10 +68,10 @@ impl Block {
         }
         frames.shrink_to_fit();
         let own_bytes = frames.len() + size_of_val(events.as_slice());
-        load.book(0, own_bytes);
+        memory.account(0, own_bytes);
         // Count the ACLs too, because the block may keep them in memory after the tree has dropped them.
-        let bytes = own_bytes + acls.iter().map(|acl| load.hold_acl(acl)).sum::<usize>();
-        Rc::new(Self { frames, events, acls, own_bytes, bytes, load })
+        let bytes = own_bytes + acls.iter().map(|acl| memory.retain_acl(acl)).sum::<usize>();
+        Rc::new(Self { frames, events, acls, own_bytes, bytes, memory })
     }
 
     /// The bytes of memory that this block holds, including the ACLs that it refers to.
@@ -82,8 +82,8 @@ impl Block {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        self.load.book(self.own_bytes, 0);
-        self.acls.iter().for_each(|acl| self.load.release_acl(acl));
+        self.memory.account(self.own_bytes, 0);
+        self.acls.iter().for_each(|acl| self.memory.release_acl(acl));
     }
 }
 
@@ -105,8 +105,8 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
 }
 
-/// One round of copying watch events into a connection's output. The round counts its bytes and ACL lookups, so that it
-/// can stop at a limit and let other tasks run.
+/// One slice of copying watch events into a connection's output. It counts its bytes and ACL lookups, so that it can
+/// stop at a limit and let other tasks run.
 struct Slice<'a> {
     identities: &'a [Id<'a>],
     auth: &'a auth::Options,
@@ -131,7 +131,7 @@ impl Slice<'_> {
             if let Some(acl) = unchecked {
                 self.lookups += self.identities.len();
                 checked |= 1 << acl;
-                allowed |= Events::from(may_hear_under(&block.acls[acl], self.identities, self.auth)) << acl;
+                allowed |= Events::from(acl_allows_event(&block.acls[acl], self.identities, self.auth)) << acl;
             }
             if acl.is_none_or(|acl| allowed >> acl & 1 == 1) {
                 ready.extend_from_slice(&block.frames[range.clone()]);
@@ -149,7 +149,7 @@ impl Slice<'_> {
 /// entries are called pieces. A piece holds either plain bytes for this connection, or a reference to watch events that
 /// several connections share.
 #[derive(Debug)]
-pub(super) struct Deferred {
+pub(super) struct DeferredOutput {
     /// The next bytes to send.
     pub(super) ready: Vec<u8>,
     pieces: VecDeque<Piece>,
@@ -160,7 +160,7 @@ pub(super) struct Deferred {
     pinned: usize,
 }
 
-impl Deferred {
+impl DeferredOutput {
     /// The output of a connection that gets `text` and nothing else.
     pub(super) fn listing(text: Bytes) -> Box<Self> {
         Box::new(Self { ready: Vec::new(), pieces: [Piece::Listing(text)].into(), own: 0, pinned: 0 })
@@ -290,28 +290,32 @@ mod tests {
     }
 
     /// Returns all output, and the number of events in each slice.
-    fn drain(mut deferred: Option<Box<Deferred>>, mut out: Vec<u8>, identities: &[Id<'_>]) -> (Vec<u8>, Vec<u64>) {
+    fn drain(
+        mut deferred: Option<Box<DeferredOutput>>,
+        mut out: Vec<u8>,
+        identities: &[Id<'_>],
+    ) -> (Vec<u8>, Vec<u64>) {
         let (mut sent, mut slices) = (Vec::new(), Vec::new());
         while let Some(this) = &mut deferred {
             assert!(this.ready.len() < 2 * SLICE_BYTES);
             sent.append(&mut this.ready);
-            slices.push(Deferred::advance(&mut deferred, &mut out, identities, &auth::Options::default()).events);
+            slices.push(DeferredOutput::advance(&mut deferred, &mut out, identities, &auth::Options::default()).events);
         }
         ([sent, out].concat(), slices)
     }
 
     #[test]
     fn shared_events_keep_their_place_and_count_once() {
-        let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
         let mut outputs = [(); 3].map(|()| (None, b"first".to_vec(), b"first".to_vec()));
         let changes: Vec<_> = (0..20 * BURST).map(|number| change(number, AclList::OPEN)).collect();
         let mut bytes = 0;
         for burst in changes.chunks(BURST) {
-            let block = Block::new(&Vec::from_iter(burst), load.clone());
+            let block = Block::new(&Vec::from_iter(burst), memory.clone());
             bytes += block.bytes();
             for (every, (deferred, out, expected)) in (1..).zip(&mut outputs) {
                 let events = (0..BURST).step_by(every).fold(0, |events: Events, at| events | 1 << at);
-                Deferred::push(deferred, out, &block, events);
+                DeferredOutput::push(deferred, out, &block, events);
                 expected.extend(burst.iter().step_by(every).flat_map(frame));
                 if every == 3 {
                     out.extend(b"response");
@@ -319,37 +323,37 @@ mod tests {
                 }
             }
         }
-        assert_eq!(load.held.get(), bytes);
+        assert_eq!(memory.buffered.get(), bytes);
         assert_eq!(outputs[0].0.as_ref().expect("deferred").pieces.len(), 20, "a burst is one piece");
         for (deferred, out, expected) in outputs {
             assert_eq!(deferred.as_ref().expect("deferred").pinned, bytes);
             assert!(drain(deferred, out, &[]).0 == expected);
         }
-        assert_eq!(load.held.get(), 0);
+        assert_eq!(memory.buffered.get(), 0);
     }
 
     #[test]
     fn each_acl_of_unsent_events_counts_once() {
-        let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
         let entries: Vec<_> = (0..1000).map(|number| Acl { perms: Perms::READ, id: user(number) }).collect();
         let change = change(0, AclList::from_entries(entries.iter()));
         let len = change.acl.list.as_bytes().len();
-        let (first, second) = (Block::new(&[&change], load.clone()), Block::new(&[&change], load.clone()));
-        assert!((len..2 * len).contains(&load.held.get()) && first.bytes() > len && second.bytes() < len);
+        let (first, second) = (Block::new(&[&change], memory.clone()), Block::new(&[&change], memory.clone()));
+        assert!((len..2 * len).contains(&memory.buffered.get()) && first.bytes() > len && second.bytes() < len);
         drop(first);
-        assert!(load.held.get() > len, "the second block still holds the ACL");
+        assert!(memory.buffered.get() > len, "the second block still holds the ACL");
         drop(second);
-        assert_eq!(load.held.get(), 0);
+        assert_eq!(memory.buffered.get(), 0);
     }
 
     #[test]
     fn acls_are_checked_in_slices() {
-        let load = Rc::new(Load::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
         let only = |number| AclList::from_entries([Acl { perms: Perms::READ, id: user(number) }].iter());
         let changes: Vec<_> = (0..BURST).map(|number| change(number, only(number))).collect();
         let drained = |changes: &[&Change], identities: &[Id<'_>]| {
             let (mut deferred, mut out) = (None, Vec::new());
-            Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
+            DeferredOutput::push(&mut deferred, &mut out, &Block::new(changes, memory.clone()), Events::MAX);
             drain(deferred, out, identities)
         };
         // Choose the number of identities so that exactly four ACL checks fit in one slice. A slice allows

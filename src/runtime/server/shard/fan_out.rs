@@ -7,16 +7,16 @@
 //! encodes the events of a burst once, in a [shared](super::deferred) block, and visits each watcher only once per
 //! burst. Each watcher's own task later copies its events from that block.
 
-use zoo_core::pipeline::{self, Hearers};
+use zoo_core::pipeline::{self, AclCache};
 use zoo_core::tree::Change;
 use zoo_core::watch::{Burst, Events, Watcher, positions};
 use zoo_core::wire::watch_event::{EventType, put_event_frame};
 
-use crate::admin::figures::{Counter, Measure};
+use crate::admin::metrics::{Counter, Measure};
 use crate::server::options::ShardOptions;
 
-use super::connection::Stage;
-use super::deferred::{Block, Deferred};
+use super::connection::Phase;
+use super::deferred::{Block, DeferredOutput};
 use super::{LENGTH_FIELD_LEN, State};
 
 /// Limits how many bytes the shard copies for watch events in one turn. Copying this many bytes takes about 3 ms. Until
@@ -41,13 +41,13 @@ const BURST_BYTES_MAX: usize = 256 << 10;
 /// a burst.
 ///
 /// Callers must flush those events in two cases, to keep the order correct. Before adding a response to a connection,
-/// call [`State::tell_pending`], so that the response does not overtake the events. Before setting or removing any
+/// call [`State::send_pending`], so that the response does not overtake the events. Before setting or removing any
 /// watch, call [`State::fire_pending`], so that the events still reach the right watchers.
 pub(super) struct FanOut<'c> {
-    pub(super) allowance: Allowance,
-    hearers: Hearers,
+    pub(super) budget: WorkBudget,
+    acl_cache: AclCache,
     /// The watchers of the current change. The list is reused to avoid allocations.
-    hearing: Vec<Watcher>,
+    triggered: Vec<Watcher>,
     /// The changes that will fire together in the next burst. This is `None` while changes still fire one by one. The
     /// shard switches to bursts when the turn reaches its work limit, or when `use_bursts` is called.
     pending: Option<Box<Pending<'c>>>,
@@ -55,24 +55,24 @@ pub(super) struct FanOut<'c> {
 
 /// How much more work may be done before the remaining changes are [postponed](super::postponed).
 #[derive(Clone, Copy)]
-pub(super) struct Allowance {
+pub(super) struct WorkBudget {
     /// How many more watches the shard may visit while it fires events.
     pub(super) visits: usize,
     /// How many more tree changes the shard may fire watches for.
     pub(super) changes: usize,
 }
 
-impl Allowance {
+impl WorkBudget {
     pub(super) const UNLIMITED: Self = Self { visits: usize::MAX, changes: usize::MAX };
 
-    pub(super) const fn is_used_up(self) -> bool {
+    pub(super) const fn is_exhausted(self) -> bool {
         self.visits == 0 || self.changes == 0
     }
 }
 
 impl FanOut<'_> {
-    pub(super) fn new(allowance: Allowance) -> Self {
-        Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
+    pub(super) fn new(budget: WorkBudget) -> Self {
+        Self { budget, acl_cache: AclCache::default(), triggered: Vec::new(), pending: None }
     }
 
     /// Switches to firing watches in bursts right away. Without this call, the switch happens only when the turn
@@ -92,7 +92,7 @@ struct Pending<'c> {
     /// How many bytes of events have been copied early from `burst` to individual watchers. A client must receive its
     /// events before its next response. So a watcher that is about to get a response cannot wait for the burst to fire,
     /// and gets its own copy.
-    taken_bytes: usize,
+    copied_bytes: usize,
 }
 
 impl State {
@@ -104,20 +104,20 @@ impl State {
         {
             return self.add_pending(options, fan_out, change);
         }
-        let FanOut { allowance, hearers, hearing, pending } = fan_out;
-        hearing.clear();
-        let steps = pipeline::fire(&mut self.watches, change, |watcher| hearing.push(watcher));
+        let FanOut { budget, acl_cache, triggered, pending } = fan_out;
+        triggered.clear();
+        let steps = pipeline::fire(&mut self.watches, change, |watcher| triggered.push(watcher));
         self.turn.watch_steps += steps;
-        allowance.visits = allowance.visits.saturating_sub(steps);
-        self.count_watchers(change, hearing.len() as u64);
-        let bytes = hearing.len() * (EVENT_BYTES + change.path.len());
-        if hearing.len() > 1 && self.turn.bytes + bytes > COPIED_BYTES_MAX {
+        budget.visits = budget.visits.saturating_sub(steps);
+        self.count_watchers(change, triggered.len() as u64);
+        let bytes = triggered.len() * (EVENT_BYTES + change.path.len());
+        if triggered.len() > 1 && self.turn.bytes + bytes > COPIED_BYTES_MAX {
             *pending = Some(Box::default());
-            let watchers: Vec<_> = hearing.iter().map(|watcher| (*watcher, 1)).collect();
+            let watchers: Vec<_> = triggered.iter().map(|watcher| (*watcher, 1)).collect();
             return self.share(&[change], &watchers);
         }
-        for watcher in hearing {
-            self.tell(options, change, *watcher, hearers);
+        for watcher in triggered {
+            self.send_event(options, change, *watcher, acl_cache);
         }
     }
 
@@ -136,16 +136,16 @@ impl State {
     /// Sends `watcher` its events from the pending burst right away. The other watchers get their events later, when
     /// the burst fires.
     #[inline]
-    pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
+    pub(super) fn send_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
         // The loop below copies the events for each watcher, which is expensive with many watchers. Once the copies
         // total more than `COPIED_BYTES_MAX`, fire the burst instead, so that all watchers share one copy.
-        if pending.taken_bytes > COPIED_BYTES_MAX {
+        if pending.copied_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
         for at in positions(pending.burst.take(&self.watches, watcher)) {
-            pending.taken_bytes += EVENT_BYTES + pending.changes[at].path.len();
-            self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers);
+            pending.copied_bytes += EVENT_BYTES + pending.changes[at].path.len();
+            self.send_event(options, pending.changes[at], watcher, &mut fan_out.acl_cache);
         }
     }
 
@@ -154,7 +154,7 @@ impl State {
         let Some(pending) = &mut fan_out.pending else { return };
         let mut fired = pending.burst.fire(&mut self.watches);
         self.turn.watch_steps += fired.steps;
-        fan_out.allowance.visits = fan_out.allowance.visits.saturating_sub(fired.steps);
+        fan_out.budget.visits = fan_out.budget.visits.saturating_sub(fired.steps);
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
@@ -163,28 +163,29 @@ impl State {
         // event in common with any other watcher therefore gets copies.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
-            positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));
+            positions(events)
+                .for_each(|at| self.send_event(options, pending.changes[at], watcher, &mut fan_out.acl_cache));
         }
         self.share(&pending.changes, &fired.watchers);
         pending.changes.clear();
-        (pending.path_bytes, pending.taken_bytes) = (0, 0);
+        (pending.path_bytes, pending.copied_bytes) = (0, 0);
     }
 
     /// Copies an event to a watcher that is allowed to see it.
-    fn tell(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, hearers: &mut Hearers) {
+    fn send_event(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, acl_cache: &mut AclCache) {
         // Skip a connection that has already been given its last response, because no event may follow that response.
-        let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
+        let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.phase != Phase::Closing);
         let Some(connection) = connection else {
             return;
         };
-        if !hearers.check(watcher, change, &connection.identities, &options.auth) {
+        if !acl_cache.check(watcher, change, &connection.identities, &options.auth) {
             return;
         }
         let before = connection.out.len();
         put_event_frame(&mut connection.out, change.event, &change.path, change.zxid);
         let len = connection.out.len() - before;
         self.turn.bytes += len;
-        self.stats.figures.add(Counter::WatchBytes, (len - LENGTH_FIELD_LEN) as u64);
+        self.stats.metrics.add(Counter::WatchBytes, (len - LENGTH_FIELD_LEN) as u64);
         self.count_sent(watcher.0);
     }
 
@@ -195,12 +196,13 @@ impl State {
         if watchers.is_empty() {
             return;
         }
-        let block = Block::new(changes, self.load.clone());
+        let block = Block::new(changes, self.memory.clone());
         self.turn.bytes += block.bytes();
         for (watcher, events) in watchers {
-            let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
+            let connection =
+                self.connections.get_mut(watcher.0).filter(|connection| connection.phase != Phase::Closing);
             if let Some(connection) = connection {
-                self.turn.bytes += Deferred::push(&mut connection.deferred, &mut connection.out, &block, *events);
+                self.turn.bytes += DeferredOutput::push(&mut connection.deferred, &mut connection.out, &block, *events);
                 Self::mark_dirty(connection, &mut self.dirty);
             }
         }
@@ -216,6 +218,6 @@ impl State {
             EventType::NodeChildrenChanged => Measure::NodeChildrenWatches,
             _ => return,
         };
-        self.stats.figures.record(measure, watchers);
+        self.stats.metrics.record(measure, watchers);
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! If a command's output is long or needs file access, a helper thread builds it. That way the shard's clients are not
 //! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
-//! the waiting requests share its output (see [`super::askers`]).
+//! the waiting requests share its output (see [`super::command_waiters`]).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use zoo_core::ids::{ServerId, SessionId};
-use zoo_core::replica::message::{Ask, ConnectionId, Gathered, Part, Question, ShardItem};
+use zoo_core::replica::message::{ConnectionId, Part, Query, QueryKind, QueryResult, ShardItem};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::Watcher;
 
@@ -22,21 +22,21 @@ use crate::admin::{self, FourLetterCommand};
 use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::{clock, limits};
 use crate::server::listings::{SMALL_BYTES_MAX, TooLarge};
-use crate::server::options::About;
+use crate::server::options::ServerInfo;
 
-use super::connection::{Connection, Queued, Stage};
-use super::deferred::Deferred;
-use super::gathering::{Gathering, Listed, ShardPart, mode};
-use super::{Shard, SharedCounts, State, ToShardInbox};
+use super::connection::{Connection, Phase, Queued};
+use super::deferred::DeferredOutput;
+use super::status_reports::{ShardLists, ShardPart, StatusReports, mode};
+use super::{Shard, SharedState, State, ToShardInbox};
 
 /// Whether the command's output must be built on a helper thread.
-fn takes_long(command: FourLetterCommand) -> bool {
+fn needs_helper_thread(command: FourLetterCommand) -> bool {
     let needs = admin::needs(command);
     needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
 }
 
 /// The data that a command needs from the replica and all shards.
-fn question(command: FourLetterCommand) -> Option<Question> {
+fn kind(command: FourLetterCommand) -> Option<QueryKind> {
     match command {
         FourLetterCommand::Ruok
         | FourLetterCommand::Isro
@@ -46,25 +46,25 @@ fn question(command: FourLetterCommand) -> Option<Question> {
         | FourLetterCommand::Conf
         | FourLetterCommand::Dirs
         | FourLetterCommand::TelnetClose => None,
-        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(Question::Stats),
-        FourLetterCommand::Stat | FourLetterCommand::Cons => Some(Question::Connections),
-        FourLetterCommand::Dump => Some(Question::Sessions),
-        FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(Question::Watches),
-        FourLetterCommand::Wchs => Some(Question::WatchCounts),
-        FourLetterCommand::Srst => Some(Question::ResetStats),
-        FourLetterCommand::Crst => Some(Question::ResetConnections),
+        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(QueryKind::Stats),
+        FourLetterCommand::Stat | FourLetterCommand::Cons => Some(QueryKind::Connections),
+        FourLetterCommand::Dump => Some(QueryKind::Sessions),
+        FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(QueryKind::Watches),
+        FourLetterCommand::Wchs => Some(QueryKind::WatchCounts),
+        FourLetterCommand::Srst => Some(QueryKind::ResetStats),
+        FourLetterCommand::Crst => Some(QueryKind::ResetConnections),
     }
 }
 
 impl Shard {
     /// Sends a four-letter command's output to every connection that waits for it. Yields after each connection,
     /// because the output may be long.
-    pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: Bytes) {
-        let askers = self.state.borrow_mut().end_command(self, ticket);
+    pub(super) fn reply_to_waiters(self: &Rc<Self>, ticket: u32, text: Bytes) {
+        let waiters = self.state.borrow_mut().end_command(self, ticket);
         let shard = self.clone();
         spawn_local(async move {
-            for asker in askers {
-                shard.state.borrow_mut().reply_to(asker, &text);
+            for waiter in waiters {
+                shard.state.borrow_mut().reply_to(waiter, &text);
                 shard.clone().end_turn();
                 yield_now().await;
             }
@@ -72,19 +72,19 @@ impl Shard {
     }
 
     /// Lists or counts this shard's watches for `wchc`, `wchp` or `wchs`, and sends the result to the replica.
-    pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
-        let listed = self.list_watches(ask.question).await;
-        self.state.borrow_mut().send_part(ask, listed);
+    pub(super) async fn report_watches(self: Rc<Self>, query: Query) {
+        let lists = self.list_watches(query.kind).await;
+        self.state.borrow_mut().send_part(query, lists);
         self.end_turn();
     }
 
-    async fn list_watches(&self, question: Question) -> Result<Listed, TooLarge> {
-        let mut listed = Listed::new(self.shared.listings.begin());
+    async fn list_watches(&self, kind: QueryKind) -> Result<ShardLists, TooLarge> {
+        let mut lists = ShardLists::new(self.shared.listings.begin());
         loop {
-            let has_more = self.state.borrow_mut().list_some_watches(question, &mut listed);
-            listed.reservation.resize(listed.watched.bytes() + listed.counted.bytes())?;
+            let has_more = self.state.borrow_mut().list_some_watches(kind, &mut lists);
+            lists.reservation.resize(lists.watched.bytes() + lists.counted.bytes())?;
             if !has_more {
-                return Ok(listed);
+                return Ok(lists);
             }
             yield_now().await;
         }
@@ -109,22 +109,22 @@ impl State {
             return;
         }
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
-        if !self.askers.add(command, connection.id) {
+        if !self.waiters.add(command, connection.id) {
             self.reply_and_close(slot, &Bytes::new());
             return;
         }
-        connection.stage = Stage::FourLetter;
+        connection.phase = Phase::FourLetter;
         self.begin_command(shard, command);
     }
 
     /// Returns the command's output if this shard can produce it immediately. Returns `None` if the command needs data
     /// from the replica or from files.
     fn answer_at_once(&self, shard: &Shard, command: FourLetterCommand) -> Option<String> {
-        let status = || self.status_of_one(shard, command);
+        let status = || self.local_status(shard, command);
         match command {
             FourLetterCommand::Envi => None,
             _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(command, &status())),
-            _ if question(command).is_none() && !takes_long(command) => Some(admin::answer(command, &status())),
+            _ if kind(command).is_none() && !needs_helper_thread(command) => Some(admin::answer(command, &status())),
             _ => None,
         }
     }
@@ -132,7 +132,7 @@ impl State {
     /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection waits, or
     /// if the command is already running.
     fn begin_command(&mut self, shard: &Shard, command: FourLetterCommand) {
-        let Some(ticket) = self.askers.begin(command) else { return };
+        let Some(ticket) = self.waiters.begin(command) else { return };
         // The server may have stopped serving while these connections waited.
         if let Some(text) = self.answer_at_once(shard, command) {
             self.reply_to_all(shard, ticket, &text.into());
@@ -144,72 +144,72 @@ impl State {
     /// Completes one run of a four-letter command and returns the connections that wait for its output. If the command
     /// was requested again during that run, starts the next run.
     fn end_command(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
-        let Some((command, askers)) = self.askers.end(ticket) else { return Vec::new() };
+        let Some((command, waiters)) = self.waiters.end(ticket) else { return Vec::new() };
         self.begin_command(shard, command);
-        askers
+        waiters
     }
 
     /// Completes one run of a four-letter command, identified by `ticket`. Sends the command's short output, `text`, to
     /// every connection that waits for this run.
     fn reply_to_all(&mut self, shard: &Shard, ticket: u32, text: &Bytes) {
-        self.end_command(shard, ticket).into_iter().for_each(|asker| self.reply_to(asker, text));
+        self.end_command(shard, ticket).into_iter().for_each(|waiter| self.reply_to(waiter, text));
     }
 
-    /// Adds the next portion of the shard's watches to `listed`, and returns whether more remain.
-    fn list_some_watches(&mut self, question: Question, listed: &mut Listed) -> bool {
+    /// Adds the next portion of the shard's watches to `lists`, and returns whether more remain.
+    fn list_some_watches(&mut self, kind: QueryKind, lists: &mut ShardLists) -> bool {
         let session_of = |watcher: Watcher| Some(self.connections.get_mut(watcher.0)?.session);
-        match question {
-            Question::WatchCounts => {
-                listed.counted.add_slice(&self.watches, |path| self.version.hash(path), session_of)
+        match kind {
+            QueryKind::WatchCounts => {
+                lists.counted.add_slice(&self.watches, |path| self.version.hash(path), session_of)
             }
-            _ => listed.watched.add_slice(&self.watches, session_of),
+            _ => lists.watched.add_slice(&self.watches, session_of),
         }
     }
 
-    /// Copies the status of this shard's connections, if `question` asks for it.
-    pub(super) fn list_connections(&self, shard: &Shard, question: Question) -> Result<Listed, TooLarge> {
-        let mut listed = Listed::new(shard.shared.listings.begin());
-        if matches!(question, Question::Connections | Question::Sessions) {
+    /// Copies the status of this shard's connections, if `kind` asks for it.
+    pub(super) fn list_connections(&self, shard: &Shard, kind: QueryKind) -> Result<ShardLists, TooLarge> {
+        let mut lists = ShardLists::new(shard.shared.listings.begin());
+        if matches!(kind, QueryKind::Connections | QueryKind::Sessions) {
             let (now, wall) = (clock::now(), clock::wall());
             let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
             let status = |(_, connection)| connection_status(connection, shard.options.sessionless_timeout, wall_of);
-            listed.connections = listed.reservation.collect(self.connections.iter().map(status))?;
+            lists.connections = lists.reservation.collect(self.connections.iter().map(status))?;
         }
-        Ok(listed)
+        Ok(lists)
     }
 
     /// Sends this shard's part of a query's answer to the replica.
-    pub(super) fn send_part(&mut self, ask: Ask, listed: Result<Listed, TooLarge>) {
-        let question = ask.question;
-        if question == Question::ResetConnections {
+    pub(super) fn send_part(&mut self, query: Query, lists: Result<ShardLists, TooLarge>) {
+        let kind = query.kind;
+        if kind == QueryKind::ResetConnections {
             self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
         }
         let part = ShardPart {
-            stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
+            stats: if kind == QueryKind::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
             watches: self.watches.len() as u64,
-            listed,
+            lists,
         };
-        self.outgoing.items.push(ShardItem::Told(ask, Part(Arc::new(part))));
+        self.outgoing.items.push(ShardItem::QueryPart(query, Part(Arc::new(part))));
     }
 
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
-    pub(super) fn answer_command(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
-        if let Some((command, reply)) = self.askers.end_inspection(ticket) {
+    pub(super) fn answer_command(&mut self, shard: &Shard, ticket: u32, query_result: Option<Arc<QueryResult>>) {
+        if let Some((command, reply)) = self.waiters.end_inspection(ticket) {
             // Ignore a failed send: it only means that the query has timed out.
-            let _ = reply.send(self.gathering(shard, command, gathered));
+            let _ = reply.send(self.status_reports(shard, command, query_result));
             return;
         }
-        let Some(command) = self.askers.command(ticket) else { return };
-        let gathering = self.gathering(shard, command, gathered);
-        if !takes_long(command) {
-            self.reply_to_all(shard, ticket, &gathering.into_text());
+        let Some(command) = self.waiters.command(ticket) else { return };
+        let reports = self.status_reports(shard, command, query_result);
+        if !needs_helper_thread(command) {
+            self.reply_to_all(shard, ticket, &reports.into_text());
             return;
         }
         let inbox = self.inbox.clone();
-        let started = limits::spawn_thread("zoo-words", None, move || {
+        let started = limits::spawn_thread("zoo-4lw", None, move || {
             // The send fails only if the shard has stopped.
-            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, gathering.into_text()));
+            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, reports.into_text()));
         });
         if let Err(error) = started {
             tracing::warn!(
@@ -222,44 +222,49 @@ impl State {
     }
 
     /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to `reply`.
-    pub(super) fn inspect(&mut self, shard: &Shard, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) {
-        let ticket = self.askers.begin_inspection(command, reply);
+    pub(super) fn inspect(&mut self, shard: &Shard, command: FourLetterCommand, reply: oneshot::Sender<StatusReports>) {
+        let ticket = self.waiters.begin_inspection(command, reply);
         self.gather(shard, command, ticket);
     }
 
     /// Asks the replica and the other shards for their reports, if the command needs them.
     fn gather(&mut self, shard: &Shard, command: FourLetterCommand, ticket: u32) {
-        match question(command) {
-            Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
+        match kind(command) {
+            Some(kind) => self.outgoing.items.push(ShardItem::Query(Query { shard: shard.number, ticket, kind })),
             None => self.answer_command(shard, ticket, None),
         }
     }
 
-    fn gathering(&self, shard: &Shard, command: FourLetterCommand, gathered: Option<Arc<Gathered>>) -> Gathering {
-        Gathering {
+    fn status_reports(
+        &self,
+        shard: &Shard,
+        command: FourLetterCommand,
+        query_result: Option<Arc<QueryResult>>,
+    ) -> StatusReports {
+        StatusReports {
             command,
-            status: self.status_of_one(shard, command),
+            status: self.local_status(shard, command),
             version: self.version.clone(),
-            standing: self.standing,
+            serving_state: self.serving_state,
             is_serving: self.serves(&shard.options),
             since: self.since,
             listings: shard.shared.listings.clone(),
-            gathered,
-            about: shard.options.about.clone(),
+            query_result,
+            info: shard.options.info.clone(),
             connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
             handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
-            http_figures: shard.shared.http_figures.get().cloned(),
+            http_metrics: shard.shared.http_metrics.get().cloned(),
         }
     }
 
     /// Builds a status from only the information that is available on this shard.
-    fn status_of_one(&self, shard: &Shard, command: FourLetterCommand) -> Status {
-        let (about, shared) = (&shard.options.about, &shard.shared);
+    fn local_status(&self, shard: &Shard, command: FourLetterCommand) -> Status {
+        let (info, shared) = (&shard.options.info, &shard.shared);
         let mut status = Status {
             server: ServerStatus {
-                mode: mode(self.standing),
+                mode: mode(self.serving_state),
                 client_port: match shared.client_port.load(Ordering::Relaxed) {
-                    0 => about.client_port,
+                    0 => info.client_port,
                     moved => moved,
                 },
                 connections: shared.connections(),
@@ -267,8 +272,8 @@ impl State {
                 node_count: self.version.node_count() as u64,
                 ..ServerStatus::default()
             },
-            about: told(about, shared),
-            io_backend: Some(shared.vitals.io_backend()),
+            about: current_about(info, shared),
+            io_backend: Some(shared.health_monitor.io_backend()),
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };
@@ -276,7 +281,7 @@ impl State {
             status.monitor = MonitorStatus {
                 ephemerals: self.version.ephemeral_count() as u64,
                 approximate_data_bytes: self.version.approximate_data_size(),
-                uptime_ms: clock::now().since(about.started).as_millis() as u64,
+                uptime_ms: clock::now().since(info.started).as_millis() as u64,
                 open_files_max: limits::open_files().ok().map(|limit| limit.soft),
                 ..MonitorStatus::default()
             };
@@ -291,9 +296,9 @@ impl State {
             if text.len() <= SMALL_BYTES_MAX {
                 connection.out.extend_from_slice(text);
             } else {
-                connection.deferred = Some(Deferred::listing(text.clone()));
+                connection.deferred = Some(DeferredOutput::listing(text.clone()));
             }
-            connection.stage = Stage::Ending;
+            connection.phase = Phase::Closing;
             connection.wake_reader();
             Self::mark_dirty(connection, &mut self.dirty);
         }
@@ -309,19 +314,19 @@ impl State {
 
 /// Returns the server information that commands print. Most of it is collected at startup. The membership, role, quorum
 /// port and election port reflect the latest reconfiguration.
-fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
-    let mut told = about.told.clone();
+fn current_about(info: &ServerInfo, shared: &SharedState) -> admin::status::About {
+    let mut about = info.about.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    if let (Some(member), Some(configuration)) = (&mut told.conf.member, configuration) {
+    if let (Some(member), Some(configuration)) = (&mut about.conf.member, configuration) {
         member.membership = configuration.to_text();
-        if let Some(own) = configuration.members.get(&ServerId(told.conf.server_id)) {
+        if let Some(own) = configuration.members.get(&ServerId(about.conf.server_id)) {
             member.is_observer = !own.is_participant();
             if let Some(address) = own.addresses.first() {
                 (member.quorum_port, member.election_port) = (address.quorum.port, address.election.port);
             }
         }
     }
-    told
+    about
 }
 
 pub(super) fn connection_status(
@@ -357,7 +362,7 @@ pub(super) fn connection_status(
             .count() as u64,
         received: stats.received,
         sent: stats.sent,
-        expires: Some(wall_of(connection.heard + timeout)),
+        expires: Some(wall_of(connection.last_active + timeout)),
         session,
     }
 }

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
 use zoo_core::ids::SessionId;
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::Instant;
 
-use super::connection::Stage;
+use super::connection::Phase;
 use super::{Shard, State};
 use crate::server::options::ShardOptions;
 
@@ -57,22 +57,22 @@ impl State {
     /// The initial value of a shard's copy of the lease after a role change. A leader or learner starts with an expired
     /// copy, which forces the shard to fetch the current lease. The other roles need no lease, so their copy never
     /// expires.
-    pub(super) const fn first_lease(standing: Standing) -> Instant {
-        match standing {
-            Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
-            Standing::Standalone | Standing::ReadOnly | Standing::Looking => Instant(u64::MAX),
+    pub(super) const fn initial_lease(serving_state: ServingState) -> Instant {
+        match serving_state {
+            ServingState::Leading | ServingState::Following | ServingState::Observing => Instant(0),
+            ServingState::Standalone | ServingState::ReadOnly | ServingState::Looking => Instant(u64::MAX),
         }
     }
 
     /// Counts this turn's responses towards the memory limit for unsent responses. The shard calls this while its lease
     /// is expired, because the responses then stay in memory until the lease is renewed.
-    pub(super) fn book_held_back(&mut self, options: &ShardOptions) {
+    pub(super) fn account_unsent_responses(&mut self, options: &ShardOptions) {
         if self.turn.bytes == 0 {
             return;
         }
         for slot in &self.dirty {
             if let Some(connection) = self.connections.get_mut(*slot) {
-                connection.book_held();
+                connection.account_buffers();
             }
         }
         self.shed(options);
@@ -87,59 +87,61 @@ impl State {
     }
 
     /// Wakes the connections that wait for the lease.
-    fn wake_held(&mut self) {
-        for (_, connection) in self.connections.iter_mut().filter(|(_, connection)| connection.held_since.is_some()) {
+    fn wake_lease_waiters(&mut self) {
+        for (_, connection) in
+            self.connections.iter_mut().filter(|(_, connection)| connection.awaits_lease_since.is_some())
+        {
             connection.wake_reader();
         }
     }
 }
 
 impl Shard {
-    /// If the shard's copy of the lease expires before `turn_end`, replaces the copy with the replica's latest lease.
-    /// Does nothing if that lease also expires before `turn_end`.
-    pub(super) fn renew_lease(self: &Rc<Self>, turn_end: Instant) {
-        if turn_end <= self.state.borrow().lease {
+    /// If the shard's copy of the lease expires before `slice_end`, replaces the copy with the replica's latest lease.
+    /// Does nothing if that lease also expires before `slice_end`.
+    pub(super) fn renew_lease(self: &Rc<Self>, slice_end: Instant) {
+        if slice_end <= self.state.borrow().lease {
             return;
         }
         let until = self.shared.lease.until();
-        if turn_end <= until {
+        if slice_end <= until {
             self.state.borrow_mut().lease = until;
             // The replica may have closed sessions before it granted this lease. Process the replica's messages first,
             // so that the shard does not answer a client whose session is closed.
-            self.take_inbox();
-            self.state.borrow_mut().is_silent = false;
+            self.poll_inbox();
+            self.state.borrow_mut().is_lease_expired = false;
         }
     }
 
     /// If the lease expired before `now`, holds responses back until it is renewed.
-    pub(super) fn hold_answers(&self, now: Instant) {
+    pub(super) fn check_lease(&self, now: Instant) {
         let state = &mut *self.state.borrow_mut();
         let lease = &self.shared.lease;
-        state.is_silent |= now > state.lease && now > lease.until() && now > lease.await_next();
+        state.is_lease_expired |= now > state.lease && now > lease.until() && now > lease.await_next();
     }
 
     /// Handles a renewal of the lease. The caller must have processed all earlier messages from the replica.
-    pub(super) fn lease_renewed(&self, now: Instant) {
-        self.state.borrow_mut().is_silent = false;
-        self.hold_answers(now);
-        self.state.borrow_mut().wake_held();
+    pub(super) fn on_lease_renewed(&self, now: Instant) {
+        self.state.borrow_mut().is_lease_expired = false;
+        self.check_lease(now);
+        self.state.borrow_mut().wake_lease_waiters();
     }
 
-    /// Returns at once if the lease lasts until `turn_end`. Otherwise waits until the lease is renewed or the
+    /// Returns at once if the lease lasts until `slice_end`. Otherwise waits until the lease is renewed or the
     /// connection closes.
-    pub(super) async fn held(&self, slot: u32, arrived: Instant, turn_end: Instant) {
+    pub(super) async fn wait_for_lease(&self, slot: u32, arrived: Instant, slice_end: Instant) {
         let known = self.shared.lease.until();
-        if turn_end <= known {
+        if slice_end <= known {
             return;
         }
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
             let Some(connection) = state.connections.get_mut(slot) else { return Poll::Ready(()) };
-            if connection.stage == Stage::Ending || self.shared.lease.await_next() != known {
-                connection.held_since = None;
+            if connection.phase == Phase::Closing || self.shared.lease.await_next() != known {
+                connection.awaits_lease_since = None;
                 return Poll::Ready(());
             }
-            connection.held_since = Some(arrived);
+            connection.awaits_lease_since = Some(arrived);
             connection.reader = Some(cx.waker().clone());
             Poll::Pending
         })
@@ -164,29 +166,29 @@ mod tests {
 
     #[test]
     fn withheld_responses_are_bounded_across_connections() {
-        const HELD: [usize; 3] = [1000, 3000, 2000];
+        const SIZES: [usize; 3] = [1000, 3000, 2000];
         let folder = tempfile::tempdir().expect("a folder");
-        let options = ShardOptions { held_bytes_max: 4000, ..Options::in_folder(folder.path()).shard };
+        let options = ShardOptions { buffered_bytes_max: 4000, ..Options::in_folder(folder.path()).shard };
         let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), 16).expect("a free port");
-        let clients = HELD.map(|_| std::net::TcpStream::connect(listener.local_addr()).expect("connects"));
+        let clients = SIZES.map(|_| std::net::TcpStream::connect(listener.local_addr()).expect("connects"));
         let shard = spawn("shard", None, executor::Options::default(), move || async move {
             let version = Tree::new(tree::Options::default()).create_version();
-            let mut state = State::new(Standing::Following, version, inbox::channel(1).0, &options);
-            for len in HELD {
+            let mut state = State::new(ServingState::Following, version, inbox::channel(1).0, &options);
+            for len in SIZES {
                 let stream = Rc::new(Stream::adopt(listener.accept().await.expect("a connection")));
-                let load = state.load.clone();
+                let memory = state.memory.clone();
                 let slot = state.connections.insert(|slot, generation| {
                     let id = ConnectionId { shard: 0, slot, generation };
-                    Connection::new(id, stream, Identities::new(Vec::new()), load, Instant(0), WallTime(0))
+                    Connection::new(id, stream, Identities::new(Vec::new()), memory, Instant(0), WallTime(0))
                 });
                 state.connections.get_mut(slot).expect("it was inserted").out = vec![0; len];
                 state.dirty.push(slot);
                 state.turn.bytes += len;
             }
-            state.book_held_back(&options);
-            let held = state.connections.iter_mut().map(|(_, connection)| connection.out.len());
-            assert_eq!(held.collect::<Vec<_>>(), [1000, 0, 2000], "the largest backlog is dropped");
-            assert_eq!(state.load.held.get(), 3000);
+            state.account_unsent_responses(&options);
+            let buffered = state.connections.iter_mut().map(|(_, connection)| connection.out.len());
+            assert_eq!(buffered.collect::<Vec<_>>(), [1000, 0, 2000], "the largest backlog is dropped");
+            assert_eq!(state.memory.buffered.get(), 3000);
         });
         shard.expect("starts").join().expect("no panic");
         drop(clients);

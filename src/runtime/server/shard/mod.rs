@@ -16,40 +16,40 @@
 //!
 //! **Consistency across shards.** Once one client has seen a write, the clients of all other shards must see it too.
 //! The reason is that clients can tell each other about the write outside ZooKeeper. So the shards share one zxid
-//! ([`SharedCounts::newest`]). It identifies the newest version that any shard may have shown to a client.
+//! ([`SharedState::newest`]). It identifies the newest version that any shard may have shown to a client.
 //!
 //! No shard answers a read from a version older than that zxid. If a shard lags behind, it processes the replica's
 //! messages before it answers requests ([`Shard::catch_up`]).
 
-mod ahead;
-mod askers;
 mod changed_paths;
+mod command_waiters;
+mod connect;
 mod connection;
 mod deferred;
-mod derived;
+mod derived_metrics;
 mod fan_out;
 mod four_letter;
-mod gathering;
-mod handshake;
-mod handshakes;
 mod identities;
+mod input_buffer;
 mod lease;
-mod load;
-mod multis;
+mod list_query;
+mod memory_usage;
+mod multi_limiter;
 mod postponed;
+mod prefetch;
 mod publish;
 mod read_meter;
-mod reading;
-mod received;
 mod request;
-mod rounds;
+mod response_scheduler;
 mod sasl;
-mod secure;
-mod secured;
 mod serve;
 pub(super) mod slots;
 mod stats;
-mod survey;
+mod status_reports;
+mod summary;
+mod tls_connection;
+mod tls_output;
+mod tls_scheduler;
 mod turn;
 mod watch_budget;
 mod watch_list;
@@ -68,50 +68,50 @@ use tokio::sync::{Semaphore, oneshot};
 use zoo_core::ids::SessionId;
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
-use zoo_core::replica::message::{ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard};
+use zoo_core::replica::message::{ConnectionId, QueryKind, ServingState, ShardBatch, ShardItem, ToShard};
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 use zoo_core::watch::{WatchTable, Watcher};
 use zoo_core::wire::acl::Id;
 
 use crate::admin::FourLetterCommand;
-use crate::admin::figures::Counter;
-use crate::admin::figures::Figures;
+use crate::admin::metrics::Counter;
+use crate::admin::metrics::Metrics;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::rt::clock;
-use crate::rt::executor::{sleep, spawn_local, waiting};
+use crate::rt::executor::{detect_wait, sleep, spawn_local};
 use crate::rt::inbox::{Closed, Receiver, Sender};
 use crate::rt::listener::Accepted;
 
+use super::health_monitor::HealthMonitor;
 use super::listings::Listings;
 use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
-pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
-use super::vitals::Vitals;
-use askers::Askers;
-use connection::{Connection, Resuming, Stage};
-use fan_out::Allowance;
-pub(super) use gathering::recorded;
-pub use gathering::{Gathering, Observation};
-use handshakes::Handshakes;
+pub(super) use super::per_address::PortKind;
+use command_waiters::CommandWaiters;
+use connection::{Connection, Phase, Resuming};
+use fan_out::WorkBudget;
 use identities::Identities;
 use lease::Lease;
-use load::Load;
-use multis::Multis;
-use postponed::Postponed;
-pub use reading::Reading;
-use rounds::Rounds;
+pub use list_query::{ListQuery, ListResult};
+use memory_usage::MemoryUsage;
+use multi_limiter::MultiLimiter;
+use postponed::PostponedChanges;
+use response_scheduler::ResponseScheduler;
 use slots::Slots;
 use stats::ShardStats;
-pub use survey::{Findings, Survey};
+pub(super) use status_reports::recorded;
+pub use status_reports::{Inspection, StatusReports};
+pub use summary::ServerSummary;
+use tls_scheduler::HandshakeScheduler;
 use turn::Turn;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
 
 /// Maximum number of messages that a shard takes from its inbox at a time.
-const INBOX_TAKE_MAX: usize = 256;
+const INBOX_BATCH_MAX: usize = 256;
 
 /// Reading from clients pauses when the next batch for the replica holds more than this many bytes of writes. It
 /// resumes when the batch is sent.
@@ -129,26 +129,25 @@ pub(super) enum ToShardInbox {
     /// From the replica.
     Replica(ToShard),
     /// A new connection and the kind of port that accepted it.
-    Accepted(Accepted, Door),
+    Accepted(Accepted, PortKind),
     /// A connection from the web console, with the identities that its user has proved. The connection did not come
     /// through the acceptor, so the shard must add it to the connection counts.
     Authenticated(Accepted, Vec<Id<'static>>),
-    /// The web console's request to inspect this shard (see `Survey`), the findings of the previous shards, and the
-    /// channel for the result.
-    Survey(Survey, Box<Findings>, oneshot::Sender<Findings>),
+    /// The web console's query, the result from the previous shards, and the channel for the reply.
+    ListQuery(ListQuery, Box<ListResult>, oneshot::Sender<ListResult>),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
     /// The output of a four-letter command, from a helper thread. The number is the ticket that identifies this run of
     /// the command.
     Text(u32, Bytes),
     /// A query of the HTTP interfaces, and the channel for its result.
-    Inspect(FourLetterCommand, oneshot::Sender<Gathering>),
+    Inspect(FourLetterCommand, oneshot::Sender<StatusReports>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
 /// do not synchronize access to other data.
 #[derive(Debug, Default)]
-pub(super) struct SharedCounts {
+pub(super) struct SharedState {
     /// The number of open connections of each shard.
     pub(super) by_shard: Vec<AtomicU64>,
     /// Open connections by client address.
@@ -165,7 +164,7 @@ pub(super) struct SharedCounts {
     /// version, so no shard ever has a higher zxid.
     pub(super) newest: AtomicI64,
     /// Bytes of unsent responses and events.
-    pub(super) held: Arc<AtomicUsize>,
+    pub(super) buffered: Arc<AtomicUsize>,
     /// The memory that each shard's watches use, in bytes, as last reported by that shard.
     pub(super) watch_bytes: Vec<AtomicUsize>,
     /// The memory of listings.
@@ -173,19 +172,19 @@ pub(super) struct SharedCounts {
     /// The lease, which says until when the shards may answer clients.
     pub(super) lease: Lease,
     /// The open client ports.
-    pub(super) doors: Mutex<Vec<(SocketAddr, Door)>>,
-    /// The signs of life of the server's threads, which health checks read.
-    pub(super) vitals: Vitals,
+    pub(super) ports: Mutex<Vec<(SocketAddr, PortKind)>>,
+    /// The progress of the server's threads, which health checks read.
+    pub(super) health_monitor: HealthMonitor,
     /// The new client port if a reconfiguration has changed it, otherwise 0.
     pub(super) client_port: AtomicU16,
     /// The ensemble's configuration after the latest reconfiguration, or `None` if there has been none since startup.
     /// Only reconfigurations and four-letter commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
     /// The metrics of the HTTP interfaces, for `mntr`. Unset if the server has no HTTP interface.
-    pub(super) http_figures: OnceLock<Arc<Mutex<Figures>>>,
+    pub(super) http_metrics: OnceLock<Arc<Mutex<Metrics>>>,
 }
 
-impl SharedCounts {
+impl SharedState {
     pub(super) fn new(shards: usize, version: &Version) -> Self {
         Self {
             newest: AtomicI64::new(version.zxid().0),
@@ -208,14 +207,14 @@ impl SharedCounts {
     }
 
     /// Counts a connection that was assigned to `shard`.
-    pub(super) fn entered(&self, shard: usize) {
+    pub(super) fn add_connection(&self, shard: usize) {
         self.by_shard[shard].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Removes a closed connection from the connection counts of its shard and of its client address.
-    pub(super) fn left(&self, shard: u8, address: IpAddr, door: Door) {
+    pub(super) fn remove_connection(&self, shard: u8, address: IpAddr, port_kind: PortKind) {
         self.by_shard[usize::from(shard)].fetch_sub(1, Ordering::Relaxed);
-        self.per_address.leave(address, door);
+        self.per_address.remove(address, port_kind);
     }
 }
 
@@ -224,12 +223,12 @@ impl SharedCounts {
 pub(super) struct Shard {
     number: u8,
     options: Arc<ShardOptions>,
-    shared: Arc<SharedCounts>,
+    shared: Arc<SharedState>,
     state: RefCell<State>,
     to_replica: Sender<ToReplicaInbox>,
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
-    handshakes: Rc<Handshakes>,
+    handshakes: Rc<HandshakeScheduler>,
     /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
     /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
@@ -245,17 +244,17 @@ struct Inbox {
 
 /// The mutable state of a shard.
 struct State {
-    standing: Standing,
-    /// When `standing` last changed.
+    serving_state: ServingState,
+    /// When `serving_state` last changed.
     since: Instant,
     /// The time until which clients may be answered, as far as this shard knows.
     lease: Instant,
     /// Whether the lease has expired. If so, nothing is sent to clients until it is renewed.
-    is_silent: bool,
+    is_lease_expired: bool,
     version: Version,
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
-    postponed: Option<Box<Postponed>>,
+    postponed: Option<Box<PostponedChanges>>,
     /// Whether the `fire_postponed` task is running. After firing the watches of the last postponed change, the task
     /// yields once more, so that the waiting connections can run. The flag stays set during that yield, so the shard
     /// postpones no new changes.
@@ -275,16 +274,16 @@ struct State {
     dirty: Vec<u32>,
     /// Tracks the responses of this turn, so that their latency can be recorded after the flush.
     turn: Turn,
-    rounds: Rounds,
-    multis: Multis,
-    load: Rc<Load>,
+    scheduler: ResponseScheduler,
+    multis: MultiLimiter,
+    memory: Rc<MemoryUsage>,
     /// Connections that are paused until fewer requests wait for the disk.
-    waiting_for_room: Vec<ConnectionId>,
+    waiting_for_space: Vec<ConnectionId>,
     stats: ShardStats,
     /// See [`ShardOptions::is_monitored`].
     is_monitored: bool,
     /// Connections that wait for the response to a four-letter command.
-    askers: Askers,
+    waiters: CommandWaiters,
     /// A sender to the shard's own inbox. Helper threads use it to return their results.
     inbox: Sender<ToShardInbox>,
     is_stopping: bool,
@@ -294,26 +293,27 @@ struct State {
 pub(super) async fn run(
     number: u8,
     options: Arc<ShardOptions>,
-    shared: Arc<SharedCounts>,
-    (standing, version): (Standing, Version),
+    shared: Arc<SharedState>,
+    (serving_state, version): (ServingState, Version),
     (own_inbox, receiver): (Sender<ToShardInbox>, Receiver<ToShardInbox>),
     to_replica: Sender<ToReplicaInbox>,
 ) {
-    let mut state = State::new(standing, version, own_inbox, &options);
-    state.load = Rc::new(Load::new(options.held_bytes_max, shared.by_shard.len(), shared.held.clone()));
+    let mut state = State::new(serving_state, version, own_inbox, &options);
+    state.memory =
+        Rc::new(MemoryUsage::new(options.buffered_bytes_max, shared.by_shard.len(), shared.buffered.clone()));
     let shard = Rc::new(Shard {
         number,
         shared,
         state: RefCell::new(state),
         options,
         to_replica,
-        inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_TAKE_MAX), main: None }),
+        inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_BATCH_MAX), main: None }),
         handshakes: Rc::default(),
         copiers: Semaphore::new(COPIERS_MAX),
     });
     let (ticking, sending) = (shard.clone(), shard.clone());
     spawn_local(async move { ticking.tick().await });
-    spawn_local(async move { sending.keep_sending().await });
+    spawn_local(async move { sending.send_loop().await });
     while shard.receive().await {
         shard.clone().end_turn();
     }
@@ -331,7 +331,7 @@ impl Shard {
             if !main.as_ref().is_some_and(|known| known.will_wake(cx.waker())) {
                 *main = Some(cx.waker().clone());
             }
-            receiver.poll_recv_many(cx, messages, INBOX_TAKE_MAX)
+            receiver.poll_recv_many(cx, messages, INBOX_BATCH_MAX)
         })
         .await;
         self.handle_received();
@@ -343,19 +343,19 @@ impl Shard {
         let mut messages = std::mem::take(&mut self.inbox.borrow_mut().messages);
         for message in messages.drain(..) {
             match message {
-                ToShardInbox::Accepted(accepted, door) => {
+                ToShardInbox::Accepted(accepted, port_kind) => {
                     let identities = vec![auth::ip_identity(accepted.peer.ip())];
-                    self.clone().adopt(accepted, door, identities);
+                    self.clone().adopt(accepted, port_kind, identities);
                 }
                 ToShardInbox::Authenticated(accepted, identities) => {
-                    self.shared.per_address.enter(accepted.peer.ip(), Door::Plain, 0);
-                    self.shared.entered(usize::from(self.number));
-                    self.clone().adopt(accepted, Door::Plain, identities);
+                    self.shared.per_address.try_add(accepted.peer.ip(), PortKind::Plain, 0);
+                    self.shared.add_connection(usize::from(self.number));
+                    self.clone().adopt(accepted, PortKind::Plain, identities);
                 }
-                ToShardInbox::Survey(survey, findings, reply) => self.clone().survey(survey, *findings, reply),
-                ToShardInbox::Replica(message) => self.hear(message),
-                ToShardInbox::LeaseRenewed => self.lease_renewed(clock::now()),
-                ToShardInbox::Text(ticket, text) => self.tell_askers(ticket, text),
+                ToShardInbox::ListQuery(query, result, reply) => self.clone().list(query, *result, reply),
+                ToShardInbox::Replica(message) => self.handle_replica_message(message),
+                ToShardInbox::LeaseRenewed => self.on_lease_renewed(clock::now()),
+                ToShardInbox::Text(ticket, text) => self.reply_to_waiters(ticket, text),
                 ToShardInbox::Inspect(command, reply) => self.state.borrow_mut().inspect(self, command, reply),
             }
         }
@@ -370,11 +370,11 @@ impl Shard {
             && self.state.borrow().version.zxid().0 < self.shared.newest.load(Ordering::SeqCst)
     }
 
-    /// Handles up to `INBOX_TAKE_MAX` pending messages without waiting.
-    fn take_inbox(self: &Rc<Self>) {
+    /// Handles up to `INBOX_BATCH_MAX` pending messages without waiting.
+    fn poll_inbox(self: &Rc<Self>) {
         let taken = {
             let Inbox { receiver, messages, .. } = &mut *self.inbox.borrow_mut();
-            receiver.try_recv_many(messages, INBOX_TAKE_MAX)
+            receiver.try_recv_many(messages, INBOX_BATCH_MAX)
         };
         if taken.is_ok() {
             self.handle_received();
@@ -392,7 +392,7 @@ impl Shard {
         let goal = self.shared.newest.load(Ordering::SeqCst);
         // Process the inbox before waiting. The replica's message with the version `goal` has nearly always arrived
         // already.
-        self.take_inbox();
+        self.poll_inbox();
         if self.state.borrow().is_stopping
             && let Some(main) = &self.inbox.borrow().main
         {
@@ -409,30 +409,30 @@ impl Shard {
             state.waiting_for_version.push(cx.waker().clone());
             Poll::Pending
         });
-        waiting(caught_up).await.1
+        detect_wait(caught_up).await.1
     }
 
     /// Handles a message from the replica.
-    fn hear(self: &Rc<Self>, message: ToShard) {
+    fn handle_replica_message(self: &Rc<Self>, message: ToShard) {
         match &message {
             ToShard::Published(published) => self.publish(published),
             // A role change closes all connections. First send the responses that were published before it, such as
             // the response to the `reconfig` that caused the change.
-            ToShard::Standing(..) => self.clone().end_turn(),
+            ToShard::ServingState(..) => self.clone().end_turn(),
             _ => {}
         }
         let state = &mut *self.state.borrow_mut();
         match message {
             ToShard::Published(_) => state.waiting_for_version.drain(..).for_each(Waker::wake),
-            ToShard::Displaced(connection) => state.close_at_once(connection),
-            ToShard::Left(connection) => state.leave(connection, clock::now()),
-            ToShard::Tell(ask) if matches!(ask.question, Question::Watches | Question::WatchCounts) => {
-                spawn_local(self.clone().tell_watches(ask));
+            ToShard::Disconnect(connection) => state.abort_connection(connection),
+            ToShard::SessionMoved(connection) => state.on_session_moved(connection, clock::now()),
+            ToShard::Query(query) if matches!(query.kind, QueryKind::Watches | QueryKind::WatchCounts) => {
+                spawn_local(self.clone().report_watches(query));
             }
-            ToShard::Tell(ask) => state.send_part(ask, state.list_connections(self, ask.question)),
-            ToShard::Answer(ask, gathered) => state.answer_command(self, ask.ticket, Some(gathered)),
-            ToShard::Standing(standing, version) => {
-                state.stand(standing, version);
+            ToShard::Query(query) => state.send_part(query, state.list_connections(self, query.kind)),
+            ToShard::QueryResult(query, query_result) => state.answer_command(self, query.ticket, Some(query_result)),
+            ToShard::ServingState(serving_state, version) => {
+                state.change_role(serving_state, version);
                 state.waiting_for_version.drain(..).for_each(Waker::wake);
             }
             ToShard::Stop => {
@@ -448,8 +448,8 @@ impl Shard {
             let state = &mut *self.state.borrow_mut();
             let send = !state.outgoing.is_empty() && !state.is_sending;
             state.is_sending |= send;
-            let dirty = if state.is_silent {
-                state.book_held_back(&self.options);
+            let dirty = if state.is_lease_expired {
+                state.account_unsent_responses(&self.options);
                 state.take_dirty_without_session()
             } else {
                 std::mem::take(&mut state.dirty)
@@ -462,7 +462,7 @@ impl Shard {
             if !state.turn.is_empty()
                 && let Some(connection) = state.connections.get_mut(*slot)
             {
-                connection.given = clock::now();
+                connection.flushed_at = clock::now();
             }
         }
         // Reuse the vector's allocation.
@@ -478,11 +478,11 @@ impl Shard {
         if send && let Some(sender) = &state.sender {
             sender.wake_by_ref();
         }
-        self.look_after_rounds(state);
+        self.schedule_next_cycle(state);
     }
 
     /// Sends batches to the replica until the server stops. Waits while the replica's inbox is full.
-    async fn keep_sending(&self) {
+    async fn send_loop(&self) {
         loop {
             poll_fn(|cx| {
                 let state = &mut *self.state.borrow_mut();
@@ -519,7 +519,7 @@ impl Shard {
     /// Periodic work: reports session heartbeats and closes silent connections.
     async fn tick(self: Rc<Self>) {
         let period = Duration::from_millis(u64::from((self.options.tick_ms / 4).clamp(20, 500)));
-        let patience = self.options.sessionless_timeout;
+        let grace_period = self.options.sessionless_timeout;
         let mut last = clock::now();
         loop {
             sleep(period).await;
@@ -528,18 +528,18 @@ impl Shard {
             }
             {
                 let (state, now) = (&mut *self.state.borrow_mut(), clock::now());
-                self.shared.vitals.note_shard(self.number, now);
-                state.tell_heard(now);
-                state.end_worn();
+                self.shared.health_monitor.note_shard(self.number, now);
+                state.report_heartbeats(now);
+                state.close_at_key_limit();
                 state.release_abandoned_multis();
-                state.make_room(&self.options);
+                state.resume_if_space(&self.options);
                 self.report_watch_bytes(state);
-                state.close_left(now, Duration::from_millis(u64::from(self.options.tick_ms)));
+                state.close_moved(now, Duration::from_millis(u64::from(self.options.tick_ms)));
                 // Do not close silent connections on a very late tick. Such a tick means that the process or machine
                 // was paused, so the clients' messages may still be unread. The next tick checks the timeouts, after
                 // that input has been read.
-                if now.since(last) <= period + patience / 2 && !state.keeps_readers_waiting() {
-                    state.close_silent(now, patience);
+                if now.since(last) <= period + grace_period / 2 && !state.keeps_readers_waiting() {
+                    state.close_timed_out(now, grace_period);
                 }
                 last = now;
             }
@@ -549,7 +549,7 @@ impl Shard {
 
     /// Waits up to `drain_timeout` for the remaining output to be sent, then closes all connections.
     async fn drain(self: Rc<Self>) {
-        self.fire_slice(Allowance::UNLIMITED);
+        self.fire_slice(WorkBudget::UNLIMITED);
         let deadline = clock::now() + self.options.drain_timeout;
         loop {
             let unsent = self
@@ -565,12 +565,12 @@ impl Shard {
         }
         let state = &mut *self.state.borrow_mut();
         for (_, connection) in state.connections.iter_mut() {
-            connection.give_up();
+            connection.abort();
         }
     }
 
     /// Takes over a new connection.
-    fn adopt(self: Rc<Self>, accepted: Accepted, door: Door, identities: Vec<Id<'static>>) {
+    fn adopt(self: Rc<Self>, accepted: Accepted, port_kind: PortKind, identities: Vec<Id<'static>>) {
         if self.state.borrow().is_stopping {
             return;
         }
@@ -580,23 +580,23 @@ impl Shard {
         let (now, since) = (clock::now(), clock::wall());
         let slot = {
             let state = &mut *self.state.borrow_mut();
-            let load = &state.load;
+            let memory = &state.memory;
             state.connections.insert(|slot, generation| {
                 let id = ConnectionId { shard: number, slot, generation };
-                Connection::new(id, stream.clone(), identities, load.clone(), now, since)
+                Connection::new(id, stream.clone(), identities, memory.clone(), now, since)
             })
         };
-        spawn_local(async move { self.serve(slot, stream, door).await });
+        spawn_local(async move { self.serve(slot, stream, port_kind).await });
     }
 }
 
 impl State {
-    fn new(standing: Standing, version: Version, inbox: Sender<ToShardInbox>, options: &ShardOptions) -> Self {
+    fn new(serving_state: ServingState, version: Version, inbox: Sender<ToShardInbox>, options: &ShardOptions) -> Self {
         Self {
-            standing,
+            serving_state,
             since: clock::now(),
-            lease: Self::first_lease(standing),
-            is_silent: false,
+            lease: Self::initial_lease(serving_state),
+            is_lease_expired: false,
             version,
             watches: WatchTable::new(options.hash_seed),
             postponed: None,
@@ -608,14 +608,14 @@ impl State {
             waiting_for_send: Vec::new(),
             waiting_for_version: Vec::new(),
             dirty: Vec::new(),
-            rounds: Rounds::default(),
-            multis: Multis::default(),
+            scheduler: ResponseScheduler::default(),
+            multis: MultiLimiter::default(),
             turn: Turn::default(),
-            load: Rc::new(Load::new(options.held_bytes_max, 1, Arc::default())),
-            waiting_for_room: Vec::new(),
+            memory: Rc::new(MemoryUsage::new(options.buffered_bytes_max, 1, Arc::default())),
+            waiting_for_space: Vec::new(),
             stats: ShardStats::default(),
             is_monitored: options.is_monitored(),
-            askers: Askers::default(),
+            waiters: CommandWaiters::default(),
             inbox,
             is_stopping: false,
         }
@@ -636,14 +636,14 @@ impl State {
 
     /// Resumes the connections that were paused because the shard had queued too many bytes of requests. They stay
     /// paused while the shard is over that limit.
-    fn make_room(&mut self, options: &ShardOptions) {
+    fn resume_if_space(&mut self, options: &ShardOptions) {
         self.admit_multis();
-        if self.waiting_for_room.is_empty() || self.load.queued.get() > options.queued_bytes_max {
+        if self.waiting_for_space.is_empty() || self.memory.queued.get() > options.queued_bytes_max {
             return;
         }
-        for id in std::mem::take(&mut self.waiting_for_room) {
+        for id in std::mem::take(&mut self.waiting_for_space) {
             if let Some(connection) = self.connection(id) {
-                connection.waits_for_room = false;
+                connection.waits_for_space = false;
                 connection.resume();
             }
         }
@@ -652,111 +652,112 @@ impl State {
     /// Closes connections until the shard's buffers are within the memory limit again. It starts with the connection
     /// that has the most unsent output and unhandled input.
     fn shed(&mut self, options: &ShardOptions) {
-        while self.load.is_too_much() {
+        while self.memory.is_over_limit() {
             // Skip connections that are already closing, because they will release their backlog anyway. Four-letter
             // commands are an exception: all their output is sent while they close, so it would displace sessions.
-            let may_close = |own: &Connection| own.stage != Stage::Ending || own.session == SessionId::NONE;
+            let may_close = |own: &Connection| own.phase != Phase::Closing || own.session == SessionId::NONE;
             let staying = self.connections.iter_mut().filter(|(_, connection)| may_close(connection));
-            let held = staying.map(|(_, connection)| {
-                connection.book_held();
+            let backlogs = staying.map(|(_, connection)| {
+                connection.account_buffers();
                 (connection.backlog(), connection)
             });
-            let Some((bytes, connection)) = held.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0) else {
+            let Some((bytes, connection)) = backlogs.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0)
+            else {
                 return;
             };
             tracing::warn!(
                 target: "client",
-                peer = %connection.peer, bytes, max_total_bytes = options.held_bytes_max,
+                peer = %connection.peer, bytes, max_total_bytes = options.buffered_bytes_max,
                 "too many unsent responses and incomplete requests, closing the connection with the largest backlog"
             );
-            connection.give_up();
+            connection.abort();
         }
     }
 
     /// Closes a connection and discards unsent data.
-    fn close_at_once(&mut self, id: ConnectionId) {
+    fn abort_connection(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connection(id) {
-            connection.give_up();
+            connection.abort();
         }
     }
 
     /// Handles a session's move to another server.
-    fn leave(&mut self, id: ConnectionId, now: Instant) {
-        if self.is_silent {
+    fn on_session_moved(&mut self, id: ConnectionId, now: Instant) {
+        if self.is_lease_expired {
             // Drop the responses that are held back because the lease has expired. They would reach the client long
             // after its session moved.
-            return self.close_at_once(id);
+            return self.abort_connection(id);
         }
         match self.connection(id) {
-            Some(connection) if connection.stage == Stage::Open => connection.stage = Stage::Left(now),
-            Some(connection) if connection.stage == Stage::Connecting => connection.give_up(),
+            Some(connection) if connection.phase == Phase::Open => connection.phase = Phase::Moved(now),
+            Some(connection) if connection.phase == Phase::Connecting => connection.abort(),
             _ => {}
         }
     }
 
-    /// Closes connections whose session moved to another server at least `patience` ago. This timeout matters only for
-    /// idle clients. If a client sends a request after the move, that request already closes its connection.
-    fn close_left(&mut self, now: Instant, patience: Duration) {
+    /// Closes connections whose session moved to another server at least `grace_period` ago. This timeout matters only
+    /// for idle clients. If a client sends a request after the move, that request already closes its connection.
+    fn close_moved(&mut self, now: Instant, grace_period: Duration) {
         for (_, connection) in self.connections.iter_mut() {
-            if matches!(connection.stage, Stage::Left(since) if now.since(since) >= patience) {
-                connection.give_up();
+            if matches!(connection.phase, Phase::Moved(since) if now.since(since) >= grace_period) {
+                connection.abort();
             }
         }
     }
 
     /// Closes a connection. Its remaining responses are sent first, unless the client is not reading them. Does nothing
-    /// if the connection is already in `Stage::Ending`, because it then closes by itself after its last response.
-    fn close_in_order(&mut self, id: ConnectionId) {
+    /// if the connection is already in `Phase::Closing`, because it then closes by itself after its last response.
+    fn close_gracefully(&mut self, id: ConnectionId) {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
-        let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // If the shard's lease has expired (`is_silent`), close the connection at once and discard its responses.
-        // Without a lease, the shard must not send responses. It would normally keep them until the lease is renewed,
-        // but a closing connection does not wait for that.
-        if self.is_silent || connection.is_writing || !connection.has_unsent() {
-            return connection.give_up();
+        let Some(connection) = connection.filter(|connection| connection.phase != Phase::Closing) else { return };
+        // If the shard's lease has expired, close the connection at once and discard its responses. Without a lease,
+        // the shard must not send responses. It would normally keep them until the lease is renewed, but a closing
+        // connection does not wait for that.
+        if self.is_lease_expired || connection.is_writing || !connection.has_unsent() {
+            return connection.abort();
         }
-        connection.stage = Stage::Ending;
+        connection.phase = Phase::Closing;
         connection.wake_reader();
         Self::mark_dirty(connection, dirty);
     }
 
     /// Handles a change of the server's role. Closes all client connections, as Apache does, because the outcome of
     /// their unanswered requests is unknown.
-    fn stand(&mut self, standing: Standing, version: Version) {
+    fn change_role(&mut self, serving_state: ServingState, version: Version) {
         tracing::debug!(
             target: "client",
-            role = ?standing, zxid = %version.zxid(), "server role changed, closing this thread's client connections"
+            role = ?serving_state, zxid = %version.zxid(), "server role changed, closing this thread's client connections"
         );
-        self.standing = standing;
-        (self.lease, self.is_silent) = (Self::first_lease(standing), false);
+        self.serving_state = serving_state;
+        (self.lease, self.is_lease_expired) = (Self::initial_lease(serving_state), false);
         self.since = clock::now();
         self.version = version;
         // Discard the changes whose watches have not fired yet, and the responses that wait for them. Losing those
         // responses is harmless, because their connections are closed below.
         self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
-            if connection.stage != Stage::FourLetter {
-                connection.give_up();
+            if connection.phase != Phase::FourLetter {
+                connection.abort();
             }
         }
     }
 
     /// Reports to the replica which sessions were active since the last call.
-    fn tell_heard(&mut self, now: Instant) {
+    fn report_heartbeats(&mut self, now: Instant) {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
-            if connection.stage == Stage::Open {
-                if connection.waits_for_disk() || connection.poll_liveness_while_held(now) {
+            if connection.phase == Phase::Open {
+                if connection.waits_for_disk() || connection.poll_liveness_without_lease(now) {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
-                    connection.heard = now;
+                    connection.last_active = now;
                 } else if connection.back_pressure().poll_unread_heartbeat(|| connection.poll_new_data()) {
                     // Back-pressure keeps the shard from reading this socket. New data has arrived on it, so count the
                     // client as alive.
-                    connection.heard = now;
+                    connection.last_active = now;
                 }
-                items.extend(connection.unheard());
-            } else if connection.stage == Stage::Connecting
+                items.extend(connection.poll_heartbeat());
+            } else if connection.phase == Phase::Connecting
                 && let Some(&Resuming { session, password, timeout_ms, since }) = connection.resuming.as_deref()
             {
                 items.push(ShardItem::Resuming { session, password, timeout_ms, since });
@@ -772,25 +773,27 @@ impl State {
     }
 
     /// Closes connections that have been silent for too long. A connection without a session may be silent for
-    /// `patience`. A connection with a session may be silent for the session timeout plus `patience`.
+    /// `grace_period`. A connection with a session may be silent for the session timeout plus `grace_period`.
     ///
     /// Session expiry alone would not close every dead connection. A client may move its session to another server
     /// without a visible disconnect here. The session then never expires, so its old connection would stay open forever
     /// and count towards `maxClientCnxns`.
     ///
     /// This function does not notify the replica when it closes a connection, so the session continues.
-    fn close_silent(&mut self, now: Instant, patience: Duration) {
+    fn close_timed_out(&mut self, now: Instant, grace_period: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));
-            if connection.stage != Stage::Connecting && now.since(connection.heard) > session_timeout + patience {
+            if connection.phase != Phase::Connecting
+                && now.since(connection.last_active) > session_timeout + grace_period
+            {
                 tracing::debug!(
                     target: "client",
                     peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
                 );
                 // The metric's name says "sessionless", but it also counts silent connections that have a session, as
                 // in Apache.
-                self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
-                connection.give_up();
+                self.stats.metrics.add(Counter::SessionlessConnectionsExpired, 1);
+                connection.abort();
             }
         }
     }

@@ -14,16 +14,16 @@
 //! - Its next request is `setWatches`. Or the connection has more watches than the shard has time to check
 //!   ([`LOOKUPS_MAX`]), so the shard assumes that it is affected.
 //!
-//! An affected connection is *held*: the shard starts no new request from it until all postponed changes have fired.
+//! An affected connection is suspended: the shard starts no new request from it until all postponed changes have fired.
 //! The connection still gets responses to the writes and reads that it had already queued. The shard sends them while
 //! it works through the slices, in the same order as if nothing had been postponed.
 //!
 //! Postponing helps with a short burst of work, but not with a lasting overload. Under overload, postponed batches
-//! would use ever more memory, and held connections would wait ever longer. Two rules prevent this:
+//! would use ever more memory, and suspended connections would wait ever longer. Two rules prevent this:
 //!
 //! - Once later batches have added a certain amount, the shard fires one postponed change for each new one. The backlog
 //!   then stops growing ([`Shard::slow_down`]).
-//! - After the last slice, the task yields once more, so that the released connections can run. Until the task resumes,
+//! - After the last slice, the task yields once more, so that the resumed connections can run. Until the task resumes,
 //!   the shard postpones no new changes.
 
 use std::collections::{HashSet, VecDeque};
@@ -32,7 +32,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use zoo_core::pipeline::read::{self, NewWatches};
-use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use zoo_core::replica::message::ConnectionId;
 use zoo_core::time::Instant;
 use zoo_core::tree::Change;
@@ -42,9 +42,9 @@ use zoo_core::wire::jute::Reader;
 use zoo_core::wire::op::OpCode;
 
 use super::changed_paths::ChangedPaths;
-use super::connection::{Connection, Queued, Stage};
-use super::fan_out::{Allowance, FanOut};
-use super::multis::SMALL_BYTES;
+use super::connection::{Connection, Phase, Queued};
+use super::fan_out::{FanOut, WorkBudget};
+use super::multi_limiter::SMALL_BYTES;
 use super::publish::Progress;
 use super::{Shard, State};
 use crate::rt::clock;
@@ -68,13 +68,13 @@ const FREE_LOOKUPS: u32 = 64;
 
 /// The watches that a shard has yet to fire, and the responses that wait for them. This value exists only while some of
 /// that work remains.
-pub(super) struct Postponed {
-    segments: VecDeque<Unfinished>,
+pub(super) struct PostponedChanges {
+    sub_batches: VecDeque<Unfinished>,
     /// The paths of all postponed changes. A path stays in this set even after the shard has fired its watches.
     changed: ChangedPaths,
     /// Connections that watch none of the `changed` paths.
     unaffected: HashSet<ConnectionId>,
-    held: Vec<ConnectionId>,
+    suspended: Vec<ConnectionId>,
     /// See [`LOOKUPS_MAX`].
     lookups_left: usize,
     /// The number of changes in the batches that arrived after the shard began to postpone watches. A change with a
@@ -82,60 +82,59 @@ pub(super) struct Postponed {
     added_changes: usize,
 }
 
-/// A part of a batch (a segment) that the shard has not finished, because some of its watches have yet to fire.
+/// A part of a batch (a sub-batch) that the shard has not finished, because some of its watches have yet to fire.
 struct Unfinished {
     published: Arc<Published>,
-    /// The segment's index in `published`.
+    /// The sub-batch's index in `published`.
     index: usize,
-    /// The responses in this segment that cannot be sent yet, because the postponed changes affect their connections.
+    /// The responses in this sub-batch that cannot be sent yet, because the postponed changes affect their connections.
     replies: Vec<Reply>,
     progress: Progress,
 }
 
-impl Postponed {
+impl PostponedChanges {
     fn new(hash_seed: u64) -> Box<Self> {
-        let (segments, unaffected, held) = Default::default();
+        let (sub_batches, unaffected, suspended) = Default::default();
         let changed = ChangedPaths::new(hash_seed);
-        Box::new(Self { segments, changed, unaffected, held, lookups_left: 0, added_changes: 0 })
+        Box::new(Self { sub_batches, changed, unaffected, suspended, lookups_left: 0, added_changes: 0 })
     }
 
-    /// Whether the connection may execute the request in `frame` now. If not, the connection is held: it must wait
-    /// until all postponed changes have fired.
+    /// Whether the connection may execute the request in `frame` now. If not, it is suspended until all postponed
+    /// changes have fired.
     #[cold]
     pub(super) fn admits(&mut self, connection: &mut Connection, watches: &WatchTable, frame: &[u8]) -> bool {
         // The first frame of a connection is the connect request. It has no request header to check, and is always
         // allowed.
-        if connection.stage == Stage::New {
+        if connection.phase == Phase::New {
             return true;
         }
         let mut reader = Reader::new(frame);
         let is_affected =
             RequestHeader::decode(&mut reader).is_ok_and(|header| self.affects_request(header.op, reader.rest()));
-        self.serve_or_hold(connection, watches, is_affected)
+        self.serve_or_suspend(connection, watches, is_affected)
     }
 
     /// Whether the shard may answer the connection's oldest pending request now. If not, that request waits and the
-    /// connection is *held*. The shard starts no new request from a held connection until it has fired the watches of
-    /// all postponed changes.
+    /// connection is suspended.
     fn admits_response(&mut self, connection: &mut Connection, watches: &WatchTable) -> bool {
         let is_affected = match connection.queue().front() {
             Some(Queued::Read { op, body, .. }) => self.affects_request(*op, body),
             Some(Queued::Write { op: OpCode::MULTI, len, .. }) => *len >= SMALL_BYTES,
             _ => false,
         };
-        self.serve_or_hold(connection, watches, is_affected)
+        self.serve_or_suspend(connection, watches, is_affected)
     }
 
     /// Returns whether the connection may be served now. A connection must wait if it watches a path that a postponed
     /// change affects. It must also wait if `is_affected` is true, which means that a postponed change affects its
-    /// current request. In both cases, this function holds the connection until the watches of all postponed changes
+    /// current request. In both cases, this function suspends the connection until the watches of all postponed changes
     /// have fired.
-    fn serve_or_hold(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
-        if !connection.is_postponed && (is_affected || self.affects_watches(connection.id, watches)) {
-            connection.is_postponed = true;
-            self.held.push(connection.id);
+    fn serve_or_suspend(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
+        if !connection.is_suspended && (is_affected || self.affects_watches(connection.id, watches)) {
+            connection.is_suspended = true;
+            self.suspended.push(connection.id);
         }
-        !connection.is_postponed
+        !connection.is_suspended
     }
 
     fn affects_request(&self, op: OpCode, body: &[u8]) -> bool {
@@ -167,11 +166,11 @@ impl Postponed {
 
 impl Shard {
     /// Returns how much work the shard may spend now on firing the watches of the new batch `published`. The shard
-    /// postpones the changes that exceed this allowance.
+    /// postpones the changes that exceed this budget.
     ///
     /// This function has a side effect. If the backlog of postponed changes has grown too much, it fires some of their
     /// watches first (see [`Self::slow_down`]).
-    pub(super) fn allowance_for(self: &Rc<Self>, published: &Published) -> Allowance {
+    pub(super) fn budget_for(self: &Rc<Self>, published: &Published) -> WorkBudget {
         if self.state.borrow().postponed.is_some() {
             self.slow_down(published);
         }
@@ -181,15 +180,15 @@ impl Shard {
         // Usually, earlier changes are still postponed. The whole batch is then postponed too, so a limit would have no
         // effect.
         //
-        // Otherwise, the task has just fired the last postponed change and released the connections that waited for it.
+        // Otherwise, the task has just fired the last postponed change and resumed the connections that waited for it.
         // Those connections must now get a chance to run. A limit could postpone part of this batch, and so make them
         // wait again.
         if state.has_slice_task {
-            return Allowance::UNLIMITED;
+            return WorkBudget::UNLIMITED;
         }
-        Allowance {
+        WorkBudget {
             visits: self.options.watch_visits_max.saturating_sub(state.turn.watch_steps),
-            ..Allowance::UNLIMITED
+            ..WorkBudget::UNLIMITED
         }
     }
 
@@ -202,20 +201,20 @@ impl Shard {
     #[cold]
     fn slow_down(self: &Rc<Self>, published: &Published) {
         let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
-        let of_segment = |segment: &Segment| segment.changes.iter().map(weight).sum::<usize>().max(1);
-        let changes = published.segments.iter().map(of_segment).sum();
+        let of_sub_batch = |sub_batch: &SubBatch| sub_batch.changes.iter().map(weight).sum::<usize>().max(1);
+        let changes = published.sub_batches.iter().map(of_sub_batch).sum();
         let added = self.state.borrow_mut().postponed.as_mut().map_or(0, |postponed| {
             postponed.added_changes += changes;
             postponed.added_changes
         });
         if added > self.options.watch_visits_max / 2 {
-            self.fire_slice(Allowance { changes, ..Allowance::UNLIMITED });
+            self.fire_slice(WorkBudget { changes, ..WorkBudget::UNLIMITED });
         }
     }
 
-    /// Postpones the watches that this batch has not fired yet. `first` is the index of the first unfinished segment,
-    /// and `progress` says how much of that segment is done. Connections that the postponed changes do not affect still
-    /// get their responses at once.
+    /// Postpones the watches that this batch has not fired yet. `first` is the index of the first unfinished sub-batch,
+    /// and `progress` says how much of that sub-batch is done. Connections that the postponed changes do not affect
+    /// still get their responses at once.
     #[cold]
     pub(super) fn postpone(
         self: &Rc<Self>,
@@ -225,59 +224,59 @@ impl Shard {
         now: Instant,
     ) {
         let mut postponed =
-            self.state.borrow_mut().postponed.take().unwrap_or_else(|| Postponed::new(self.options.hash_seed));
+            self.state.borrow_mut().postponed.take().unwrap_or_else(|| PostponedChanges::new(self.options.hash_seed));
         if !mem::replace(&mut self.state.borrow_mut().has_slice_task, true) {
             spawn_local(self.clone().fire_postponed());
         }
-        // Record the changed paths of all remaining segments before answering any connection. Each connection's watches
-        // then need to be checked only once per batch, not once per segment.
-        let changes = published.segments[first..].iter().flat_map(|segment| &segment.changes);
+        // Record the changed paths of all remaining sub-batches before answering any connection. Each connection's
+        // watches then need to be checked only once per batch, not once per sub-batch.
+        let changes = published.sub_batches[first..].iter().flat_map(|sub_batch| &sub_batch.changes);
         changes.skip(progress.fired).for_each(|change| postponed.changed.add(&change.path));
         postponed.unaffected.clear();
         postponed.lookups_left = LOOKUPS_MAX;
-        for index in first..published.segments.len() {
+        for index in first..published.sub_batches.len() {
             let unfinished = self.answer_unaffected(&mut postponed, published, index, mem::take(&mut progress), now);
-            postponed.segments.push_back(unfinished);
+            postponed.sub_batches.push_back(unfinished);
         }
         self.state.borrow_mut().postponed = Some(postponed);
     }
 
-    /// Switches the shard to the tree version of the segment at `index`, and delivers that segment's responses. Skips
-    /// the connections that the postponed changes affect. Returns the work that remains for the segment.
+    /// Switches the shard to the tree version of the sub-batch at `index`, and delivers that sub-batch's responses.
+    /// Skips the connections that the postponed changes affect. Returns the work that remains for the sub-batch.
     fn answer_unaffected(
         self: &Rc<Self>,
-        postponed: &mut Postponed,
+        postponed: &mut PostponedChanges,
         published: &Arc<Published>,
         index: usize,
         Progress { fired, delivered, mut unblocked }: Progress,
         now: Instant,
     ) -> Unfinished {
-        let segment = &published.segments[index];
-        self.state.borrow_mut().version = segment.version.clone();
-        let mut is_held = |id: ConnectionId| {
+        let sub_batch = &published.sub_batches[index];
+        self.state.borrow_mut().version = sub_batch.version.clone();
+        let mut must_wait = |id: ConnectionId| {
             let State { connections, watches, .. } = &mut *self.state.borrow_mut();
             let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
             connection.is_some_and(|connection| !postponed.admits_response(connection, watches))
         };
         let mut replies = Vec::new();
-        for reply in &segment.replies[usize::from(self.number)][delivered..] {
+        for reply in &sub_batch.replies[usize::from(self.number)][delivered..] {
             let is_urgent = self.state.borrow_mut().closes_at_once(reply);
-            if !is_urgent && is_held(reply.connection) {
+            if !is_urgent && must_wait(reply.connection) {
                 replies.push(reply.clone());
             } else {
-                self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut unblocked);
-                self.send_portion();
+                self.state.borrow_mut().deliver(reply, &sub_batch.frames, now, &mut unblocked);
+                self.flush_if_full();
             }
         }
         unblocked.retain(|id| {
             while self.state.borrow_mut().connection(*id).is_some_and(|connection| connection.is_ready_next()) {
-                if is_held(*id) {
+                if must_wait(*id) {
                     return true;
                 }
                 if !self.state.borrow_mut().run_unblocked(&self.options, *id, now) {
                     return false;
                 }
-                self.send_portion();
+                self.flush_if_full();
             }
             self.state.borrow_mut().connection(*id).into_iter().for_each(Connection::resume);
             false
@@ -293,42 +292,42 @@ impl Shard {
         let visits = self.options.watch_visits_max.div_ceil(2);
         while self.state.borrow().postponed.is_some() {
             yield_now().await;
-            self.fire_slice(Allowance { visits, changes: SLICE_CHANGES });
+            self.fire_slice(WorkBudget { visits, changes: SLICE_CHANGES });
         }
         // The connections that waited for the postponed work can now continue. Yield so that their reader tasks run.
         yield_now().await;
         self.state.borrow_mut().has_slice_task = false;
     }
 
-    /// Continues to fire the watches of the postponed segments, up to the work limit `allowance`. Then flushes the
+    /// Continues to fire the watches of the postponed sub-batches, up to the work limit `budget`. Then flushes the
     /// output.
-    pub(super) fn fire_slice(self: &Rc<Self>, mut allowance: Allowance) {
+    pub(super) fn fire_slice(self: &Rc<Self>, mut budget: WorkBudget) {
         let Some(mut postponed) = self.state.borrow_mut().postponed.take() else { return };
         let (now, newest) = (clock::now(), self.state.borrow().version.clone());
-        self.hold_answers(now);
-        while let Some(Unfinished { published, index, replies, progress }) = postponed.segments.front_mut() {
-            let (segment, mut fan_out) = (&published.segments[*index], FanOut::new(allowance));
-            if segment.changes.len() > Events::BITS as usize {
+        self.check_lease(now);
+        while let Some(Unfinished { published, index, replies, progress }) = postponed.sub_batches.front_mut() {
+            let (sub_batch, mut fan_out) = (&published.sub_batches[*index], FanOut::new(budget));
+            if sub_batch.changes.len() > Events::BITS as usize {
                 fan_out.use_bursts();
             }
-            if !self.take_segment(segment, replies, progress, &mut fan_out, now) {
+            if !self.take_sub_batch(sub_batch, replies, progress, &mut fan_out, now) {
                 break;
             }
-            allowance = fan_out.allowance;
-            postponed.segments.pop_front();
+            budget = fan_out.budget;
+            postponed.sub_batches.pop_front();
         }
         {
             let state = &mut *self.state.borrow_mut();
-            // To answer queued reads, `take_segment` switched the shard to older versions of the tree. Switch back to
+            // To answer queued reads, `take_sub_batch` switched the shard to older versions of the tree. Switch back to
             // the newest version.
             state.version = newest;
-            if postponed.segments.is_empty() {
-                state.release(&postponed.held);
+            if postponed.sub_batches.is_empty() {
+                state.resume_suspended(&postponed.suspended);
             } else {
                 postponed.lookups_left = LOOKUPS_MAX;
                 state.postponed = Some(postponed);
             }
-            state.make_room(&self.options);
+            state.resume_if_space(&self.options);
         }
         self.clone().end_turn();
     }
@@ -346,17 +345,17 @@ impl State {
     /// unanswered requests.
     fn closes_at_once(&mut self, reply: &Reply) -> bool {
         match reply.kind {
-            ReplyKind::Close | ReplyKind::Last(_) if self.is_silent => true,
+            ReplyKind::Close | ReplyKind::Last(_) if self.is_lease_expired => true,
             ReplyKind::Close => self.connection(reply.connection).is_some_and(|own| own.queue().is_empty()),
             _ => false,
         }
     }
 
-    /// Releases the `held` connections, so that they can execute requests again.
-    fn release(&mut self, held: &[ConnectionId]) {
-        for id in held {
+    /// Lets the `suspended` connections execute requests again.
+    fn resume_suspended(&mut self, suspended: &[ConnectionId]) {
+        for id in suspended {
             if let Some(connection) = self.connection(*id) {
-                connection.is_postponed = false;
+                connection.is_suspended = false;
                 connection.resume();
             }
         }

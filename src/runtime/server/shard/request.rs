@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 use zoo_core::pipeline::auth::EnsembleScheme;
 use zoo_core::pipeline::{auth, read};
-use zoo_core::replica::message::{ShardItem, Standing, Write};
+use zoo_core::replica::message::{ServingState, ShardItem, Write};
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 use zoo_core::wire::error_code::ErrorCode;
@@ -15,19 +15,19 @@ use zoo_core::wire::response::put_header_reply;
 
 use crate::rt::clock;
 
-use crate::admin::figures::Counter;
 use crate::admin::four_letter::{FourLetterCommand, STMK_ARGUMENT_LEN};
+use crate::admin::metrics::Counter;
 use crate::admin::status::ResponseBytes;
 use crate::server::options::ShardOptions;
 use zoo_core::ids::Zxid;
 use zoo_core::latency;
 
 use super::LENGTH_FIELD_LEN;
-use super::ahead::look_ahead;
-use super::connection::{Connection, OUT_MAX_BYTES, Queued, Stage};
+use super::connection::{Connection, OUT_MAX_BYTES, Phase, Queued};
 use super::identities::TooMany;
-use super::received::Received;
-use super::rounds::{OVERRUN_MAX, Rounds, large_len, round_cost};
+use super::input_buffer::InputBuffer;
+use super::prefetch::prefetch;
+use super::response_scheduler::{OVERRUN_MAX, ResponseScheduler, cycle_cost, large_len};
 use super::serve::Flow;
 use super::{Shard, State};
 
@@ -43,47 +43,47 @@ const SCHEME_LOGGED_MAX: usize = 32;
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops early
-    /// if the clock reaches `turn_end`. The first request is exempt from that deadline.
-    pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
+    /// Handles the requests in `input` and removes them from it. `now` is their arrival time. Stops early
+    /// if the clock reaches `slice_end`. The first request is exempt from that deadline.
+    pub(super) fn handle_requests(&self, slot: u32, input: &mut InputBuffer, now: Instant, slice_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
-        let is_held = turn_end > state.lease;
-        let handed_before = state.outgoing.items.len();
-        let bytes = received.rest();
-        let (mut taken, mut requests, mut untimed, mut has_long) = (0, 0, 0, false);
+        let needs_lease = slice_end > state.lease;
+        let first_item = state.outgoing.items.len();
+        let bytes = input.rest();
+        let (mut consumed, mut requests, mut untimed, mut has_long) = (0, 0, 0, false);
         // Requests before this offset were already considered for prefetching.
-        let mut looked_through = 0;
+        let mut prefetched_until = 0;
         let flow = loop {
             let Some(connection) = state.connections.get_mut(slot) else { break Flow::Close };
             if let Some(flow) = interruption(connection) {
                 break flow;
             }
-            let rest = &bytes[taken..];
+            let rest = &bytes[consumed..];
             let Some(head) = rest.first_chunk::<LEN>() else { break Flow::Read };
-            if connection.stage == Stage::New
+            if connection.phase == Phase::New
                 && let Some(command) = FourLetterCommand::parse(*head)
             {
                 let Some(argument) = argument_of(command, &rest[LEN..]) else { break Flow::Read };
-                taken += LEN + argument.len();
+                consumed += LEN + argument.len();
                 state.handle_four_letter(self, slot, command, argument);
                 continue;
             }
             let len = i32::from_be_bytes(*head);
             let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
                 self.log_invalid_length(connection, len);
-                state.stats.figures.add(Counter::LargeRequestsRejected, 1);
+                state.stats.metrics.add(Counter::LargeRequestsRejected, 1);
                 break Flow::Close;
             };
             let Some(frame) = rest.get(LEN..LEN + len) else { break Flow::Read };
-            if is_held {
-                break Flow::Hold;
+            if needs_lease {
+                break Flow::AwaitLease;
             }
             if untimed >= UNTIMED_MAX {
                 untimed = 0;
                 let now = clock::now();
-                if now >= turn_end {
+                if now >= slice_end {
                     // Count the client as alive: its pings may wait in the buffer, and that is the server's fault.
-                    connection.heard = now;
+                    connection.last_active = now;
                     break Flow::Yield;
                 }
             }
@@ -94,45 +94,47 @@ impl Shard {
             let is_long = op.is_some_and(read::is_long);
             // After an authentication request, check whether this connection has used up its time slice. Such a request
             // is slow, because the server must hash and sort identities.
-            let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
+            let is_auth = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             has_long |= is_long;
-            untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
-            if let Some(flow) = wait_for_turn(connection, &mut state.rounds, &state.version, (slot, frame), is_long) {
+            untimed += if is_long || is_auth { UNTIMED_MAX } else { 1 };
+            if let Some(flow) =
+                delay_large_read(connection, &mut state.scheduler, &state.version, (slot, frame), is_long)
+            {
                 break flow;
             }
-            if state.load.queued.get() > self.options.queued_bytes_max && adds_to_queue(connection, frame) {
-                connection.waits_for_room = true;
-                state.waiting_for_room.push(connection.id);
+            if state.memory.queued.get() > self.options.queued_bytes_max && adds_to_queue(connection, frame) {
+                connection.waits_for_space = true;
+                state.waiting_for_space.push(connection.id);
                 break Flow::Pause;
             }
-            if op == Some(OpCode::MULTI) && !state.multis.enter(connection, len, state.load.multi_bytes.get()) {
+            if op == Some(OpCode::MULTI) && !state.multis.admit(connection, len, state.memory.multi_bytes.get()) {
                 break Flow::Pause;
             }
-            if taken >= looked_through {
-                looked_through = taken + look_ahead(&state.version, rest).max(1);
+            if consumed >= prefetched_until {
+                prefetched_until = consumed + prefetch(&state.version, rest).max(1);
             }
-            let stage = connection.stage;
-            let flow = state.dispatch(&self.options, (slot, stage), frame, now);
-            taken += LEN + len;
+            let phase = connection.phase;
+            let flow = state.dispatch(&self.options, (slot, phase), frame, now);
+            consumed += LEN + len;
             requests += 1;
             if flow != Flow::Read {
                 break flow;
             }
         };
-        received.take(taken);
-        let is_late = requests > 0 && state.handed_on(handed_before, requests, now) > turn_end + OVERRUN_MAX;
-        state.hear_if_interrupted(slot, flow, requests);
-        self.limit_memory(state, slot, flow, received);
+        input.consume(consumed);
+        let is_late = requests > 0 && state.record_dispatch(first_item, requests, now) > slice_end + OVERRUN_MAX;
+        state.touch_if_interrupted(slot, flow, requests);
+        self.limit_memory(state, slot, flow, input);
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
     /// Enforces two memory limits: one for watches, and one for buffered data. If a limit is exceeded, this function
     /// closes the connections with the most watches or the most buffered data, respectively. Buffered data includes any
     /// incomplete request from this connection.
-    fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
+    fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, input: &InputBuffer) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
-            let bytes = received.held_bytes();
+            let bytes = input.buffered_bytes();
             connection.set_read_ahead(bytes);
             if bytes > 0 {
                 state.shed(&self.options);
@@ -158,11 +160,11 @@ fn argument_of(command: FourLetterCommand, rest: &[u8]) -> Option<&[u8]> {
 
 /// Returns `Pause` or `Close` if the connection's next request must not be handled now, and `None` otherwise.
 fn interruption(connection: &mut Connection) -> Option<Flow> {
-    match connection.stage {
-        Stage::Ending => Some(Flow::Close),
+    match connection.phase {
+        Phase::Closing => Some(Flow::Close),
         _ if connection.is_paused() => Some(Flow::Pause),
-        Stage::Finishing => {
-            connection.stage = Stage::Ending;
+        Phase::Draining => {
+            connection.phase = Phase::Closing;
             Some(Flow::Close)
         }
         _ => None,
@@ -171,10 +173,10 @@ fn interruption(connection: &mut Connection) -> Option<Flow> {
 
 /// Returns how the request in `frame` must wait, or `None` if it can run now. Only large reads have to wait. A large
 /// read first waits until the connection's earlier requests have completed. If the shard is busy with large responses,
-/// the read then waits in line with the large reads of other connections.
-fn wait_for_turn(
+/// the read is then queued with the large reads of other connections.
+fn delay_large_read(
     connection: &mut Connection,
-    rounds: &mut Rounds,
+    scheduler: &mut ResponseScheduler,
     version: &Version,
     (slot, frame): (u32, &[u8]),
     is_long: bool,
@@ -183,17 +185,17 @@ fn wait_for_turn(
     // so large reads would stall the shard. Instead, pause the connection until its queue is empty, and run the large
     // read then.
     let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
-    connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
+    connection.waits_with_long_read = is_heavy && connection.phase == Phase::Open;
     if connection.waits_with_long_read && !connection.queue().is_empty() {
         return Some(Flow::Pause);
     }
-    if rounds.is_full()
-        && connection.stage == Stage::Open
+    if scheduler.is_full()
+        && connection.phase == Phase::Open
         && let Some(len) = large_len(version, frame)
-        && !rounds.take_turn(slot)
+        && !scheduler.take_admission(slot)
     {
-        rounds.wants(len);
-        return Some(Flow::Line);
+        scheduler.set_estimate(len);
+        return Some(Flow::AwaitCycle);
     }
     None
 }
@@ -201,7 +203,7 @@ fn wait_for_turn(
 /// The size limit for a list of children or ephemerals. All shards may build one at the same time, so the limit is a
 /// shard's share of the memory for unsent responses.
 fn list_bytes_max(options: &ShardOptions) -> usize {
-    options.held_bytes_max.clamp(read::MULTI_READ_BYTES_MAX, OUT_MAX_BYTES)
+    options.buffered_bytes_max.clamp(read::MULTI_READ_BYTES_MAX, OUT_MAX_BYTES)
 }
 
 /// The opcode of a frame; `None` if the header is malformed.
@@ -220,19 +222,19 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
     let is_immediate = |header: RequestHeader| {
         matches!(header.op, OpCode::AUTH | OpCode::SASL | OpCode::PING) || read::is_read(header.op)
     };
-    connection.stage == Stage::Open
+    connection.phase == Phase::Open
         && (!connection.queue().is_empty() || !RequestHeader::decode(&mut Reader::new(frame)).is_ok_and(is_immediate))
 }
 
 impl State {
     /// Counts the client as alive if the shard has handled some of its `requests`, but must pause before the rest. The
     /// client's pings may come after the requests that are still in the buffer.
-    fn hear_if_interrupted(&mut self, slot: u32, flow: Flow, requests: u64) {
+    fn touch_if_interrupted(&mut self, slot: u32, flow: Flow, requests: u64) {
         if requests > 0
-            && matches!(flow, Flow::Pause | Flow::Line)
+            && matches!(flow, Flow::Pause | Flow::AwaitCycle)
             && let Some(connection) = self.connections.get_mut(slot)
         {
-            connection.heard = clock::now();
+            connection.last_active = clock::now();
         }
     }
 
@@ -240,25 +242,28 @@ impl State {
     /// is the size of the group, and `received` is its arrival time.
     ///
     /// By now, the shard has answered the reads in the group. The group's other requests wait in `outgoing` to be sent
-    /// to the replica. The first of them is at index `handed_before`.
-    fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
+    /// to the replica. The first of them is at index `first_item`.
+    fn record_dispatch(&mut self, first_item: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
         self.turn.ready(now);
-        for item in &mut self.outgoing.items[handed_before..] {
+        for item in &mut self.outgoing.items[first_item..] {
             match item {
-                ShardItem::Connect(connect) => connect.handed = now,
-                ShardItem::Write(write) => write.handed = now,
-                ShardItem::Heard { .. } | ShardItem::Resuming { .. } | ShardItem::Ask(_) | ShardItem::Told(..) => {}
+                ShardItem::Connect(connect) => connect.enqueued_at = now,
+                ShardItem::Write(write) => write.enqueued_at = now,
+                ShardItem::Heartbeat { .. }
+                | ShardItem::Resuming { .. }
+                | ShardItem::Query(_)
+                | ShardItem::QueryPart(..) => {}
             }
         }
         now
     }
 
-    fn dispatch(&mut self, options: &ShardOptions, (slot, stage): (u32, Stage), frame: &[u8], now: Instant) -> Flow {
-        match stage {
-            Stage::New => self.handshake(options, slot, frame, now),
-            Stage::Left(_) if !ends_session(frame) => Flow::Close,
+    fn dispatch(&mut self, options: &ShardOptions, (slot, phase): (u32, Phase), frame: &[u8], now: Instant) -> Flow {
+        match phase {
+            Phase::New => self.handle_connect(options, slot, frame, now),
+            Phase::Moved(_) if !ends_session(frame) => Flow::Close,
             _ => self.request(options, slot, frame, now),
         }
     }
@@ -288,7 +293,7 @@ impl State {
             );
             let refusal = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
             put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, refusal);
-            connection.stage = Stage::Ending;
+            connection.phase = Phase::Closing;
             self.count_sent(slot);
             return Flow::Close;
         }
@@ -330,7 +335,7 @@ impl State {
         now: Instant,
     ) {
         let connection = self.connections.get_mut(slot).expect("the connection being answered exists");
-        let asker = read::Asker {
+        let requester = read::Requester {
             watcher: Self::watcher(slot),
             session: connection.session,
             identities: &connection.identities,
@@ -338,13 +343,13 @@ impl State {
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         let start = out.len();
-        let err = read::answer(&self.version, &options.auth, watches, &asker, header.xid, header.op, body, out);
+        let err = read::answer(&self.version, &options.auth, watches, &requester, header.xid, header.op, body, out);
         if self.is_monitored && err == ErrorCode::OK {
             self.stats.reads.answered(header.op, body, &out[start..]);
         }
         let len = out.len() - start;
         self.turn.bytes += len;
-        self.turn.round_bytes += round_cost(len, err);
+        self.turn.cycle_bytes += cycle_cost(len, err);
         self.stats.answered(len);
         connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
         self.turn.answered(slot, header.op, received, now);
@@ -354,7 +359,7 @@ impl State {
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
-        if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
+        if self.serving_state == ServingState::ReadOnly && header.op != OpCode::CLOSE_SESSION {
             // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, only `closeSession` is
             // ever queued. Respond only if the queue is empty, because a write after `closeSession` gets no response.
             if connection.queue().is_empty() {
@@ -377,7 +382,7 @@ impl State {
             identities: connection.identities.share(),
             body: start..self.outgoing.bodies.len(),
             after_read,
-            handed: now,
+            enqueued_at: now,
         }));
     }
 
@@ -389,13 +394,13 @@ impl State {
             _ => self.sasl(options, slot, header, body),
         };
         if let (Flow::Read, Some(connection)) = (flow, self.connections.get_mut(slot)) {
-            let asker = read::Asker {
+            let requester = read::Requester {
                 watcher: Self::watcher(slot),
                 session: connection.session,
                 identities: &connection.identities,
                 list_bytes_max: list_bytes_max(options),
             };
-            read::send_withheld(&self.version, &options.auth, &mut self.watches, &asker, &mut connection.out);
+            read::send_missed_events(&self.version, &options.auth, &mut self.watches, &requester, &mut connection.out);
             Self::mark_dirty(connection, &mut self.dirty);
         }
         flow
@@ -409,7 +414,7 @@ impl State {
             return Flow::Close;
         };
         if let Some(counter) = ensemble_counter(&options.auth.ensemble, &request) {
-            self.stats.figures.add(counter, 1);
+            self.stats.metrics.add(counter, 1);
         }
         if options.auth.ensemble.is_other(&request.scheme, request.auth.unwrap_or_default()) {
             tracing::warn!(
@@ -461,7 +466,7 @@ impl State {
                     peer = %connection.peer, scheme, "authentication failed, closing connection"
                 );
                 put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, ErrorCode::AUTH_FAILED);
-                connection.stage = Stage::Ending;
+                connection.phase = Phase::Closing;
                 self.count_sent(slot);
                 Flow::Close
             }

@@ -12,7 +12,7 @@ use crate::rt::process;
 use crate::server::options::ShardOptions;
 
 use super::State;
-use super::connection::{Queued, Stage};
+use super::connection::{Phase, Queued};
 use super::identities::TooMany;
 use super::serve::Flow;
 use zoo_core::ids::Zxid;
@@ -32,7 +32,7 @@ impl State {
             None => (ErrorCode::OK, None),
             Some(sasl) => {
                 let exchange = connection.sasl.get_or_insert_default();
-                match exchange.take(token, &sasl.users, process::random_bytes::<NONCE_BYTES>) {
+                match exchange.evaluate(token, &sasl.users, process::random_bytes::<NONCE_BYTES>) {
                     Ok(Step::Challenge(challenge)) => (ErrorCode::OK, Some(challenge)),
                     Ok(Step::Proved { user, token }) => {
                         tracing::debug!(
@@ -68,12 +68,12 @@ impl State {
         });
         let is_last = err != ErrorCode::OK;
         if !connection.queue().is_empty() {
-            connection.enqueue(Queued::Answer { frame: frame.into(), is_last });
+            connection.enqueue(Queued::Response { frame: frame.into(), is_last });
             return if is_last { Flow::Pause } else { Flow::Read };
         }
         connection.out.extend_from_slice(&frame);
         if is_last {
-            connection.stage = Stage::Ending;
+            connection.phase = Phase::Closing;
         }
         self.count_sent(slot);
         if is_last { Flow::Close } else { Flow::Read }
@@ -81,11 +81,11 @@ impl State {
 
     /// Sends a response that had to wait for the responses to earlier requests. Returns whether the connection stays
     /// open.
-    pub(super) fn say_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
+    pub(super) fn send_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
         let connection = self.connections.get_mut(slot).expect("the connection being answered exists");
         connection.out.extend_from_slice(frame);
         if is_last {
-            connection.stage = Stage::Ending;
+            connection.phase = Phase::Closing;
             connection.wake_reader();
         }
         self.count_sent(slot);

@@ -11,14 +11,14 @@ use futures_lite::future::FutureExt;
 use zoo_core::time::Instant;
 use zoo_core::wire::op::OpCode;
 
-use crate::admin::figures::Counter;
+use crate::admin::metrics::Counter;
 use crate::rt::clock;
-use crate::rt::executor::{spawn_local, timeout, waiting, yield_now};
+use crate::rt::executor::{detect_wait, spawn_local, timeout, yield_now};
 use crate::rt::socket::Stream;
 
-use super::connection::{Connection, OUT_MAX_BYTES, OUT_REUSE_BYTES, Queued, Stage};
-use super::received::Received;
-use super::{Door, OUTGOING_PAUSE_BYTES, Shard, State};
+use super::connection::{Connection, OUT_MAX_BYTES, OUT_REUSE_BYTES, Phase, Queued};
+use super::input_buffer::InputBuffer;
+use super::{OUTGOING_PAUSE_BYTES, PortKind, Shard, State};
 
 /// The reader's next step after it has processed its buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,89 +28,89 @@ pub(super) enum Flow {
     /// Wait until an earlier request is answered, or until the client reads its responses.
     Pause,
     /// Wait for the lease to be renewed.
-    Hold,
+    AwaitLease,
     /// Let other tasks run before handling the rest of the buffer.
     Yield,
-    /// Wait for a later round (see `rounds.rs`). The next response may be large, and the shard has reached its limit of
-    /// response bytes for this round.
-    Line,
+    /// Wait for a later cycle (see `response_scheduler.rs`). The next response may be large, and the shard has reached
+    /// its limit of response bytes for this cycle.
+    AwaitCycle,
     /// Close the connection.
     Close,
 }
 
 impl Shard {
     /// Reads and handles requests until the connection closes.
-    pub(super) async fn serve(self: Rc<Self>, slot: u32, stream: Rc<Stream>, door: Door) {
-        let mut received = Received::default();
-        if door == Door::Plain || self.begin(slot, &stream, door, received.tail()).await {
-            self.read_on(slot, &stream, received).await;
+    pub(super) async fn serve(self: Rc<Self>, slot: u32, stream: Rc<Stream>, port_kind: PortKind) {
+        let mut input = InputBuffer::default();
+        if port_kind == PortKind::Plain || self.accept_tls(slot, &stream, port_kind, input.tail()).await {
+            self.read_loop(slot, &stream, input).await;
         }
-        self.end(slot, &stream, door).await;
+        self.close_connection(slot, &stream, port_kind).await;
     }
 
-    /// The read loop. A fast client may always have more data ready, so the loop yields once it has run for [`TURN`]
-    /// without waiting. Every wait resets this timer, so a client that sends one request at a time never causes an
-    /// extra yield.
-    async fn read_on(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut received: Received) {
-        let is_secured = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
+    /// The read loop. A fast client may always have more data ready, so the loop yields once it has run for
+    /// [`TIME_SLICE`] without waiting. Every wait resets this timer, so a client that sends one request at a time never
+    /// causes an extra yield.
+    async fn read_loop(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut input: InputBuffer) {
+        let is_tls = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
         let mut arrived = clock::now();
-        let mut turn_end = arrived + TURN;
+        let mut slice_end = arrived + TIME_SLICE;
         loop {
             if self.catch_up().await {
-                turn_end = clock::now() + TURN;
+                slice_end = clock::now() + TIME_SLICE;
             }
-            self.renew_lease(turn_end);
-            let flow = self.take(slot, &mut received, arrived, turn_end);
+            self.renew_lease(slice_end);
+            let flow = self.handle_requests(slot, &mut input, arrived, slice_end);
             self.clone().end_turn();
             match flow {
                 Flow::Close => break,
                 Flow::Pause => {
-                    let ((), has_waited) = waiting(self.pause(slot, stream, is_secured, &mut received)).await;
-                    turn_end = next_turn(turn_end, has_waited, clock::now()).await;
+                    let ((), has_waited) = detect_wait(self.pause(slot, stream, is_tls, &mut input)).await;
+                    slice_end = next_time_slice(slice_end, has_waited, clock::now()).await;
                     continue;
                 }
-                Flow::Hold => {
-                    let ((), has_waited) = waiting(self.held(slot, arrived, turn_end)).await;
-                    turn_end = next_turn(turn_end, has_waited, clock::now()).await;
+                Flow::AwaitLease => {
+                    let ((), has_waited) = detect_wait(self.wait_for_lease(slot, arrived, slice_end)).await;
+                    slice_end = next_time_slice(slice_end, has_waited, clock::now()).await;
                     continue;
                 }
                 Flow::Yield => {
-                    turn_end = next_turn(turn_end, false, clock::now()).await;
+                    slice_end = next_time_slice(slice_end, false, clock::now()).await;
                     continue;
                 }
-                Flow::Line => {
-                    self.wait_in_line(slot).await;
-                    turn_end = clock::now() + TURN;
+                Flow::AwaitCycle => {
+                    self.wait_for_admission(slot).await;
+                    slice_end = clock::now() + TIME_SLICE;
                     continue;
                 }
                 // Yield before reading more, so that the tasks of closed connections can run and free their buffers.
                 // Otherwise hundreds of open connections could each read another megabyte while those buffers are still
                 // allocated.
-                Flow::Read if received.held_bytes() > 0 && self.state.borrow().load.awaits_freeing() => {
+                Flow::Read if input.buffered_bytes() > 0 && self.state.borrow().memory.awaits_freeing() => {
                     yield_now().await;
-                    turn_end = clock::now() + TURN;
+                    slice_end = clock::now() + TIME_SLICE;
                     continue;
                 }
                 Flow::Read => {}
             }
-            received.release();
-            let (read, has_waited) = waiting(self.read_some(slot, stream, is_secured, received.tail())).await;
+            input.release();
+            let (read, has_waited) = detect_wait(self.read_some(slot, stream, is_tls, input.tail())).await;
             match read {
                 Ok(0) => {
                     self.count_drop(slot);
                     break;
                 }
-                Ok(len) => arrived = self.hear_client(slot, len),
+                Ok(len) => arrived = self.record_input(slot, len),
                 Err(error) => {
                     tracing::debug!(target: "client", peer = %stream.peer(), %error, "connection lost");
                     self.count_drop(slot);
                     break;
                 }
             }
-            turn_end = next_turn(turn_end, has_waited, arrived).await;
+            slice_end = next_time_slice(slice_end, has_waited, arrived).await;
             if self.state.borrow().outgoing.bodies.len() > OUTGOING_PAUSE_BYTES {
-                self.sent().await;
-                turn_end = clock::now() + TURN;
+                self.wait_for_send().await;
+                slice_end = clock::now() + TIME_SLICE;
             }
         }
     }
@@ -121,10 +121,10 @@ impl Shard {
         self: &Rc<Self>,
         slot: u32,
         stream: &Stream,
-        is_secured: bool,
+        is_tls: bool,
         bytes: &mut Vec<u8>,
     ) -> std::io::Result<usize> {
-        if is_secured { self.read_records(slot, stream, bytes).await } else { stream.read(bytes).await }
+        if is_tls { self.read_records(slot, stream, bytes).await } else { stream.read(bytes).await }
     }
 
     /// Increments the counter of dropped connections. A connection does not count as dropped if the client closed its
@@ -133,18 +133,18 @@ impl Shard {
         let state = &mut *self.state.borrow_mut();
         let Some(connection) = state.connections.get_mut(slot) else { return };
         let is_close = |queued: &Queued| matches!(queued, Queued::Write { op: OpCode::CLOSE_SESSION, .. });
-        if !matches!(connection.stage, Stage::Ending | Stage::FourLetter) && !connection.queue().iter().any(is_close) {
-            state.stats.figures.add(Counter::ConnectionsDropped, 1);
+        if !matches!(connection.phase, Phase::Closing | Phase::FourLetter) && !connection.queue().iter().any(is_close) {
+            state.stats.metrics.add(Counter::ConnectionsDropped, 1);
         }
     }
 
     /// Records that `len` bytes arrived from the client, which counts as a heartbeat. Returns the current time.
-    fn hear_client(&self, slot: u32, len: usize) -> Instant {
+    fn record_input(&self, slot: u32, len: usize) -> Instant {
         let now = clock::now();
         let state = &mut *self.state.borrow_mut();
-        state.stats.figures.add(Counter::BytesReceived, len as u64);
+        state.stats.metrics.add(Counter::BytesReceived, len as u64);
         if let Some(connection) = state.connections.get_mut(slot) {
-            connection.heard = now;
+            connection.last_active = now;
         }
         now
     }
@@ -154,11 +154,11 @@ impl Shard {
         loop {
             // Start with an empty vector, so that an idle connection holds no buffer memory.
             let mut records = Vec::new();
-            let (read, has_waited) = waiting(stream.read(&mut records)).await;
+            let (read, has_waited) = detect_wait(stream.read(&mut records)).await;
             if read? == 0 {
                 return Ok(0);
             }
-            match self.open_records(slot, &records, bytes) {
+            match self.decrypt_records(slot, &records, bytes) {
                 None => return Ok(0),
                 // The input yielded no plaintext: it was only a partial record or a TLS protocol message. The TLS layer
                 // may still have a reply to send, so end the turn to flush the output.
@@ -181,31 +181,31 @@ impl Shard {
     /// function also returns after each read, even though the pause has not ended. The reads let the server see the
     /// client's pings. They also prevent a deadlock with a client that sends all its requests before it reads a
     /// response.
-    async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_secured: bool, received: &mut Received) {
+    async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_tls: bool, input: &mut InputBuffer) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
-            connection.set_read_ahead(received.len());
+            connection.set_read_ahead(input.len());
         }
-        self.paused_while(slot, |own| own.is_paused() && !own.reads_ahead()).await;
+        self.wait_while(slot, |own| own.is_paused() && !own.reads_ahead()).await;
         let resumed = async {
-            self.paused_while(slot, Connection::is_paused).await;
+            self.wait_while(slot, Connection::is_paused).await;
             None
         };
-        let read = async { Some(self.read_some(slot, stream, is_secured, received.tail()).await) };
+        let read = async { Some(self.read_some(slot, stream, is_tls, input.tail()).await) };
         match resumed.or(read).await {
             None => {}
-            Some(Ok(len @ 1..)) => _ = self.hear_client(slot, len),
+            Some(Ok(len @ 1..)) => _ = self.record_input(slot, len),
             // The stream has ended or the read has failed. Ignore that for now, so that the requests already received
             // are answered first. The next read will report the same result again.
-            Some(_) => self.paused_while(slot, Connection::is_paused).await,
+            Some(_) => self.wait_while(slot, Connection::is_paused).await,
         }
     }
 
     /// Waits while `is_paused` holds and the connection is not closing.
-    async fn paused_while(&self, slot: u32, is_paused: impl Fn(&Connection) -> bool) {
+    async fn wait_while(&self, slot: u32, is_paused: impl Fn(&Connection) -> bool) {
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
             match state.connections.get_mut(slot) {
-                Some(connection) if connection.stage != Stage::Ending && is_paused(connection) => {
+                Some(connection) if connection.phase != Phase::Closing && is_paused(connection) => {
                     connection.reader = Some(cx.waker().clone());
                     Poll::Pending
                 }
@@ -216,7 +216,7 @@ impl Shard {
     }
 
     /// Waits until the outgoing batch is handed to the replica.
-    async fn sent(&self) {
+    async fn wait_for_send(&self) {
         let mut is_first = true;
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
@@ -231,9 +231,9 @@ impl Shard {
     }
 
     /// Waits for the last response to be sent, then releases the connection's resources.
-    async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
+    async fn close_connection(self: Rc<Self>, slot: u32, stream: &Stream, port_kind: PortKind) {
         let mut is_listing = false;
-        if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
+        if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.phase == Phase::Closing) {
             is_listing = own.deferred.as_ref().is_some_and(|deferred| deferred.is_listing());
             // Release the queued requests now. Otherwise they would count against the shard's limits while a slow
             // client reads its output.
@@ -242,9 +242,9 @@ impl Shard {
         }
         if is_listing {
             // A long listing may take long to send. If the client stops reading, it is closed like any silent client.
-            self.output_sent(slot).await;
+            self.wait_until_flushed(slot).await;
         } else {
-            let _ = timeout(self.options.drain_timeout, self.output_sent(slot)).await;
+            let _ = timeout(self.options.drain_timeout, self.wait_until_flushed(slot)).await;
         }
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
             yield_now().await;
@@ -260,14 +260,14 @@ impl Shard {
                     // they are not important enough.
                     let _ = stream.try_write(&tls.last_records());
                 }
-                state.outgoing.items.extend(connection.unheard());
-                state.askers.forget(connection.id);
-                connection.stage == Stage::Ending
+                state.outgoing.items.extend(connection.poll_heartbeat());
+                state.waiters.forget(connection.id);
+                connection.phase == Phase::Closing
             })
         };
-        self.state.borrow_mut().make_room(&self.options);
+        self.state.borrow_mut().resume_if_space(&self.options);
         self.clone().end_turn();
-        self.shared.left(self.number, stream.peer().ip(), door);
+        self.shared.remove_connection(self.number, stream.peer().ip(), port_kind);
         if is_orderly {
             // Closing with unread input causes a TCP reset, which could overtake the last response. So close only the
             // write side, and discard input until the client closes or `LINGER` passes.
@@ -286,12 +286,12 @@ impl Shard {
     }
 
     /// Waits until a closing connection has sent its last response.
-    async fn output_sent(&self, slot: u32) {
+    async fn wait_until_flushed(&self, slot: u32) {
         poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
             match state.connections.get_mut(slot) {
                 Some(connection)
-                    if connection.stage == Stage::Ending && (connection.is_writing || connection.out_bytes() > 0) =>
+                    if connection.phase == Phase::Closing && (connection.is_writing || connection.out_bytes() > 0) =>
                 {
                     connection.reader = Some(cx.waker().clone());
                     Poll::Pending
@@ -314,11 +314,11 @@ impl Shard {
                 target: "client",
                 peer = %connection.peer, "client does not read its responses, closing connection"
             );
-            connection.give_up();
+            connection.abort();
             return;
         }
         if connection.is_writing {
-            connection.book_held();
+            connection.account_buffers();
             state.shed(&self.options);
             return;
         }
@@ -331,12 +331,12 @@ impl Shard {
             // task. Hundreds of connections may be in this state. Copying even a few events for each of them here would
             // make this turn too long.
             connection.is_writing = true;
-            connection.book_held();
+            connection.account_buffers();
             state.shed(&self.options);
             let shard = self.clone();
             return spawn_local(async move {
                 shard.wait_to_copy().await;
-                shard.write_on(slot, stream).await;
+                shard.write_loop(slot, stream).await;
             });
         }
         let unsent = connection.unsent(&self.options.auth, &mut state.stats);
@@ -347,7 +347,7 @@ impl Shard {
                     *unsent = Vec::new();
                 }
                 if !connection.has_unsent() {
-                    Self::all_said(connection);
+                    Self::on_flushed(connection);
                     return;
                 }
                 // The socket took all the bytes, but more output remains, such as responses that are not encrypted yet.
@@ -357,15 +357,15 @@ impl Shard {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => {
                 tracing::debug!(target: "client", peer = %connection.peer, %error, "connection lost");
-                connection.give_up();
+                connection.abort();
                 return;
             }
         }
         connection.is_writing = true;
-        connection.book_held();
+        connection.account_buffers();
         state.shed(&self.options);
         let shard = self.clone();
-        spawn_local(async move { shard.write_on(slot, stream).await });
+        spawn_local(async move { shard.write_loop(slot, stream).await });
     }
 
     /// Sends all of `bytes`. While the shard cannot see the client's pings, each successful write counts as a heartbeat
@@ -373,23 +373,23 @@ impl Shard {
     ///
     /// If the shard can see the pings, a write is no heartbeat. The kernel accepts megabytes for a frozen client, which
     /// would otherwise keep its session and its locks.
-    async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
+    async fn write_and_touch(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
             bytes = &bytes[written..];
             let connections = &mut self.state.borrow_mut().connections;
             let connection = connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, stream));
             if let Some(connection) = connection.filter(|own| own.misses_pings()) {
-                connection.heard = clock::now();
+                connection.last_active = clock::now();
             }
         }
         Ok(())
     }
 
     /// Called when all output has been written to the socket. The reader task then continues to read, or closes the
-    /// connection if its stage is `Ending`.
-    pub(super) fn all_said(connection: &mut Connection) {
-        if connection.stage != Stage::Ending {
+    /// connection if its phase is `Closing`.
+    pub(super) fn on_flushed(connection: &mut Connection) {
+        if connection.phase != Phase::Closing {
             connection.resume();
         } else if connection.stream.is_being_read() {
             // The reader task must close the connection, but it is waiting for input. After `closeSession`, the client
@@ -402,7 +402,7 @@ impl Shard {
     }
 
     /// The writer task: sends the remaining output as the client reads it.
-    async fn write_on(self: Rc<Self>, slot: u32, stream: Rc<Stream>) {
+    async fn write_loop(self: Rc<Self>, slot: u32, stream: Rc<Stream>) {
         loop {
             let (bytes, has_deferred) = {
                 let state = &mut *self.state.borrow_mut();
@@ -413,8 +413,8 @@ impl Shard {
                 connection.in_writer = 0;
                 if !connection.has_unsent() {
                     connection.is_writing = false;
-                    connection.book_held();
-                    Self::all_said(connection);
+                    connection.account_buffers();
+                    Self::on_flushed(connection);
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
@@ -422,17 +422,17 @@ impl Shard {
                 // half of the buffer.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
-                connection.book_held();
+                connection.account_buffers();
                 connection.resume();
                 (bytes, connection.deferred.is_some())
             };
-            if let Err(error) = self.write_heard(slot, &stream, &bytes).await {
+            if let Err(error) = self.write_and_touch(slot, &stream, &bytes).await {
                 tracing::debug!(target: "client", peer = %stream.peer(), %error, "connection lost");
                 let state = &mut *self.state.borrow_mut();
                 if let Some(connection) = state.connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, &stream))
                 {
                     connection.is_writing = false;
-                    connection.give_up();
+                    connection.abort();
                 }
                 return;
             }
@@ -456,20 +456,20 @@ impl Shard {
 ///
 /// A new time slice starts after the yield. If the task has just waited (`has_waited`), a new slice starts without a
 /// yield.
-async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
+async fn next_time_slice(slice_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {
-        return now + TURN;
+        return now + TIME_SLICE;
     }
-    if now < turn_end {
-        return turn_end;
+    if now < slice_end {
+        return slice_end;
     }
     yield_now().await;
-    clock::now() + TURN
+    clock::now() + TIME_SLICE
 }
 
 /// How long one connection may occupy the shard before it yields. This is enough for thousands of short requests, so
 /// the microseconds spent yielding are negligible.
-const TURN: Duration = Duration::from_millis(1);
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// How many watches of a closed connection are removed between two yields. This takes about 0.3 ms.
 const WATCHES_AT_ONCE: usize = 1000;

@@ -12,7 +12,7 @@ pub(in crate::server) struct Slots<T> {
 #[derive(Debug)]
 struct Slot<T> {
     generation: u32,
-    thing: Option<T>,
+    value: Option<T>,
 }
 
 impl<T> Default for Slots<T> {
@@ -26,24 +26,24 @@ impl<T> Slots<T> {
     /// and the slot's generation counter, which changes each time the slot is reused.
     pub(in crate::server) fn insert(&mut self, make: impl FnOnce(u32, u32) -> T) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, thing: None });
+            self.slots.push(Slot { generation: 0, value: None });
             u32::try_from(self.slots.len() - 1).expect("far fewer connections than 2^32")
         });
         let entry = &mut self.slots[slot as usize];
-        assert!(entry.thing.is_none(), "slot {slot} is on the free list but in use");
+        assert!(entry.value.is_none(), "slot {slot} is on the free list but in use");
         entry.generation = ConnectionId::next_generation(entry.generation);
-        entry.thing = Some(make(slot, entry.generation));
+        entry.value = Some(make(slot, entry.generation));
         slot
     }
 
     pub(in crate::server) fn remove(&mut self, slot: u32) -> Option<T> {
-        let thing = self.slots.get_mut(slot as usize)?.thing.take()?;
+        let value = self.slots.get_mut(slot as usize)?.value.take()?;
         self.free.push(slot);
-        Some(thing)
+        Some(value)
     }
 
     pub(in crate::server) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
-        self.slots.get_mut(slot as usize)?.thing.as_mut()
+        self.slots.get_mut(slot as usize)?.value.as_mut()
     }
 
     /// Whether the slot exists. It does not matter whether the slot is in use. Slots are numbered from 0 without gaps.
@@ -52,11 +52,11 @@ impl<T> Slots<T> {
     }
 
     pub(in crate::server) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0..).zip(&self.slots).filter_map(|(slot, entry)| Some((slot, entry.thing.as_ref()?)))
+        (0..).zip(&self.slots).filter_map(|(slot, entry)| Some((slot, entry.value.as_ref()?)))
     }
 
     pub(in crate::server) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..).zip(&mut self.slots).filter_map(|(slot, entry)| Some((slot, entry.thing.as_mut()?)))
+        (0..).zip(&mut self.slots).filter_map(|(slot, entry)| Some((slot, entry.value.as_mut()?)))
     }
 }
 

@@ -4,14 +4,14 @@ use zoo_core::latency::{Operations, Stages};
 
 use super::LENGTH_FIELD_LEN;
 use super::read_meter::ReadMeter;
-use crate::admin::figures::{Counter, Figures};
+use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::status::ResponseBytes;
 
 /// A shard's metrics since startup or the last `srst`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShardStats {
     pub(super) reads: ReadMeter,
-    pub(super) figures: Figures,
+    pub(super) metrics: Metrics,
     pub(super) operations: Operations,
     pub(super) stages: Stages,
     pub(super) packets_received: u64,
@@ -25,6 +25,6 @@ impl ShardStats {
     pub(super) fn answered(&mut self, frame_len: usize) {
         let len = frame_len.saturating_sub(LENGTH_FIELD_LEN) as u64;
         ResponseBytes::record(&mut self.response_bytes, len);
-        self.figures.add(Counter::ResponseBytes, len);
+        self.metrics.add(Counter::ResponseBytes, len);
     }
 }

@@ -21,10 +21,10 @@ pub(super) struct Turn {
     pub(super) bytes: usize,
     /// The number of watches that this turn has visited while looking for watchers to notify.
     pub(super) watch_steps: usize,
-    /// The response bytes of this turn that count toward the limit of the current round. The shard produces large
-    /// responses in rounds of limited size, and serves other clients between the rounds. See
-    /// [`round_cost`](super::rounds::round_cost).
-    pub(super) round_bytes: usize,
+    /// The response bytes of this turn that count toward the limit of the current cycle. The shard produces large
+    /// responses in cycles of limited size, and serves other clients between the cycles. See
+    /// [`cycle_cost`](super::response_scheduler::cycle_cost).
+    pub(super) cycle_bytes: usize,
 }
 
 /// Consecutive responses that have the same connection, operation and timestamps.
@@ -62,18 +62,18 @@ impl Turn {
 impl State {
     /// Records the turn's latencies after the flush. Each latency ends when the response was written to the socket.
     pub(super) fn measure_turn(&mut self) {
-        let Self { turn, rounds, connections, stats, .. } = self;
+        let Self { turn, scheduler, connections, stats, .. } = self;
         for Answered { slot, op, count, received, ready } in turn.answered.drain(..) {
             let Some(connection) = connections.get_mut(slot) else { continue };
-            let (took, count) = (connection.given.since(received), u64::from(count));
+            let (took, count) = (connection.flushed_at.since(received), u64::from(count));
             stats.operations.record_n(op, took, count);
-            stats.stages.record_n(Stage::Answer, connection.given.since(ready), count);
+            stats.stages.record_n(Stage::Answer, connection.flushed_at.since(ready), count);
             connection.stats.latency_last_us = took.as_micros() as u64;
             connection.stats.latency.record_n(connection.stats.latency_last_us, count);
         }
         turn.answered.shrink_to(KEEP);
         (turn.bytes, turn.watch_steps) = (0, 0);
-        rounds.count(std::mem::take(&mut turn.round_bytes));
+        scheduler.count(std::mem::take(&mut turn.cycle_bytes));
     }
 }
 
@@ -92,7 +92,8 @@ mod tests {
         turn.answered(2, OpCode::EXISTS, at(5), at(5));
         turn.answered(2, OpCode::EXISTS, at(4), at(5));
         turn.ready(at(9));
-        let told: Vec<_> = turn.answered.iter().map(|one| (one.slot, one.count, one.received.0, one.ready.0)).collect();
-        assert_eq!(told, [(1, 32, 5, 9), (1, 1, 5, 9), (2, 1, 5, 9), (2, 1, 4, 9)]);
+        let recorded: Vec<_> =
+            turn.answered.iter().map(|one| (one.slot, one.count, one.received.0, one.ready.0)).collect();
+        assert_eq!(recorded, [(1, 32, 5, 9), (1, 1, 5, 9), (2, 1, 5, 9), (2, 1, 4, 9)]);
     }
 }

@@ -6,19 +6,19 @@
 
 use std::sync::atomic::Ordering;
 
-use super::connection::Stage;
+use super::connection::Phase;
 use super::{Shard, State};
 
 /// Watches may use this many times as much memory as unsent responses. Unsent responses may use an eighth of the
 /// server's memory, so watches may use a quarter.
-const HELD_MULTIPLE: usize = 2;
+const BUFFERED_MULTIPLE: usize = 2;
 
 impl Shard {
     /// Closes connections if the watches of all shards together exceed the memory limit, and this shard's watches also
     /// exceed their share of that limit.
     #[inline]
     pub(super) fn limit_watches(&self, state: &mut State) {
-        let share = self.options.held_bytes_max.saturating_mul(HELD_MULTIPLE);
+        let share = self.options.buffered_bytes_max.saturating_mul(BUFFERED_MULTIPLE);
         if state.watches.bytes() > share {
             self.report_watch_bytes(state);
             let shards = &self.shared.watch_bytes;
@@ -42,20 +42,21 @@ impl State {
         if excess == 0 {
             return;
         }
-        let held = |slot| self.watches.bytes_of(Self::watcher(slot));
+        let bytes_of = |slot| self.watches.bytes_of(Self::watcher(slot));
         // A connection that is already closing will soon have removed its watches, so count them as freed.
-        let closing = self.connections.iter().filter(|(_, connection)| connection.stage == Stage::Ending);
-        let mut freed: usize = closing.map(|(slot, _)| held(slot)).sum();
+        let closing = self.connections.iter().filter(|(_, connection)| connection.phase == Phase::Closing);
+        let mut freed: usize = closing.map(|(slot, _)| bytes_of(slot)).sum();
         while freed < excess {
-            let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
-            let largest = staying.map(|(slot, connection)| (held(slot), connection)).max_by_key(|(bytes, _)| *bytes);
+            let staying = self.connections.iter_mut().filter(|(_, connection)| connection.phase != Phase::Closing);
+            let largest =
+                staying.map(|(slot, connection)| (bytes_of(slot), connection)).max_by_key(|(bytes, _)| *bytes);
             let Some((bytes @ 1.., connection)) = largest else { return };
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, session = %connection.session, bytes,
                 "watches use too much memory, closing the connection with the most watches"
             );
-            connection.give_up();
+            connection.abort();
             freed += bytes;
         }
     }

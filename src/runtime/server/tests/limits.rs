@@ -23,16 +23,16 @@ fn put_sets(out: &mut Vec<u8>, count: usize) {
     encode_multi(&std::iter::repeat_with(set).take(count).collect::<Vec<_>>(), out);
 }
 
-fn with_held_max(folder: &std::path::Path, bytes: usize) -> Server {
+fn with_buffered_max(folder: &std::path::Path, bytes: usize) -> Server {
     let mut options = watched(folder);
-    options.shard.held_bytes_max = bytes;
+    options.shard.buffered_bytes_max = bytes;
     Server::start(options).expect("starts")
 }
 
 #[test]
 fn the_connection_with_the_most_watches_is_closed() {
     let folder = tempfile::tempdir().expect("a folder");
-    let server = with_held_max(folder.path(), 50_000);
+    let server = with_buffered_max(folder.path(), 50_000);
     let (modest, greedy) = (connect(&server), connect(&server));
     add_watch(&modest, "/").expect("answered");
     let path = |number| format!("/{number:01000}");
@@ -45,7 +45,7 @@ fn the_connection_with_the_most_watches_is_closed() {
 #[test]
 fn the_connection_with_the_largest_incomplete_request_is_closed() {
     let folder = tempfile::tempdir().expect("a folder");
-    let server = with_held_max(folder.path(), 1 << 20);
+    let server = with_buffered_max(folder.path(), 1 << 20);
     let mut request = Vec::new();
     let set = SetDataRequest { path: "/".into(), data: Some(&vec![7; 1_000_000]), version: -1 };
     put_request(&mut request, 1, OpCode::SET_DATA, |out| set.encode(out));

@@ -9,13 +9,13 @@ fn start(folder: &std::path::Path, acceptor: Acceptor, handshakes_max: u32) -> S
     options.secure_listen = options.listen;
     options.shard.tick_ms = 80;
     options.shard.tls =
-        Some(TlsOptions { acceptor, port_unification: false, handshakes_max, handshake_timeout: PATIENCE });
+        Some(TlsOptions { acceptor, port_unification: false, handshakes_max, handshake_timeout: TIMEOUT });
     Server::start(options).expect("starts")
 }
 
 fn dial(server: &Server) -> TcpStream {
     let stream = TcpStream::connect(server.secure_address().expect("a port with TLS")).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     stream
 }
 
@@ -43,7 +43,7 @@ fn greet(stream: &mut (impl Read + Write), session: SessionId, password: &[u8]) 
 
 /// Sends up to `groups` groups of writes, and stops early if the server closes the connection. Returns the number of
 /// responses.
-fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
+fn write_to(stream: &mut (impl Read + Write), groups: i32) -> i32 {
     const GROUP: i32 = 20;
     let mut answered = 0;
     for _ in 0..groups {
@@ -67,12 +67,12 @@ fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
 fn a_connection_at_its_tls_key_limit_is_closed_after_its_pending_responses() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), tls::open_acceptor().with_key_blocks_max(1000), 10);
-    let mut old = tls::secured(dial(&server), Protocol::Tls12);
+    let mut old = tls::established(dial(&server), Protocol::Tls12);
     let (session, password) = greet(&mut old, SessionId::NONE, &[0; PASSWORD_LEN]);
-    let answered = write_on(&mut old, i32::MAX);
+    let answered = write_to(&mut old, i32::MAX);
     assert!(answered > 1000 / 16, "the connection was closed after only {answered} responses");
 
-    let mut next_one = tls::secured(dial(&server), Protocol::Tls12);
+    let mut next_one = tls::established(dial(&server), Protocol::Tls12);
     assert_eq!(greet(&mut next_one, session, &password).0, session, "the session is resumed");
     let mut out = Vec::new();
     put_get(&mut out, 1);
@@ -83,10 +83,10 @@ fn a_connection_at_its_tls_key_limit_is_closed_after_its_pending_responses() {
     let stat = Stat::decode(&mut body).expect("a stat");
     assert_eq!(stat.version, answered, "each write that was executed was answered");
 
-    let mut new = tls::secured(dial(&server), Protocol::Tls13);
+    let mut new = tls::established(dial(&server), Protocol::Tls13);
     greet(&mut new, SessionId::NONE, &[0; PASSWORD_LEN]);
     let groups = answered / 20 * 3;
-    assert_eq!(write_on(&mut new, groups), groups * 20, "TLS 1.3 changes its keys by itself");
+    assert_eq!(write_to(&mut new, groups), groups * 20, "TLS 1.3 changes its keys by itself");
     server.stop();
 }
 
@@ -117,11 +117,11 @@ fn a_client_is_served_between_the_handshakes_of_others() {
     server.stop();
 }
 
-/// Whether a new client is accepted within half of [`PATIENCE`]. `meanwhile` is called between its attempts.
-fn gets_in(server: &Server, mut meanwhile: impl FnMut()) -> bool {
-    let end = clock::now() + PATIENCE / 2;
-    let is_served = || tls::secured(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
-    // Retry, because the server refuses the first attempts. To make room for a new client, it must evict a stalled
+/// Whether a new client is accepted within half of [`TIMEOUT`]. `meanwhile` is called between its attempts.
+fn is_accepted(server: &Server, mut meanwhile: impl FnMut()) -> bool {
+    let end = clock::now() + TIMEOUT / 2;
+    let is_served = || tls::established(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
+    // Retry, because the server refuses the first attempts. To make space for a new client, it must evict a stalled
     // handshake, and it does so only after a delay.
     std::iter::repeat_with(|| {
         meanwhile();
@@ -137,7 +137,7 @@ fn a_client_that_is_silent_in_its_handshake_is_evicted() {
     let server = start(folder.path(), tls::open_acceptor(), 2);
     let silent = [dial(&server), dial(&server)];
     (&silent[0]).write_all(&tls::greeting()).expect("sent");
-    assert!(gets_in(&server, || {}), "two silent clients keep all others out");
+    assert!(is_accepted(&server, || {}), "two silent clients keep all others out");
     server.stop();
 }
 
@@ -149,11 +149,11 @@ fn a_client_that_sends_its_handshake_byte_by_byte_is_evicted() {
     let mut sent = 0;
     let send = || {
         // The slow client sends single bytes, so it is never silent for long.
-        if clock::now().since(begun) > PATIENCE / 100 * sent as u32 {
+        if clock::now().since(begun) > TIMEOUT / 100 * sent as u32 {
             let _ = (&slow).write_all(&greeting[sent..=sent]);
             sent += 1;
         }
     };
-    assert!(gets_in(&server, send), "a slow client keeps all others out");
+    assert!(is_accepted(&server, send), "a slow client keeps all others out");
     server.stop();
 }

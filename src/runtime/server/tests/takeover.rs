@@ -8,9 +8,9 @@ use zoo_core::wire::connect::Password;
 use super::*;
 
 /// Resumes a session or opens a new one. Returns `None` if the server refuses it or is not serving clients yet.
-fn come(server: SocketAddr, session: SessionId, password: Password) -> Option<(TcpStream, ConnectResponse)> {
+fn open_or_resume(server: SocketAddr, session: SessionId, password: Password) -> Option<(TcpStream, ConnectResponse)> {
     let stream = TcpStream::connect(server).expect("connects");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     let request = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
@@ -31,9 +31,9 @@ fn come(server: SocketAddr, session: SessionId, password: Password) -> Option<(T
 /// Apache does. It switches to unpredictable passwords once all members have connected. This function retries until
 /// that has happened.
 fn protected(server: SocketAddr) -> (TcpStream, ConnectResponse) {
-    let deadline = clock::now() + PATIENCE;
+    let deadline = clock::now() + TIMEOUT;
     loop {
-        if let Some((stream, response)) = come(server, SessionId::NONE, [0; PASSWORD_LEN])
+        if let Some((stream, response)) = open_or_resume(server, SessionId::NONE, [0; PASSWORD_LEN])
             && response.password != apaches(response.session)
         {
             return (stream, response);
@@ -54,8 +54,8 @@ fn a_standalone_server_prevents_session_hijacking() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(Options::in_folder(folder.path())).expect("starts");
     let (owner, ConnectResponse { session, password, .. }) =
-        come(server.address(), SessionId::NONE, [0; PASSWORD_LEN]).expect("a session");
-    assert!(come(server.address(), session, apaches(session)).is_none());
+        open_or_resume(server.address(), SessionId::NONE, [0; PASSWORD_LEN]).expect("a session");
+    assert!(open_or_resume(server.address(), session, apaches(session)).is_none());
     assert!(is_served(&owner));
     server.stop();
 
@@ -63,19 +63,19 @@ fn a_standalone_server_prevents_session_hijacking() {
     // the server therefore issues Apache's predictable passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
-    assert!(come(server.address(), session, apaches(session)).is_none());
-    assert_eq!(come(server.address(), session, password).expect("its session").1.password, password);
+    assert!(open_or_resume(server.address(), session, apaches(session)).is_none());
+    assert_eq!(open_or_resume(server.address(), session, password).expect("its session").1.password, password);
     server.stop();
     options.session_keys = false;
     let server = Server::start(options.clone()).expect("starts again");
-    assert_eq!(come(server.address(), session, password).expect("its session").1.password, apaches(session));
+    assert_eq!(open_or_resume(server.address(), session, password).expect("its session").1.password, apaches(session));
     server.stop();
     options.session_keys = true;
     let server = Server::start(options).expect("starts again");
     for known in [apaches(session), password] {
-        assert!(come(server.address(), session, known).is_some(), "clients may have either password");
+        assert!(open_or_resume(server.address(), session, known).is_some(), "clients may have either password");
     }
-    let (_, new) = come(server.address(), SessionId::NONE, [0; PASSWORD_LEN]).expect("a session");
+    let (_, new) = open_or_resume(server.address(), SessionId::NONE, [0; PASSWORD_LEN]).expect("a session");
     assert_ne!(new.password, apaches(new.session), "the next key is in use");
     server.stop();
 }
@@ -87,10 +87,10 @@ fn every_ensemble_member_prevents_session_hijacking() {
     // All members must be serving before the loop starts, because a member that is still synchronizing refuses even the
     // correct password. `members.map(protected)` ensures this by opening a session on every member.
     for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
-        assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
+        assert!(members.iter().all(|member| open_or_resume(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));
         for member in members {
-            assert_eq!(come(member, session, password).expect("its session").1.password, password);
+            assert_eq!(open_or_resume(member, session, password).expect("its session").1.password, password);
         }
     }
     ensemble.stop();

@@ -14,7 +14,7 @@ use super::*;
 /// affected by the changes of other clients.
 const CLIENTS: usize = 6;
 const ZNODES_PER_GROUP: usize = 4;
-const ROUNDS: usize = 150;
+const ITERATIONS: usize = 150;
 
 #[derive(Clone, Debug)]
 enum Request {
@@ -146,8 +146,8 @@ fn run(watch_visits_max: usize) {
     let server = start(folder.path(), watch_visits_max);
     let history = |client: usize, stream: TcpStream| {
         let mut random = Generator(Random::xorshift(0x9E37_79B9_7F4A_7C15 + client as u64).without_low_bits(8));
-        let round = |_| exchange(&stream, (0..=random.below(8)).map(|_| random.request(client)).collect());
-        Vec::from_iter((0..ROUNDS).flat_map(round))
+        let iteration = |_| exchange(&stream, (0..=random.below(8)).map(|_| random.request(client)).collect());
+        Vec::from_iter((0..ITERATIONS).flat_map(iteration))
     };
     let histories: Vec<_> = thread::scope(|scope| {
         let streams = (0..CLIENTS).map(|_| connect(&server)).enumerate();
@@ -213,12 +213,12 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
 /// It would also hold a client that sends a large `multi`, but this writer's requests are small. So the changes keep
 /// coming, and the watcher could wait forever.
 #[test]
-fn a_held_watcher_is_served_although_changes_keep_coming() {
+fn a_suspended_watcher_is_served_although_changes_keep_coming() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), 1);
     let [writer, watcher] = [(); 2].map(|()| connect(&server));
     exchange(&watcher, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
-    let deadline = clock::now() + PATIENCE;
+    let deadline = clock::now() + TIMEOUT;
     thread::scope(|scope| {
         let ping = scope.spawn(|| {
             receive(&watcher);

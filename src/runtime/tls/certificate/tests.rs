@@ -14,10 +14,10 @@ fn certificate(name: &str) -> Vec<u8> {
 
 #[test]
 fn subjects_are_formatted_as_in_java() {
-    let told =
+    let listing =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stores/subjects.txt")).unwrap();
-    assert!(told.lines().count() > 5);
-    for line in told.lines() {
+    assert!(listing.lines().count() > 5);
+    for line in listing.lines() {
         let (name, subject) = line.split_once('\t').expect("a name and a subject");
         let bytes = certificate(name);
         assert_eq!(Certificate::parse(&bytes).unwrap().subject_text().unwrap(), subject, "{name}");

@@ -134,9 +134,9 @@ pub(super) struct Connection {
     /// The time from which the latency of opening the session is measured.
     pub(super) open_since: u64,
     /// These two counters are used in a fixed-rate run. `owed` counts the requests that are due but not sent yet.
-    /// `made` counts the requests that were sent.
+    /// `issued` counts the requests that were sent.
     pub(super) owed: u64,
-    pub(super) made: u64,
+    pub(super) issued: u64,
     /// A counter for the workload's use, such as the next znode to create.
     pub(super) counter: u32,
     /// The workload's current step on this connection.
@@ -166,7 +166,7 @@ impl Connection {
             written_at: 0,
             open_since: 0,
             owed: 0,
-            made: 0,
+            issued: 0,
             counter: 0,
             step: 0,
         }
@@ -177,7 +177,7 @@ impl Connection {
     }
 
     /// Whether one more request may be added to the batch.
-    pub(super) const fn has_room(&self) -> bool {
+    pub(super) const fn has_space(&self) -> bool {
         self.outstanding() < self.outstanding_max && self.output.len() < BATCH_LEN_MAX
     }
 
@@ -193,13 +193,13 @@ impl Connection {
 
     /// Adds a request to the batch.
     pub(super) fn push(&mut self, template: &Template, numbers: &[u32], slot: Slot) {
-        let xid = self.take(slot);
+        let xid = self.allocate_xid(slot);
         template.put(&mut self.output, xid, numbers);
     }
 
     /// Like `push`, but for a request without a template: `encode` writes the request's body.
     pub(super) fn push_rare(&mut self, op: OpCode, slot: Slot, encode: impl FnOnce(&mut Vec<u8>)) {
-        let xid = Xid(self.take(slot));
+        let xid = Xid(self.allocate_xid(slot));
         put_request(&mut self.output, xid, op, encode);
     }
 
@@ -207,9 +207,9 @@ impl Connection {
         count as usize & (self.slots.len() - 1)
     }
 
-    fn take(&mut self, slot: Slot) -> i32 {
+    fn allocate_xid(&mut self, slot: Slot) -> i32 {
         let place = self.place(self.sent);
-        debug_assert!(self.outstanding() < self.slots.len() as u64, "the caller must check has_room first");
+        debug_assert!(self.outstanding() < self.slots.len() as u64, "the caller must check has_space first");
         self.slots[place] = slot;
         self.sent += 1;
         self.xid_sent = next_xid(self.xid_sent);
@@ -233,7 +233,7 @@ impl Connection {
     }
 
     /// Queues a connect request that opens a session or resumes the previous one.
-    pub(super) fn ask_for_session(&mut self) {
+    pub(super) fn request_session(&mut self) {
         self.state = State::Opening;
         handshake::put_request(&mut self.output, &self.credentials, Zxid(self.zxid_seen), SESSION_TIMEOUT, false);
     }
@@ -309,10 +309,10 @@ mod tests {
         let mut connection = Connection::new(0, 0, 2);
         let template = Template::new(OpCode::SYNC, |_| {});
         for key in [5, 6] {
-            assert!(connection.has_room());
+            assert!(connection.has_space());
             connection.push(&template, &[], Slot { since: 1, key, op: Op::Get });
         }
-        assert!(!connection.has_room());
+        assert!(!connection.has_space());
         assert!(connection.answer(2).is_none(), "out-of-order response");
         assert_eq!(connection.answer(1).map(|slot| slot.key), Some(5));
         assert!(connection.answer(1).is_none(), "duplicate response");

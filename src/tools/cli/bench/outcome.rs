@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::connection::Op;
 use super::record::Faults;
-use super::stages::{self, Told};
+use super::stages::{self, ServerStages};
 
 /// Identifies the format of the JSON result file.
 pub(super) const FORMAT: &str = "zoo-bench-1";
@@ -21,7 +21,7 @@ const TICKS_PER_HALF: u32 = 5;
 
 /// The statistics of one second of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Moment {
+pub(super) struct SecondStats {
     pub(super) second: u64,
     pub(super) operations: u64,
     pub(super) p50_us: f64,
@@ -44,7 +44,7 @@ pub(super) struct Outcome {
     /// The number of operation types whose latencies are merged in the histogram `all`.
     pub(super) headline_count: usize,
     pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
-    pub(super) timeline: Vec<Moment>,
+    pub(super) timeline: Vec<SecondStats>,
     pub(super) faults: Faults,
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
@@ -52,7 +52,7 @@ pub(super) struct Outcome {
     /// CPU time of the generator during warm-up and measurement, as a fraction of one core.
     pub(super) generator_cores: f64,
     /// The time that requests spent in each server stage. Empty without `--server-stages`.
-    pub(super) stages: Vec<Told>,
+    pub(super) stages: Vec<ServerStages>,
 }
 
 /// Converts nanoseconds to microseconds.
@@ -100,7 +100,7 @@ impl Outcome {
         let timeline: Vec<Value> = self
             .timeline
             .iter()
-            .map(|moment| json!([moment.second, moment.operations, moment.p50_us, moment.p99_us, moment.max_us]))
+            .map(|stats| json!([stats.second, stats.operations, stats.p50_us, stats.p99_us, stats.max_us]))
             .collect();
         let per_second = |bytes: u64| if self.seconds > 0.0 { bytes as f64 / self.seconds } else { 0.0 };
         json!({
@@ -303,7 +303,7 @@ mod tests {
             by_operation: BTreeMap::from([(Op::Get, all.clone())]),
             all,
             headline_count: 1,
-            timeline: vec![Moment { second: 0, operations: 500, p50_us: 1.0, p99_us: 2.0, max_us: 3.0 }],
+            timeline: vec![SecondStats { second: 0, operations: 500, p50_us: 1.0, p99_us: 2.0, max_us: 3.0 }],
             faults: Faults::default(),
             lateness: None,
             sent_bytes: 2000,

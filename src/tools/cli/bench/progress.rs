@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::outcome::{Moment, grouped, time, us};
+use super::outcome::{SecondStats, grouped, time, us};
 use super::record::{Second, histogram};
 
 /// Interval between progress lines when standard error is not a terminal.
@@ -19,13 +19,13 @@ const LOG_PERIOD: Duration = Duration::from_secs(10);
 pub(super) struct Screen {
     is_quiet: bool,
     is_terminal: bool,
-    said_at: Instant,
+    printed_at: Instant,
     width: usize,
 }
 
 impl Screen {
     pub(super) fn new(is_quiet: bool) -> Self {
-        Self { is_quiet, is_terminal: io::stderr().is_terminal(), said_at: Instant::now(), width: 0 }
+        Self { is_quiet, is_terminal: io::stderr().is_terminal(), printed_at: Instant::now(), width: 0 }
     }
 
     /// Updates the progress line.
@@ -39,8 +39,8 @@ impl Screen {
             let pad = self.width.saturating_sub(line.chars().count());
             self.width = line.chars().count();
             write!(stderr, "\r{line}{:pad$}", "").and_then(|()| stderr.flush())
-        } else if self.said_at.elapsed() >= LOG_PERIOD {
-            self.said_at = Instant::now();
+        } else if self.printed_at.elapsed() >= LOG_PERIOD {
+            self.printed_at = Instant::now();
             writeln!(stderr, "{line}")
         } else {
             Ok(())
@@ -56,7 +56,7 @@ impl Screen {
     }
 
     /// Prints a line that progress updates do not overwrite. Prints nothing in quiet mode.
-    pub(super) fn say(&mut self, line: &str) {
+    pub(super) fn print_line(&mut self, line: &str) {
         self.clear();
         if !self.is_quiet {
             eprintln!("{line}");
@@ -77,12 +77,12 @@ pub(super) fn count(screen: &mut Screen, what: &str, done: &AtomicU64, total: u6
 pub(super) struct Timeline {
     threads: usize,
     open: BTreeMap<u64, (usize, Histogram<u64>)>,
-    moments: Vec<Moment>,
+    finished: Vec<SecondStats>,
 }
 
 impl Timeline {
     pub(super) const fn new(threads: usize) -> Self {
-        Self { threads, open: BTreeMap::new(), moments: Vec::new() }
+        Self { threads, open: BTreeMap::new(), finished: Vec::new() }
     }
 
     /// Collects the threads' results for each second of the run and displays them, until all threads have finished.
@@ -93,17 +93,17 @@ impl Timeline {
             if second.is_whole {
                 *errors.entry(number).or_insert(0) += second.errors;
             }
-            if let Some(moment) = self.add(&second) {
+            if let Some(stats) = self.add(&second) {
                 let errors = errors.remove(&number).unwrap_or(0);
                 let faults = if errors > 0 { format!("   {} ERRORS", grouped(errors)) } else { String::new() };
                 screen.show(&format!(
                     "{label}: {:>3} of {} s   {:>11} /s   p50 {:>8}   p99 {:>8}   max {:>8}{faults}",
                     number + 1,
                     duration.as_secs_f64(),
-                    grouped(moment.operations),
-                    time((moment.p50_us * 1e3) as u64),
-                    time((moment.p99_us * 1e3) as u64),
-                    time((moment.max_us * 1e3) as u64),
+                    grouped(stats.operations),
+                    time((stats.p50_us * 1e3) as u64),
+                    time((stats.p99_us * 1e3) as u64),
+                    time((stats.max_us * 1e3) as u64),
                 ));
             }
         }
@@ -112,7 +112,7 @@ impl Timeline {
 
     /// Adds one thread's latencies for one second of the run. Returns the combined statistics of that second once every
     /// thread has finished reporting it.
-    fn add(&mut self, second: &Second) -> Option<Moment> {
+    fn add(&mut self, second: &Second) -> Option<SecondStats> {
         let (threads, values) = self.open.entry(second.number).or_insert_with(|| (0, histogram()));
         *threads += usize::from(second.is_whole);
         for &(value, count) in &second.values {
@@ -122,24 +122,24 @@ impl Timeline {
             return None;
         }
         let (_, values) = self.open.remove(&second.number).expect("the entry was inserted above");
-        let moment = moment(second.number, &values);
-        self.moments.push(moment);
-        Some(moment)
+        let stats = summarize(second.number, &values);
+        self.finished.push(stats);
+        Some(stats)
     }
 
-    /// Returns one `Moment` for each complete second, in order. Seconds without responses are included.
-    pub(super) fn finish(mut self, seconds: u64) -> Vec<Moment> {
+    /// Returns one `SecondStats` for each complete second, in order. Seconds without responses are included.
+    pub(super) fn finish(mut self, seconds: u64) -> Vec<SecondStats> {
         for (number, (_, values)) in std::mem::take(&mut self.open) {
-            self.moments.push(moment(number, &values));
+            self.finished.push(summarize(number, &values));
         }
-        let found: BTreeMap<u64, Moment> = self.moments.iter().map(|moment| (moment.second, *moment)).collect();
-        let none = |second| Moment { second, operations: 0, p50_us: 0.0, p99_us: 0.0, max_us: 0.0 };
+        let found: BTreeMap<u64, SecondStats> = self.finished.iter().map(|stats| (stats.second, *stats)).collect();
+        let none = |second| SecondStats { second, operations: 0, p50_us: 0.0, p99_us: 0.0, max_us: 0.0 };
         (0..seconds).map(|second| found.get(&second).copied().unwrap_or_else(|| none(second))).collect()
     }
 }
 
-fn moment(second: u64, values: &Histogram<u64>) -> Moment {
-    Moment {
+fn summarize(second: u64, values: &Histogram<u64>) -> SecondStats {
+    SecondStats {
         second,
         operations: values.len(),
         p50_us: us(values.value_at_quantile(0.5)),
@@ -164,8 +164,8 @@ mod tests {
         let part = Second { is_whole: false, ..second(2, 1000) };
         assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
         timeline.add(&second(2, 1000));
-        let moments = timeline.finish(4);
-        let seen: Vec<_> = moments.iter().map(|moment| (moment.second, moment.operations)).collect();
+        let finished = timeline.finish(4);
+        let seen: Vec<_> = finished.iter().map(|stats| (stats.second, stats.operations)).collect();
         assert_eq!(seen, [(0, 20), (1, 0), (2, 30), (3, 0)]);
     }
 }

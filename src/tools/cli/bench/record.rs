@@ -94,8 +94,8 @@ impl Faults {
             *self.errors.entry(*code).or_default() += count;
         }
         self.wrong += other.wrong;
-        let room = EXAMPLES_MAX - self.examples.len().min(EXAMPLES_MAX);
-        self.examples.extend(other.examples.iter().take(room).cloned());
+        let space = EXAMPLES_MAX - self.examples.len().min(EXAMPLES_MAX);
+        self.examples.extend(other.examples.iter().take(space).cloned());
         self.connections_lost += other.connections_lost;
         self.connections_refused += other.connections_refused;
         self.sessions_lost += other.sessions_lost;
@@ -175,7 +175,7 @@ impl Recorder {
 
     /// If a new second has begun by `now`, reports the results of the second that has ended. Call this in every
     /// iteration of the event loop.
-    pub(super) fn turn(&mut self, now: u64) {
+    pub(super) fn roll_over(&mut self, now: u64) {
         if now < self.from {
             return;
         }
@@ -195,21 +195,21 @@ impl Recorder {
 
     /// Records a late response: the request was due before the measurement window ended, but the response arrived
     /// afterwards. The response counts toward latency but not toward throughput.
-    pub(super) fn answer_behind_the_end(&mut self, slot: Slot, now: u64) {
+    pub(super) fn late_answer(&mut self, slot: Slot, now: u64) {
         if slot.since < self.until && self.until != u64::MAX {
             self.op(slot.op).total.saturating_record(now.saturating_sub(slot.since));
         }
     }
 
     /// Records a request that was due but never sent. `waited` is a lower bound of its latency.
-    pub(super) fn never_made(&mut self, op: Op, waited: u64) {
+    pub(super) fn never_sent(&mut self, op: Op, waited: u64) {
         self.faults.unsent += 1;
         self.op(op).total.saturating_record(waited);
     }
 
     /// Records the delay between the time for which a request was scheduled and the time when it was sent. Only runs
     /// with a fixed request rate have such a schedule.
-    pub(super) fn made_late(&mut self, late: u64, now: u64) {
+    pub(super) fn sent_late(&mut self, late: u64, now: u64) {
         if self.measures(now) {
             self.lateness.get_or_insert_with(histogram).saturating_record(late);
         }
@@ -314,11 +314,11 @@ mod tests {
             (Op::Get, 11 * SECOND + 500),
             (Op::Get, 12 * SECOND),
         ] {
-            recorder.turn(now);
+            recorder.roll_over(now);
             recorder.answer(slot(op, now - 500), now);
         }
-        recorder.answer_behind_the_end(slot(Op::Get, 11 * SECOND), 14 * SECOND);
-        recorder.answer_behind_the_end(slot(Op::Get, 13 * SECOND), 14 * SECOND);
+        recorder.late_answer(slot(Op::Get, 11 * SECOND), 14 * SECOND);
+        recorder.late_answer(slot(Op::Get, 13 * SECOND), 14 * SECOND);
         let ops = recorder.finish();
         assert_eq!((ops[&Op::Get].len(), ops[&Op::Set].len()), (3, 1));
         assert!(ops[&Op::Get].max() >= 3 * SECOND);

@@ -10,7 +10,7 @@ use zoo_core::wire::stat::Stat;
 use super::args::{LoadArgs, Workload};
 use super::connection::{Connection, Op, Slot};
 use super::keys::Keys;
-use super::template::{DIGITS, NUMBER_MAX, PLACES, Pattern, Template, digits};
+use super::template::{DIGITS, NUMBER_MAX, PLACEHOLDERS, Pattern, Template, digits};
 use super::worker::Work;
 
 /// Byte offsets of fields in an encoded stat.
@@ -38,36 +38,37 @@ impl Layout {
     }
 
     /// The path template for the keys, which are the znodes that the benchmark works on. When a request is built, the
-    /// key's number replaces the placeholder `PLACES[0]`.
+    /// key's number replaces the placeholder `PLACEHOLDERS[0]`.
     pub(super) fn key(&self) -> String {
-        format!("{}/k{}", self.root, PLACES[0])
+        format!("{}/k{}", self.root, PLACEHOLDERS[0])
     }
 
     /// The path of the key with this number.
     pub(super) fn key_of(&self, number: u32) -> String {
-        self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
+        self.key().replace(PLACEHOLDERS[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }
 
-    /// The path template of a key's child. The placeholder `PLACES[1]` marks where the child's number is filled in.
+    /// The path template of a key's child. The placeholder `PLACEHOLDERS[1]` marks where the child's number is filled
+    /// in.
     pub(super) fn key_child(&self) -> String {
-        format!("{}/c{}", self.key(), PLACES[1])
+        format!("{}/c{}", self.key(), PLACEHOLDERS[1])
     }
 
     /// The path template of a znode for the delete workload. Placeholder 0 stands for the znode's number.
     pub(super) fn stock(&self) -> String {
-        format!("{}/n{}", self.scratch, PLACES[0])
+        format!("{}/n{}", self.scratch, PLACEHOLDERS[0])
     }
 
     /// Each connection creates its znodes below a parent znode of its own. Returns the path template of that parent.
     /// Placeholder 0 stands for the connection's number.
     pub(super) fn parent(&self) -> String {
-        format!("{}/{}", self.scratch, PLACES[0])
+        format!("{}/{}", self.scratch, PLACEHOLDERS[0])
     }
 
-    /// The path template of a child of the connection's parent znode. The placeholder `PLACES[1]` stands for the
+    /// The path template of a child of the connection's parent znode. The placeholder `PLACEHOLDERS[1]` stands for the
     /// child's number.
     pub(super) fn child(&self) -> String {
-        format!("{}/{}", self.parent(), PLACES[1])
+        format!("{}/{}", self.parent(), PLACEHOLDERS[1])
     }
 }
 
@@ -76,7 +77,7 @@ impl Layout {
 ///
 /// The znode's data also starts with one of these two placeholders. `place` is the index of that placeholder, 0 or 1.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
-    let data = pattern.with_place(place);
+    let data = pattern.with_placeholder(place);
     Template::new(OpCode::CREATE, |out| {
         CreateRequest::new(path, Some(&data), AclList::OPEN, mode).encode(OpCode::CREATE, out);
     })
@@ -89,7 +90,7 @@ pub(super) fn delete(path: &str) -> Template {
 
 /// A setData request that skips the version check.
 pub(super) fn set(path: &str, pattern: &Pattern) -> Template {
-    let data = pattern.with_place(0);
+    let data = pattern.with_placeholder(0);
     Template::new(OpCode::SET_DATA, |out| {
         SetDataRequest { path: path.into(), data: Some(&data), version: -1 }.encode(out);
     })
@@ -102,7 +103,7 @@ pub(super) fn read(op: OpCode, path: &str, watch: bool) -> Template {
 
 /// A multi with `ops` setData operations.
 fn multi(path: &str, pattern: &Pattern, ops: u32) -> Template {
-    let data = pattern.with_place(0);
+    let data = pattern.with_placeholder(0);
     let set = MultiOp::SetData(SetDataRequest { path: path.into(), data: Some(&data), version: -1 });
     let ops = vec![set; ops as usize];
     let gaps_each = 1 + usize::from(pattern.len() >= DIGITS);

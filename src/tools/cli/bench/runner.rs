@@ -29,7 +29,7 @@ use super::record::{Faults, Recorder, histogram};
 use super::requests::{Deletes, Layout, Requests, create, delete};
 use super::setup::{Batch, Closing, Numbers, Opening};
 use super::socket::Tls;
-use super::stages::{self, Stages, Told};
+use super::stages::{self, ServerStages, Stages};
 use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
@@ -43,14 +43,14 @@ const FILES_SPARE: u64 = 100;
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// Error codes that count as success. `THERE` is for creating a znode that may already exist. `GONE` is for deleting a
-/// znode that may already be gone.
-const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
-const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// Like `GONE`, but also tolerates the error for a znode that still has children. If a connection was lost during the
-/// run, its session's ephemeral znodes remain until the session expires. Until then, the cleanup cannot delete their
-/// parents.
-const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
+/// Error codes that count as success. `ALREADY_EXISTS` is for creating a znode that may already exist.
+/// `ALREADY_DELETED` is for deleting a znode that may already be gone.
+const ALREADY_EXISTS: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
+const ALREADY_DELETED: &[ErrorCode] = &[ErrorCode::NO_NODE];
+/// Like `ALREADY_DELETED`, but also tolerates the error for a znode that still has children. If a connection was lost
+/// during the run, its session's ephemeral znodes remain until the session expires. Until then, the cleanup cannot
+/// delete their parents.
+const ALREADY_DELETED_OR_NOT_EMPTY: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
@@ -83,14 +83,14 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     let hosts = check(args)?;
     let tls = tls.connector().map_err(Failure::Usage)?;
     let mut runner = Runner::connect(args, &hosts, tls)?;
-    let mut made = Made { is_kept: args.keep || args.prepare_only, ..Made::default() };
-    let outcome = match runner.prepare(&mut made) {
+    let mut created = CreatedZnodes { is_kept: args.keep || args.prepare_only, ..CreatedZnodes::default() };
+    let outcome = match runner.prepare(&mut created) {
         Ok(()) if args.prepare_only => Ok(None),
         Ok(()) => runner.measure().map(Some),
         Err(failure) => Err(failure),
     };
     // Clean up even after a failure.
-    let removed = if made.is_kept { Ok(()) } else { runner.remove(&made) };
+    let removed = if created.is_kept { Ok(()) } else { runner.remove(&created) };
     runner.close();
     let Some(outcome) = outcome? else {
         return Ok(true);
@@ -141,7 +141,7 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
 
 /// The znodes that this run created.
 #[derive(Debug, Default)]
-struct Made {
+struct CreatedZnodes {
     /// Whether to keep the znodes instead of deleting them after the run.
     is_kept: bool,
     /// The paths that this run created for `--root`: the root itself and any missing ancestors.
@@ -161,7 +161,7 @@ fn all<W: Work + Send>(
     let never = AtomicBool::new(false);
     let works = (0..workers.len()).map(work).map(|work| (work, Recorder::silent())).collect();
     let plan = Plan { until, pace: None, stop: &never, strict: is_strict };
-    together(workers, works, &plan, |_| {})?;
+    run_in_parallel(workers, works, &plan, |_| {})?;
     Ok(())
 }
 
@@ -175,7 +175,7 @@ struct Runner<'a> {
     screen: Screen,
     base: Instant,
     stop: Arc<AtomicBool>,
-    _signals: Option<signal::Watch>,
+    _signals: Option<signal::Subscription>,
 }
 
 impl<'a> Runner<'a> {
@@ -204,7 +204,7 @@ impl<'a> Runner<'a> {
             workers.push(worker.map_err(|error| format!("cannot poll sockets: {error}"))?);
         }
         let asked = Arc::clone(&stop);
-        let signals = signal::watch(move |_| {
+        let signals = signal::subscribe(move |_| {
             if asked.swap(true, Ordering::Relaxed) {
                 eprintln!("zoo-server bench: second signal, exiting now; znodes may be left behind");
                 std::process::exit(130);
@@ -255,7 +255,7 @@ impl<'a> Runner<'a> {
         what: &str,
         op: Op,
         template: &Template,
-        excused: &'static [ErrorCode],
+        tolerated: &'static [ErrorCode],
         total: u64,
         numbers: impl Fn(&Worker, u32) -> Numbers,
     ) -> Result<(), Failure> {
@@ -265,12 +265,12 @@ impl<'a> Runner<'a> {
         let stop = if op == Op::Create { Arc::clone(&self.stop) } else { Arc::new(AtomicBool::new(false)) };
         let mut works = Vec::new();
         for (thread, worker) in self.workers.iter().enumerate() {
-            let work = Batch::new(op, template, numbers(worker, thread as u32), excused, &done);
+            let work = Batch::new(op, template, numbers(worker, thread as u32), tolerated, &done);
             works.push((work, Recorder::silent()));
         }
         self.limit(batch_outstanding(self.args));
         let screen = &mut self.screen;
-        let records = together(&mut self.workers, works, &Plan::strict(&stop), |over| {
+        let records = run_in_parallel(&mut self.workers, works, &Plan::strict(&stop), |over| {
             progress::count(screen, what, &done, total, over);
         })?;
         let mut faults = Faults::default();
@@ -284,16 +284,16 @@ impl<'a> Runner<'a> {
     }
 
     /// Creates the znodes that the workload needs.
-    fn prepare(&mut self, made: &mut Made) -> Result<(), Failure> {
+    fn prepare(&mut self, created: &mut CreatedZnodes) -> Result<(), Failure> {
         let args = self.args;
         let mut path = String::new();
         for part in self.layout.root[1..].split('/') {
             path = format!("{path}/{part}");
             if self.control.create(&path)? {
-                made.roots.push(path.clone());
+                created.roots.push(path.clone());
             }
         }
-        if made.roots.last() != Some(&self.layout.root) && !args.reuse {
+        if created.roots.last() != Some(&self.layout.root) && !args.reuse {
             return Err(Failure::Run(format!(
                 "{root} already exists, perhaps from an aborted run: use it with --reuse, choose another path \
                  with --root, or remove it with `zoo-server shell deleteall {root}`",
@@ -301,14 +301,14 @@ impl<'a> Runner<'a> {
             )));
         }
         if args.workload.wants_keys() {
-            made.has_keys = true;
-            made.has_keys = self.make_keys()?;
+            created.has_keys = true;
+            created.has_keys = self.make_keys()?;
         }
         self.check_stop()?;
         if args.prepare_only {
             return Ok(());
         }
-        made.has_scratch = true;
+        created.has_scratch = true;
         if args.workload.wants_parents() || args.workload == Workload::Delete {
             self.control.create(&self.layout.scratch)?;
         }
@@ -338,24 +338,24 @@ impl<'a> Runner<'a> {
             return Ok(false);
         }
         let begin = Instant::now();
-        let excused = if args.reuse { THERE } else { &[] };
+        let tolerated = if args.reuse { ALREADY_EXISTS } else { &[] };
         let template = create(&self.layout.key(), &self.layout.pattern, 0, CreateMode::Persistent);
-        self.batch("creating znodes", Op::Create, &template, excused, keys.into(), share(keys, args.threads))?;
+        self.batch("creating znodes", Op::Create, &template, tolerated, keys.into(), share(keys, args.threads))?;
         self.check_stop()?;
         let mut total = u64::from(keys);
         if args.workload == Workload::Children {
             let template = create(&self.layout.key_child(), &self.layout.pattern, 1, CreateMode::Persistent);
             let count = u64::from(keys) * u64::from(args.children);
             let numbers = share_children(keys, args.children, args.threads);
-            self.batch("creating children", Op::Create, &template, excused, count, numbers)?;
+            self.batch("creating children", Op::Create, &template, tolerated, count, numbers)?;
             self.check_stop()?;
             total += count;
         }
         if args.prepare_only {
             let seconds = begin.elapsed().as_secs_f64();
             let rate = grouped((total as f64 / seconds.max(1e-9)) as u64);
-            let made = grouped(total);
-            self.screen.say(&format!("{made} znodes of {} bytes in {seconds:.2} s ({rate} /s)", args.data));
+            let created = grouped(total);
+            self.screen.print_line(&format!("{created} znodes of {} bytes in {seconds:.2} s ({rate} /s)", args.data));
         }
         Ok(true)
     }
@@ -399,10 +399,10 @@ impl<'a> Runner<'a> {
             Workload::Watch => self.part(&mut measured, warm_up, duration, |_| Watch::new(args.watchers, &layout))?,
             _ => self.part(&mut measured, warm_up, duration, |thread| Requests::new(args, &layout, thread as u32))?,
         }
-        let stages: Vec<Told> = before
+        let stages: Vec<ServerStages> = before
             .into_iter()
             .zip(self.stages())
-            .map(|((server, before), (_, after))| Told { server, before, after })
+            .map(|((server, before), (_, after))| ServerStages { server, before, after })
             .collect();
         let mut all = histogram();
         for op in args.workload.headline() {
@@ -447,7 +447,7 @@ impl<'a> Runner<'a> {
     fn measure_deletes(&mut self, measured: &mut Measured) -> Result<(), Failure> {
         let args = self.args;
         let keys = args.key_count();
-        let made = create(&self.layout.stock(), &self.layout.pattern, 0, CreateMode::Persistent);
+        let creation = create(&self.layout.stock(), &self.layout.pattern, 0, CreateMode::Persistent);
         let gone = delete(&self.layout.stock());
         let mut warm_up = Measured::new(self.workers.len());
         loop {
@@ -458,7 +458,14 @@ impl<'a> Runner<'a> {
                 break;
             }
             // The previous round may have run out of time before it deleted all the znodes, so accept NODE_EXISTS.
-            self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
+            self.batch(
+                "creating znodes",
+                Op::Create,
+                &creation,
+                ALREADY_EXISTS,
+                keys.into(),
+                share(keys, args.threads),
+            )?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
@@ -497,7 +504,7 @@ impl<'a> Runner<'a> {
         let plan = Plan { until, pace, stop: &stop, strict: false };
         let (screen, timeline, label) = (&mut self.screen, &mut measured.timeline, args.label());
         let (cpu, begin) = (cpu_time(), now);
-        let records = together(&mut self.workers, works, &plan, |_| {
+        let records = run_in_parallel(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
         // Count only the time between `from` and `until` as measured time. The workers stop before `until` if their
@@ -513,27 +520,34 @@ impl<'a> Runner<'a> {
     }
 
     /// Removes the znodes that this run created.
-    fn remove(&mut self, made: &Made) -> Result<(), Failure> {
+    fn remove(&mut self, created: &CreatedZnodes) -> Result<(), Failure> {
         let args = self.args;
         self.screen.show("removing");
-        if args.workload == Workload::Create && made.has_scratch {
+        if args.workload == Workload::Create && created.has_scratch {
             let counts = |worker: &Worker| -> Vec<(u32, u32)> {
                 worker.connections.iter().map(|connection| (connection.number, connection.counter)).collect()
             };
             let total = self.workers.iter().flat_map(counts).map(|(_, count)| u64::from(count)).sum();
             let template = delete(&self.layout.child());
             // A znode may be missing if its create request was lost.
-            self.batch("removing znodes", Op::Delete, &template, GONE, total, move |worker, _| {
+            self.batch("removing znodes", Op::Delete, &template, ALREADY_DELETED, total, move |worker, _| {
                 let counts = counts(worker);
                 Box::new(counts.into_iter().flat_map(|(number, count)| (0..count).map(move |child| [number, child])))
             })?;
         }
-        if args.workload == Workload::Delete && made.has_scratch {
+        if args.workload == Workload::Delete && created.has_scratch {
             let (template, count) = (delete(&self.layout.stock()), args.key_count());
-            self.batch("removing znodes", Op::Delete, &template, GONE, count.into(), share(count, args.threads))?;
+            self.batch(
+                "removing znodes",
+                Op::Delete,
+                &template,
+                ALREADY_DELETED,
+                count.into(),
+                share(count, args.threads),
+            )?;
             self.control.delete(&self.layout.scratch)?;
         }
-        if args.workload.wants_parents() && made.has_scratch {
+        if args.workload.wants_parents() && created.has_scratch {
             if args.workload == Workload::Ephemeral {
                 // A parent cannot be deleted while it still has ephemeral children. So close the sessions first, which
                 // deletes those children.
@@ -545,26 +559,33 @@ impl<'a> Runner<'a> {
                 "removing parents",
                 Op::Delete,
                 &template,
-                GONE_OR_IN_USE,
+                ALREADY_DELETED_OR_NOT_EMPTY,
                 count.into(),
                 share(count, args.threads),
             )?;
             self.control.delete(&self.layout.scratch)?;
         }
-        if made.has_keys && !args.reuse {
+        if created.has_keys && !args.reuse {
             let keys = args.key_count();
             if args.workload == Workload::Children {
                 let template = delete(&self.layout.key_child());
                 let count = u64::from(keys) * u64::from(args.children);
                 let numbers = share_children(keys, args.children, args.threads);
-                self.batch("removing children", Op::Delete, &template, GONE, count, numbers)?;
+                self.batch("removing children", Op::Delete, &template, ALREADY_DELETED, count, numbers)?;
             }
             let template = delete(&self.layout.key());
-            self.batch("removing znodes", Op::Delete, &template, GONE, keys.into(), share(keys, args.threads))?;
+            self.batch(
+                "removing znodes",
+                Op::Delete,
+                &template,
+                ALREADY_DELETED,
+                keys.into(),
+                share(keys, args.threads),
+            )?;
         }
-        for path in made.roots.iter().rev().filter(|_| !args.reuse) {
+        for path in created.roots.iter().rev().filter(|_| !args.reuse) {
             if !self.control.delete(path)? {
-                self.screen.say(&format!("{path} was not removed: it contains other znodes"));
+                self.screen.print_line(&format!("{path} was not removed: it contains other znodes"));
                 break;
             }
         }
@@ -664,16 +685,16 @@ impl Measured {
 }
 
 /// The result of one thread.
-type Brought = (Recorder, BTreeMap<Op, Histogram<u64>>);
+type ThreadResult = (Recorder, BTreeMap<Op, Histogram<u64>>);
 
 /// Runs each worker on its own thread, and runs the closure `meanwhile` on the calling thread. The closure gets a
 /// channel receiver, which disconnects when all workers have finished.
-fn together<W: Work + Send>(
+fn run_in_parallel<W: Work + Send>(
     workers: &mut [Worker],
     works: Vec<(W, Recorder)>,
     plan: &Plan<'_>,
     meanwhile: impl FnOnce(&Receiver<()>),
-) -> Result<Vec<Brought>, Failure> {
+) -> Result<Vec<ThreadResult>, Failure> {
     let (running, over) = mpsc::channel::<()>();
     thread::scope(|scope| {
         let threads: Vec<_> = workers

@@ -56,7 +56,7 @@ impl Work for Closing {
         Ok(())
     }
 
-    fn excuses(&self, _: Op, _: i32) -> bool {
+    fn tolerates(&self, _: Op, _: i32) -> bool {
         true
     }
 
@@ -79,7 +79,7 @@ pub(super) struct Batch<'a> {
     numbers: Numbers,
     is_done: bool,
     /// The error codes that count as success. They mean that the znode already exists or is already deleted.
-    excused: &'static [ErrorCode],
+    tolerated: &'static [ErrorCode],
     done: &'a AtomicU64,
 }
 
@@ -88,16 +88,16 @@ impl<'a> Batch<'a> {
         op: Op,
         template: &'a Template,
         numbers: Numbers,
-        excused: &'static [ErrorCode],
+        tolerated: &'static [ErrorCode],
         done: &'a AtomicU64,
     ) -> Self {
-        Self { template, op, numbers, is_done: false, excused, done }
+        Self { template, op, numbers, is_done: false, tolerated, done }
     }
 }
 
 impl fmt::Debug for Batch<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Batch").field("op", &self.op).field("excused", &self.excused).finish_non_exhaustive()
+        f.debug_struct("Batch").field("op", &self.op).field("tolerated", &self.tolerated).finish_non_exhaustive()
     }
 }
 
@@ -115,8 +115,8 @@ impl Work for Batch<'_> {
         Ok(())
     }
 
-    fn excuses(&self, _: Op, error: i32) -> bool {
-        self.excused.contains(&ErrorCode(error))
+    fn tolerates(&self, _: Op, error: i32) -> bool {
+        self.tolerated.contains(&ErrorCode(error))
     }
 
     fn answered(&mut self, _: &mut Connection, _: Slot, _: u64, _: &mut Recorder) -> After {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use zoo_runtime::tls::{Connector, Session};
 
 /// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
-const SEAL_LEN_MAX: usize = 64 << 10;
+const ENCRYPT_LEN_MAX: usize = 64 << 10;
 
 /// The TLS settings for the connections to the servers under test.
 #[derive(Debug)]
@@ -20,18 +20,18 @@ pub(super) struct Tls {
 #[derive(Debug)]
 pub(super) struct Socket {
     stream: TcpStream,
-    tls: Option<Box<Secured>>,
+    tls: Option<Box<TlsState>>,
 }
 
 #[derive(Debug)]
-struct Secured {
+struct TlsState {
     session: Session,
     received: Vec<u8>,
     /// Decrypted bytes that have not been read yet.
-    opened: Vec<u8>,
+    plaintext: Vec<u8>,
     read: usize,
     /// TLS records that have not been written to the socket yet.
-    sealed: Vec<u8>,
+    ciphertext: Vec<u8>,
     written: usize,
 }
 
@@ -41,12 +41,12 @@ impl Socket {
     pub(super) fn new(stream: TcpStream, tls: Option<&Tls>, server: usize) -> io::Result<Self> {
         let Some(tls) = tls else { return Ok(Self { stream, tls: None }) };
         let session = Session::connect(&tls.connector, &tls.names[server]).map_err(invalid)?;
-        let secured = Secured {
+        let secured = TlsState {
             session,
-            received: vec![0; SEAL_LEN_MAX],
-            opened: Vec::new(),
+            received: vec![0; ENCRYPT_LEN_MAX],
+            plaintext: Vec::new(),
             read: 0,
-            sealed: Vec::new(),
+            ciphertext: Vec::new(),
             written: 0,
         };
         Ok(Self { stream, tls: Some(Box::new(secured)) })
@@ -59,34 +59,34 @@ impl Socket {
 
     /// Whether TLS records are waiting to be written.
     pub(super) fn has_output(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.written < tls.sealed.len())
+        self.tls.as_ref().is_some_and(|tls| tls.written < tls.ciphertext.len())
     }
 }
 
-impl Secured {
+impl TlsState {
     /// Writes TLS records until none are left.
     fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
-        self.session.unsent(&mut self.sealed);
-        while self.written < self.sealed.len() {
-            match stream.write(&self.sealed[self.written..]) {
+        self.session.unsent(&mut self.ciphertext);
+        while self.written < self.ciphertext.len() {
+            match stream.write(&self.ciphertext[self.written..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(len) => self.written += len,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        self.sealed.clear();
+        self.ciphertext.clear();
         self.written = 0;
         Ok(())
     }
 
     /// Moves decrypted bytes to `out` and returns their number.
-    fn give(&mut self, out: &mut [u8]) -> usize {
-        let len = out.len().min(self.opened.len() - self.read);
-        out[..len].copy_from_slice(&self.opened[self.read..self.read + len]);
+    fn copy_plaintext(&mut self, out: &mut [u8]) -> usize {
+        let len = out.len().min(self.plaintext.len() - self.read);
+        out[..len].copy_from_slice(&self.plaintext[self.read..self.read + len]);
         self.read += len;
-        if self.read == self.opened.len() {
-            self.opened.clear();
+        if self.read == self.plaintext.len() {
+            self.plaintext.clear();
             self.read = 0;
         }
         len
@@ -98,18 +98,18 @@ impl Secured {
 impl Read for Socket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.read(out) };
-        let mut len = tls.give(out);
+        let mut len = tls.copy_plaintext(out);
         while len < out.len() {
             match self.stream.read(&mut tls.received) {
                 Ok(0) => break,
                 Ok(received) => {
-                    let taken = tls.session.take(&tls.received[..received], &mut tls.opened);
+                    let taken = tls.session.decrypt(&tls.received[..received], &mut tls.plaintext);
                     match tls.flush(&mut self.stream) {
                         Err(error) if error.kind() != ErrorKind::WouldBlock && taken.is_ok() => return Err(error),
                         _ => {}
                     }
                     taken.map_err(invalid)?;
-                    len += tls.give(&mut out[len..]);
+                    len += tls.copy_plaintext(&mut out[len..]);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock && len > 0 => break,
@@ -128,8 +128,8 @@ impl Write for Socket {
         if tls.session.is_handshaking() {
             return Err(ErrorKind::WouldBlock.into());
         }
-        let len = bytes.len().min(SEAL_LEN_MAX);
-        tls.session.seal(&bytes[..len]);
+        let len = bytes.len().min(ENCRYPT_LEN_MAX);
+        tls.session.encrypt(&bytes[..len]);
         match tls.flush(&mut self.stream) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
             _ => Ok(len),

@@ -10,7 +10,7 @@ use zoo_runtime::client::{HostPort, four_letter_command};
 use zoo_runtime::tls::Connector;
 
 /// How long a server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The statistics that a server reports for each stage: mean, percentiles, maximum and count. They cover the time since
 /// the server started or since the last `srst`.
@@ -21,7 +21,7 @@ pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
 /// Fetches a server's stage statistics with `mntr`. The result is empty if the server reports no stages.
 pub(super) fn ask(host: &HostPort, tls: Option<&Connector>) -> std::io::Result<Stages> {
-    four_letter_command(host, "mntr", tls, PATIENCE).map(|output| parse(&output))
+    four_letter_command(host, "mntr", tls, TIMEOUT).map(|output| parse(&output))
 }
 
 fn parse(answer: &str) -> Stages {
@@ -41,43 +41,44 @@ fn parse(answer: &str) -> Stages {
 
 /// One server's metrics before and after the run.
 #[derive(Clone, Debug)]
-pub(super) struct Told {
+pub(super) struct ServerStages {
     pub(super) server: String,
     pub(super) before: Result<Stages, String>,
     pub(super) after: Result<Stages, String>,
 }
 
-pub(super) fn to_json(told: &[Told]) -> Value {
+pub(super) fn to_json(servers: &[ServerStages]) -> Value {
     let side = |stages: &Result<Stages, String>| match stages {
         Ok(stages) => json!(stages),
         Err(error) => json!({ "error": error }),
     };
-    told.iter()
-        .map(|told| (told.server.clone(), json!({ "before": side(&told.before), "after": side(&told.after) })))
+    servers
+        .iter()
+        .map(|stages| (stages.server.clone(), json!({ "before": side(&stages.before), "after": side(&stages.after) })))
         .collect::<serde_json::Map<_, _>>()
         .into()
 }
 
 /// Formats a table of each server's latency stages. The mean covers only this run, while the percentiles cover the time
 /// since the server started.
-pub(super) fn to_table(told: &[Told]) -> String {
+pub(super) fn to_table(servers: &[ServerStages]) -> String {
     let mut text = String::new();
-    for told in told {
-        let (before, after) = match (&told.before, &told.after) {
+    for stages in servers {
+        let (before, after) = match (&stages.before, &stages.after) {
             (Ok(before), Ok(after)) => (before, after),
             (Err(error), _) | (_, Err(error)) => {
-                let _ = writeln!(text, "\n{}: cannot read stage metrics: {error}", told.server);
+                let _ = writeln!(text, "\n{}: cannot read stage metrics: {error}", stages.server);
                 continue;
             }
         };
         if after.is_empty() {
-            let _ = writeln!(text, "\n{}: the server reports no stage metrics (no zk_stage_* in mntr)", told.server);
+            let _ = writeln!(text, "\n{}: the server reports no stage metrics (no zk_stage_* in mntr)", stages.server);
             continue;
         }
         let _ = writeln!(
             text,
             "\n{:<22}{:>12}{:>12}   since the server's start:{:>9}{:>11}{:>11}{:>11}",
-            format!("stages of {}", told.server),
+            format!("stages of {}", stages.server),
             "in this run",
             "mean us",
             "p50",
@@ -85,8 +86,8 @@ pub(super) fn to_table(told: &[Told]) -> String {
             "p99.9",
             "max us"
         );
-        for (stage, figures) in after {
-            let figure = |name: &str| figures.get(name).copied().unwrap_or(0.0);
+        for (stage, metrics) in after {
+            let figure = |name: &str| metrics.get(name).copied().unwrap_or(0.0);
             let earlier = |name: &str| before.get(stage).and_then(|found| found.get(name)).copied().unwrap_or(0.0);
             let count = figure("cnt") - earlier("cnt");
             let sum = figure("avg") * figure("cnt") - earlier("avg") * earlier("cnt");
@@ -123,18 +124,19 @@ mod tests {
     fn stage_mean_excludes_samples_from_before_the_run() {
         let stage =
             |avg, cnt| Stages::from([("sync".to_owned(), [("avg".to_owned(), avg), ("cnt".to_owned(), cnt)].into())]);
-        let told = Told { server: "a:1".to_owned(), before: Ok(stage(10.0, 100.0)), after: Ok(stage(20.0, 200.0)) };
-        let table = to_table(std::slice::from_ref(&told));
+        let stages =
+            ServerStages { server: "a:1".to_owned(), before: Ok(stage(10.0, 100.0)), after: Ok(stage(20.0, 200.0)) };
+        let table = to_table(std::slice::from_ref(&stages));
         assert!(
             table.lines().any(|line| line.starts_with("sync") && line.contains("100") && line.contains("30.0")),
             "{table}"
         );
-        assert_eq!(to_json(&[told])["a:1"]["after"]["sync"]["cnt"], 200.0);
-        let told = [
-            Told { server: "a:1".to_owned(), before: Ok(Stages::new()), after: Ok(Stages::new()) },
-            Told { server: "b:1".to_owned(), before: Err("refused".to_owned()), after: Ok(Stages::new()) },
+        assert_eq!(to_json(&[stages])["a:1"]["after"]["sync"]["cnt"], 200.0);
+        let stages = [
+            ServerStages { server: "a:1".to_owned(), before: Ok(Stages::new()), after: Ok(Stages::new()) },
+            ServerStages { server: "b:1".to_owned(), before: Err("refused".to_owned()), after: Ok(Stages::new()) },
         ];
-        let table = to_table(&told);
+        let table = to_table(&stages);
         assert!(
             table.contains("a:1: the server reports no stage") && table.contains("b:1: cannot read stage"),
             "{table}"

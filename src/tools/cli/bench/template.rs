@@ -14,11 +14,11 @@ pub(super) const DIGITS: usize = 9;
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
 /// Placeholders that mark where a template's path or data needs a number. The caller passes the numbers when it builds
-/// a request. The first number replaces `PLACES[0]`, and the second replaces `PLACES[1]`. The placeholders consist of
-/// control characters, which a valid path never contains.
-pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
-const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
-const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
+/// a request. The first number replaces `PLACEHOLDERS[0]`, and the second replaces `PLACEHOLDERS[1]`. The placeholders
+/// consist of control characters, which a valid path never contains.
+pub(super) const PLACEHOLDERS: [&str; 2] = [PLACEHOLDER_0, PLACEHOLDER_1];
+const PLACEHOLDER_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
+const PLACEHOLDER_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
 
 /// A frame with placeholders.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub(super) struct Template {
 
 impl Template {
     /// Builds the template of an `op` request. `encode` appends the request's body, and writes one of the placeholders
-    /// in [`PLACES`] wherever a number is to be inserted later.
+    /// in [`PLACEHOLDERS`] wherever a number is to be inserted later.
     pub(super) fn new(op: OpCode, encode: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut frame = Vec::new();
         put_frame(&mut frame, |out| {
@@ -41,7 +41,7 @@ impl Template {
         let mut gaps = Vec::new();
         let mut at = 0;
         while let Some(window) = frame.get(at..at + DIGITS) {
-            match PLACES.iter().position(|place| place.as_bytes() == window) {
+            match PLACEHOLDERS.iter().position(|place| place.as_bytes() == window) {
                 Some(number) => {
                     gaps.push((at, number));
                     at += DIGITS;
@@ -111,12 +111,12 @@ impl Pattern {
         self.len
     }
 
-    /// Returns the znode data for a request template. The data starts with the placeholder `PLACES[place]`, which each
-    /// request later replaces with a number, such as its key's number.
-    pub(super) fn with_place(&self, place: usize) -> Vec<u8> {
+    /// Returns the znode data for a request template. The data starts with the placeholder `PLACEHOLDERS[place]`, which
+    /// each request later replaces with a number, such as its key's number.
+    pub(super) fn with_placeholder(&self, place: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(self.len);
         if self.len >= DIGITS {
-            data.extend_from_slice(PLACES[place].as_bytes());
+            data.extend_from_slice(PLACEHOLDERS[place].as_bytes());
         }
         data.extend_from_slice(&self.letters);
         data
@@ -149,8 +149,8 @@ mod tests {
     fn filled_template_decodes_as_the_request() {
         for len in [0, 5, 8, 9, 100] {
             let pattern = Pattern::new(len);
-            let path = format!("/bench/{}/x{}", PLACES[1], PLACES[0]);
-            let data = pattern.with_place(0);
+            let path = format!("/bench/{}/x{}", PLACEHOLDERS[1], PLACEHOLDERS[0]);
+            let data = pattern.with_placeholder(0);
             assert_eq!(data.len(), len);
             let template = Template::new(OpCode::SET_DATA, |out| {
                 SetDataRequest { path: path.into(), data: Some(&data), version: -1 }.encode(out);

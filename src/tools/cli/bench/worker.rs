@@ -38,7 +38,7 @@ const OPEN_MAX: u64 = 20_000_000_000;
 
 /// How long the worker waits before it gives up, in nanoseconds. After its last request, the worker waits this long for
 /// the remaining responses. If it has no open connection, it waits this long for one to open.
-const PATIENCE: u64 = 30_000_000_000;
+const STALL_TIMEOUT: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
 /// workloads ignore the limit, because they are meant to stress that queue.
@@ -56,7 +56,7 @@ pub(super) trait Work {
     fn check(&mut self, connection: &Connection, slot: Slot, zxid: i64, body: &[u8]) -> Result<(), &'static str>;
 
     /// Whether the workload counts an operation that failed with this error code as successful.
-    fn excuses(&self, _op: Op, _error: i32) -> bool {
+    fn tolerates(&self, _op: Op, _error: i32) -> bool {
         false
     }
 
@@ -146,8 +146,8 @@ impl Pace {
         if self.is_of_first { 1 } else { connections }
     }
 
-    fn due(&self, connection: u32, made: u64) -> u64 {
-        self.start + ((u64::from(connection) + made * self.connections) as f64 * self.interval_ns) as u64
+    fn due(&self, connection: u32, issued: u64) -> u64 {
+        self.start + ((u64::from(connection) + issued * self.connections) as f64 * self.interval_ns) as u64
     }
 }
 
@@ -188,12 +188,12 @@ pub(super) struct Worker {
     /// Whether opening connections is part of the workload.
     churns: bool,
     /// The position in the round-robin schedule of a fixed-rate run. The first value is the index of the connection
-    /// whose request is due next. The second is the number of completed rounds over all connections.
-    turn: (usize, u64),
+    /// whose request is due next. The second is the number of completed passes over all connections.
+    cursor: (usize, u64),
     /// The most recent time at which at least one connection was open.
     open_at: u64,
     /// When data was last received from a server.
-    heard_at: u64,
+    received_at: u64,
 }
 
 impl Worker {
@@ -218,9 +218,9 @@ impl Worker {
             opening: 0,
             issuing: false,
             churns: false,
-            turn: (0, 0),
+            cursor: (0, 0),
             open_at: 0,
-            heard_at: 0,
+            received_at: 0,
         })
     }
 
@@ -233,8 +233,8 @@ impl Worker {
     pub(super) fn run<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
         let mut now = self.clock();
         self.issuing = true;
-        (self.open_at, self.heard_at) = (now, now);
-        self.turn = (0, 0);
+        (self.open_at, self.received_at) = (now, now);
+        self.cursor = (0, 0);
         self.churns = W::CHURNS;
         self.down.clear();
         if !W::CHURNS {
@@ -242,7 +242,7 @@ impl Worker {
             self.down.extend((0..self.connections.len()).rev().filter(is_down));
         }
         for connection in &mut self.connections {
-            (connection.owed, connection.made) = (0, 0);
+            (connection.owed, connection.issued) = (0, 0);
         }
         self.begin(work, plan, record, now)?;
         let mut due = Vec::new();
@@ -255,8 +255,8 @@ impl Worker {
                 if !self.connections.iter().any(|connection| is_busy::<W>(connection, plan)) {
                     break;
                 }
-                if now - since > PATIENCE && plan.until != u64::MAX {
-                    self.give_up(record);
+                if now - since > STALL_TIMEOUT && plan.until != u64::MAX {
+                    self.abort_waiting(record);
                     break;
                 }
             }
@@ -272,7 +272,7 @@ impl Worker {
                 .wait(Duration::from_nanos(wake.saturating_sub(now)))
                 .map_err(|error| format!("cannot wait for sockets: {error}"))?;
             now = self.clock();
-            record.turn(now);
+            record.roll_over(now);
             if let Some(pace) = plan.pace.as_ref().filter(|_| self.issuing) {
                 self.collect_due(pace, now.min(plan.until - 1), &mut due);
                 for at in due.drain(..) {
@@ -285,12 +285,12 @@ impl Worker {
             }
             if now >= tick {
                 tick = now + TICK;
-                self.look_after(work, plan, record, now)?;
+                self.tick(work, plan, record, now)?;
             }
         }
         // Record the requests that were due but never sent. Skip this if the workload had no requests left to send.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
-            self.count_never_made(work.op(), pace, plan.until.min(now), record);
+            self.count_never_sent(work.op(), pace, plan.until.min(now), record);
         }
         Ok(())
     }
@@ -308,15 +308,15 @@ impl Worker {
 
     /// When the next request is due.
     fn due(&self, pace: &Pace) -> u64 {
-        let (at, round) = self.turn;
-        pace.due(self.connections[at].number, round)
+        let (at, pass) = self.cursor;
+        pace.due(self.connections[at].number, pass)
     }
 
     /// Appends to the list `due` the index of each connection whose next request is scheduled for `now` or earlier. No
     /// connection is added twice.
     fn collect_due(&mut self, pace: &Pace, now: u64, due: &mut Vec<usize>) {
         while self.due(pace) <= now {
-            let (at, round) = self.turn;
+            let (at, pass) = self.cursor;
             let connection = &mut self.connections[at];
             connection.owed += 1;
             // Add each connection only once. Connections become due in round-robin order, so none repeats until `due`
@@ -324,16 +324,16 @@ impl Worker {
             if due.len() < pace.paced(self.connections.len()) {
                 due.push(at);
             }
-            self.turn = if at + 1 == pace.paced(self.connections.len()) { (0, round + 1) } else { (at + 1, round) };
+            self.cursor = if at + 1 == pace.paced(self.connections.len()) { (0, pass + 1) } else { (at + 1, pass) };
         }
     }
 
     /// Adds to `record` the requests that were due but never sent.
-    fn count_never_made(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
+    fn count_never_sent(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
         self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
         for connection in &mut self.connections {
-            for made in connection.made..connection.made + connection.owed {
-                record.never_made(op, end.saturating_sub(pace.due(connection.number, made)));
+            for issued in connection.issued..connection.issued + connection.owed {
+                record.never_sent(op, end.saturating_sub(pace.due(connection.number, issued)));
             }
             connection.owed = 0;
         }
@@ -361,9 +361,9 @@ impl Worker {
             Some(_) if connection.owed == 0 => return Ok(()),
             Some(pace) => {
                 connection.owed -= 1;
-                connection.made += 1;
-                let since = pace.due(connection.number, connection.made - 1);
-                record.made_late(now.saturating_sub(since), now);
+                connection.issued += 1;
+                let since = pace.due(connection.number, connection.issued - 1);
+                record.sent_late(now.saturating_sub(since), now);
                 since
             }
         };
@@ -388,19 +388,19 @@ impl Worker {
                 return Ok(());
             }
             let mut has_added = false;
-            while connection.has_room() {
+            while connection.has_space() {
                 match plan.pace.as_ref().filter(|pace| !W::CHURNS && at < pace.paced(usize::MAX)) {
                     Some(pace) => {
                         if connection.owed == 0 || !self.issuing {
                             break;
                         }
-                        let since = pace.due(connection.number, connection.made);
+                        let since = pace.due(connection.number, connection.issued);
                         if !work.next(connection, since) {
                             break;
                         }
                         connection.owed -= 1;
-                        connection.made += 1;
-                        record.made_late(now.saturating_sub(since), now);
+                        connection.issued += 1;
+                        record.sent_late(now.saturating_sub(since), now);
                     }
                     // The run is ending, so send no new requests. Workloads that repeatedly open and close sessions
                     // (`CHURNS`) are an exception, because they must still finish their open sessions.
@@ -423,7 +423,7 @@ impl Worker {
             if self.connections[at].has_output() || !has_added {
                 return Ok(());
             }
-            if !self.connections[at].has_room() {
+            if !self.connections[at].has_space() {
                 return Ok(());
             }
             now = self.clock();
@@ -448,7 +448,7 @@ impl Worker {
                 let connection = &mut self.connections[at];
                 let stream = connection.stream.as_ref().expect("a pending connection has a socket");
                 match stream.take_error() {
-                    Ok(None) => connection.ask_for_session(),
+                    Ok(None) => connection.request_session(),
                     Ok(Some(error)) | Err(error) => {
                         self.opening -= 1;
                         return self.refused(at, &error, plan, record);
@@ -524,21 +524,21 @@ impl Worker {
                 Err(error) => return Err(Lost::Socket(error)),
             };
             now = u64::try_from(self.base.elapsed().as_nanos()).unwrap_or(u64::MAX);
-            self.heard_at = now;
+            self.received_at = now;
             record.received(len, now);
             let was_opening = connection.state == State::Opening;
-            let mut turn = Turn { connection, work, plan, record, now };
-            let end = if turn.connection.input.is_empty() {
-                turn.frames(&self.buffer[..len]).map(|(used, end)| {
-                    turn.connection.input.extend_from_slice(&self.buffer[used..len]);
+            let mut context = ReadContext { connection, work, plan, record, now };
+            let end = if context.connection.input.is_empty() {
+                context.frames(&self.buffer[..len]).map(|(used, end)| {
+                    context.connection.input.extend_from_slice(&self.buffer[used..len]);
                     end
                 })
             } else {
-                let mut input = std::mem::take(&mut turn.connection.input);
+                let mut input = std::mem::take(&mut context.connection.input);
                 input.extend_from_slice(&self.buffer[..len]);
-                turn.frames(&input).map(|(used, end)| {
+                context.frames(&input).map(|(used, end)| {
                     input.drain(..used);
-                    turn.connection.input = input;
+                    context.connection.input = input;
                     end
                 })
             };
@@ -610,7 +610,7 @@ impl Worker {
     ) -> Result<(), String> {
         let address = self.hosts[self.connections[at].host];
         record.refused(&format!("{address}: {error}"));
-        self.put_down(at);
+        self.disconnect(at);
         if plan.strict { Err(format!("cannot connect to {address}: {error}")) } else { Ok(()) }
     }
 
@@ -632,13 +632,13 @@ impl Worker {
         if let Lost::Protocol(what) = lost {
             record.wrong(Op::Connect, what);
         }
-        let requests = self.put_down(at);
+        let requests = self.disconnect(at);
         record.lost(&format!("{address}: {lost}"), requests);
         if plan.strict { Err(format!("lost connection to {address}: {lost}")) } else { Ok(()) }
     }
 
     /// Closes the connection and schedules a retry with the next host. Returns the number of lost requests.
-    fn put_down(&mut self, at: usize) -> u64 {
+    fn disconnect(&mut self, at: usize) -> u64 {
         let retry_at = self.clock() + RETRY;
         let connection = &mut self.connections[at];
         connection.host = (connection.host + 1) % self.hosts.len();
@@ -649,15 +649,9 @@ impl Worker {
     }
 
     /// Does the periodic work: reopens connections, pings idle ones and detects timeouts.
-    fn look_after<W: Work>(
-        &mut self,
-        work: &mut W,
-        plan: &Plan<'_>,
-        record: &mut Recorder,
-        now: u64,
-    ) -> Result<(), String> {
+    fn tick<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         self.open_some(plan, record, now)?;
-        if plan.strict && now.saturating_sub(self.heard_at) > 2 * PATIENCE {
+        if plan.strict && now.saturating_sub(self.received_at) > 2 * STALL_TIMEOUT {
             return Err("no server has answered for 60 s".to_owned());
         }
         for at in 0..self.connections.len() {
@@ -681,14 +675,14 @@ impl Worker {
                 State::Down { .. } => {}
             }
         }
-        if now.saturating_sub(self.open_at) > PATIENCE {
+        if now.saturating_sub(self.open_at) > STALL_TIMEOUT {
             return Err("no server has opened a session for 30 s".to_owned());
         }
         Ok(())
     }
 
     /// Closes the connections that are still waiting, and counts their requests as unanswered.
-    fn give_up(&mut self, record: &mut Recorder) {
+    fn abort_waiting(&mut self, record: &mut Recorder) {
         for connection in &mut self.connections {
             let was_opening = matches!(connection.state, State::Connecting | State::Opening);
             if connection.outstanding() > 0 || was_opening {
@@ -709,7 +703,7 @@ fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
 }
 
 /// The state needed to process the bytes that one socket read returned.
-struct Turn<'a, 'p, W> {
+struct ReadContext<'a, 'p, W> {
     connection: &'a mut Connection,
     work: &'a mut W,
     plan: &'a Plan<'p>,
@@ -717,7 +711,7 @@ struct Turn<'a, 'p, W> {
     now: u64,
 }
 
-impl<W: Work> Turn<'_, '_, W> {
+impl<W: Work> ReadContext<'_, '_, W> {
     /// Handles all complete frames. Returns the number of bytes consumed and the next action.
     fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
         let mut at = 0;
@@ -771,7 +765,7 @@ impl<W: Work> Turn<'_, '_, W> {
         let zxid = i64::from_be_bytes([z0, z1, z2, z3, z4, z5, z6, z7]);
         let error = i32::from_be_bytes([e0, e1, e2, e3]);
         if error != 0 {
-            if !self.work.excuses(slot.op, error) {
+            if !self.work.tolerates(slot.op, error) {
                 self.record.error(error);
             }
         } else if zxid < self.connection.zxid_seen {
@@ -790,7 +784,7 @@ impl<W: Work> Turn<'_, '_, W> {
         if self.now < self.plan.until {
             self.record.answer(slot, self.now);
         } else if self.plan.pace.is_some() {
-            self.record.answer_behind_the_end(slot, self.now);
+            self.record.late_answer(slot, self.now);
         }
     }
 }

@@ -233,7 +233,7 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 }
 
 fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
-    let entries = print::parse_acl(text, |complaint| context.screen.complain(complaint));
+    let entries = print::parse_acl(text, |complaint| context.screen.print_error(complaint));
     AclList::from_entries(entries.iter())
 }
 
@@ -241,7 +241,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if parsed.words.len() > 1 {
         context
             .screen
-            .complain("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
+            .print_error("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
     let version = parsed.number("v")?;
     context.client.delete(&parsed.words[0], version)?;
@@ -285,7 +285,7 @@ fn wait_for_batch(batch: PendingMulti<'_>) -> Result<(), Failure> {
 /// deprecated, so using it prints a warning.
 fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str) -> bool {
     if parsed.words.len() > 1 {
-        context.screen.complain(format!(
+        context.screen.print_error(format!(
             "'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead."
         ));
     }
@@ -394,7 +394,7 @@ fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         let Err(error) = context.client.set_acl(path, &acl, version) else { return Ok(()) };
         match *error.kind() {
             ErrorKind::Code(code) if code != ErrorCode::CONNECTION_LOSS => {
-                context.screen.complain(keeper_message(code, Some(path)));
+                context.screen.print_error(keeper_message(code, Some(path)));
                 first_refusal.get_or_insert(error);
                 Ok(())
             }

@@ -62,7 +62,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     let invocation = match Invocation::parse(&args.words) {
         Ok(invocation) => invocation,
         Err(message) => {
-            Screen::standard(Form::Text, false).complain(message);
+            Screen::standard(Form::Text, false).print_error(message);
             return ExitCode::FAILURE;
         }
     };
@@ -89,7 +89,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let ended = if is_terminal { shell.edit_lines() } else { shell.read_lines() };
     if let Err(error) = ended {
-        screen.complain(format!("cannot read input: {error}"));
+        screen.print_error(format!("cannot read input: {error}"));
         shell.last = Ending::Failed;
     }
     shell.client.close();
@@ -98,7 +98,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
 
 /// Prints the error message, and with `--json` also the error object.
 fn show_failure(screen: &Screen, command: &str, failure: &Failure) {
-    screen.complain(&failure.message);
+    screen.print_error(&failure.message);
     if screen.form() == Form::Json {
         screen.answer(format!("{}\n", failure_json(command, failure)).as_bytes());
     }
@@ -242,7 +242,7 @@ impl Shell {
 
     fn run_command(&self, name: &str, rest: &[String]) -> Result<Answer, Failure> {
         let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
-            self.screen.complain(usage());
+            self.screen.print_error(usage());
             return Err(format!("{NOT_FOUND} {name}").into());
         };
         if !self.client.state().is_alive() {

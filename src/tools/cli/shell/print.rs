@@ -50,19 +50,19 @@ pub(super) fn perms(perms: Perms) -> String {
 
 /// Parses `scheme:id:perms,...`. As in zkCli, malformed entries and unknown letters are reported and skipped. The
 /// server rejects the ACL if it ends up empty.
-pub(super) fn parse_acl(text: &str, mut complain: impl FnMut(String)) -> Vec<Acl<'static>> {
+pub(super) fn parse_acl(text: &str, mut print_error: impl FnMut(String)) -> Vec<Acl<'static>> {
     let mut entries = Vec::new();
     for entry in text.split(',') {
         let parts = entry.split_once(':').and_then(|(scheme, rest)| rest.rsplit_once(':').map(|rest| (scheme, rest)));
         let Some((scheme, (id, letters))) = parts else {
-            complain(format!("{entry} does not have the form scheme:id:perm"));
+            print_error(format!("{entry} does not have the form scheme:id:perm"));
             continue;
         };
         let mut bits = 0;
         for letter in letters.chars() {
             match LETTERS.iter().find(|(known, _)| *known == letter) {
                 Some((_, bit)) => bits |= bit.0,
-                None => complain(format!("Unknown perm type: {letter}")),
+                None => print_error(format!("Unknown perm type: {letter}")),
             }
         }
         entries.push(Acl { perms: Perms(bits), id: Id::new(scheme.to_owned(), id.to_owned()) });

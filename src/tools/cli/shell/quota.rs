@@ -202,7 +202,7 @@ fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Re
     for (key, hard, what) in [(COUNT, "countHardLimit", "count"), (BYTES, "byteHardLimit", "bytes")] {
         let exceeded = |limit: i64| limit > -1 && limit < used.get(key);
         if exceeded(limits.get(key)) || exceeded(limits.get(hard)) {
-            context.screen.complain(format!(
+            context.screen.print_error(format!(
                 "[Warning]: the {what} quota you create is less than the existing {what}:{}",
                 used.get(key)
             ));

@@ -85,14 +85,14 @@ impl Screen {
     }
 
     /// Prints an error message to standard error.
-    pub(super) fn complain(&self, line: impl Display) {
+    pub(super) fn print_error(&self, line: impl Display) {
         let _ = writeln!(lock(&self.err), "{line}");
     }
 
     /// Prints an informational line, unless notices are disabled.
     pub(super) fn notice(&self, line: impl Display) {
         if self.has_notices {
-            self.complain(line);
+            self.print_error(line);
         }
     }
 
@@ -100,7 +100,7 @@ impl Screen {
     /// JSON mode, because the JSON output has a field with the same information.
     pub(super) fn remark(&self, line: impl Display) {
         if self.form == Form::Text {
-            self.complain(line);
+            self.print_error(line);
         }
     }
 

@@ -14,7 +14,7 @@ use self::ask::Answer;
 use self::verdict::{Level, Verdict};
 use super::args::StatusArgs;
 use super::client_tls::TlsArgs;
-use super::logging::{complain, say};
+use super::logging::{print_error, print_line};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config::{self, ClientPort};
 
@@ -28,12 +28,12 @@ pub(super) fn run(args: &StatusArgs) -> ExitCode {
     let answers = match collect(args) {
         Ok(answers) => answers,
         Err(problem) => {
-            complain(format_args!("zoo-server: {problem}"));
+            print_error(format_args!("zoo-server: {problem}"));
             return ExitCode::from(EXIT_CONFIG);
         }
     };
     let verdict = Verdict::of(&answers);
-    say(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
+    print_line(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
     ExitCode::from(match verdict.level {
         Level::Healthy => 0,
         Level::Degraded => EXIT_FAILED,

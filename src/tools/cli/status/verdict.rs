@@ -120,7 +120,7 @@ mod tests {
         Some(Health { role: Some(role), voters: Some(3), ..Health::new(State::Serving) })
     }
 
-    fn judge(servers: &[Option<Health>]) -> String {
+    fn verdict_text(servers: &[Option<Health>]) -> String {
         let answer = |(port, health): (u16, &Option<Health>)| Answer {
             address: HostPort { host: "h".to_owned(), port },
             report: health.clone().map(|health| (Port::Admin, health)).ok_or_else(String::new),
@@ -132,16 +132,16 @@ mod tests {
     #[test]
     fn a_verdict_claims_only_what_is_known() {
         let leader = |synced| serving(Role::Leader).map(|health| Health { synced_voters: Some(synced), ..health });
-        assert_eq!(judge(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
-        assert_eq!(judge(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
+        assert_eq!(verdict_text(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
+        assert_eq!(verdict_text(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
         assert_eq!(
-            judge(&[serving(Role::Follower), serving(Role::Observer)]),
+            verdict_text(&[serving(Role::Follower), serving(Role::Observer)]),
             "healthy: the ensemble has a quorum; only 1 of its 3 voters were asked"
         );
-        assert_eq!(judge(&[leader(3), None]), "degraded: h:2 is unreachable");
+        assert_eq!(verdict_text(&[leader(3), None]), "degraded: h:2 is unreachable");
         let electing = Some(Health { voters: Some(5), ..Health::new(State::Electing) });
         assert_eq!(
-            judge(&[electing, None]),
+            verdict_text(&[electing, None]),
             "unavailable: none of these servers is in a quorum; the ensemble has 5 voters"
         );
     }
@@ -149,11 +149,14 @@ mod tests {
     #[test]
     fn independent_servers_are_not_healthy() {
         assert_eq!(
-            judge(&[serving(Role::Leader), serving(Role::Leader)]),
+            verdict_text(&[serving(Role::Leader), serving(Role::Leader)]),
             "degraded: more than one server claims to lead"
         );
         for other in [Role::Standalone, Role::Follower] {
-            assert!(judge(&[serving(Role::Standalone), serving(other)]).starts_with("degraded: these servers are not"));
+            assert!(
+                verdict_text(&[serving(Role::Standalone), serving(other)])
+                    .starts_with("degraded: these servers are not")
+            );
         }
     }
 }

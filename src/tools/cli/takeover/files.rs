@@ -21,7 +21,7 @@ pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
 
 /// If root owns `path`, gives `path` the same owner and group as the path `like`. Does nothing if the process is not
 /// permitted to change the owner.
-pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
+pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
     }
@@ -150,10 +150,10 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
         let own = folder.with_file_name(FOLDER);
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
-            give(&path, &own)?;
+            chown_like(&path, &own)?;
             File::open(&path)?.sync_all()?;
         }
-        give(&folder.canonicalize()?, &own)?;
+        chown_like(&folder.canonicalize()?, &own)?;
         File::open(folder)?.sync_all()?;
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);

@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// Simulates a crash: once `OPERATIONS_LEFT` reaches zero, every file operation fails.
-pub(super) fn may_go_on() -> io::Result<()> {
+pub(super) fn check_crash_point() -> io::Result<()> {
     match OPERATIONS_LEFT.get() {
         None => Ok(()),
         Some(0) => Err(io::Error::other("the process has ended")),
@@ -181,8 +181,8 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     let original = fs::read_to_string(home.cfg()).unwrap();
     let started = |cfg: &str| {
         fs::write(home.cfg(), cfg).unwrap();
-        let (held, proposed, _) = home.start();
-        (held, proposed)
+        let (committed_version, proposed, _) = home.start();
+        (committed_version, proposed)
     };
     let copied = original.replace("127.0.0.1", "127.0.0.9");
     let (first, two) = (voters(&[1, 2, 3], 0), voters(&[1, 2], 1));
@@ -203,13 +203,13 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
 /// the saves needed too few operations to reach the crash.
 fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], operations: u32) -> bool {
     let (_, _, mut files) = home.start();
-    let (mut is_cut, mut held_before, mut newest_before) = (false, 0, 0);
+    let (mut is_cut, mut committed_before, mut newest_before) = (false, 0, 0);
     OPERATIONS_LEFT.set(Some(operations));
     for (committed, last_seen) in saves {
         let saved = files.save(committed, last_seen.as_ref());
         if saved.is_ok() {
-            held_before = committed.version;
-            newest_before = last_seen.as_ref().map_or(held_before, |last_seen| last_seen.version);
+            committed_before = committed.version;
+            newest_before = last_seen.as_ref().map_or(committed_before, |last_seen| last_seen.version);
         }
         if OPERATIONS_LEFT.get() != Some(0) {
             saved.unwrap();
@@ -217,18 +217,18 @@ fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], o
         }
         OPERATIONS_LEFT.set(None);
         is_cut = true;
-        let (held, proposed, again) = home.start();
-        let newest = held.max(proposed.unwrap_or(0));
+        let (committed_version, proposed, again) = home.start();
+        let newest = committed_version.max(proposed.unwrap_or(0));
         assert!(
-            held >= held_before && newest >= newest_before,
-            "{case}, {operations} operations: {held}, {proposed:?}"
+            committed_version >= committed_before && newest >= newest_before,
+            "{case}, {operations} operations: {committed_version}, {proposed:?}"
         );
         files = again;
         files.save(committed, last_seen.as_ref()).unwrap();
     }
     OPERATIONS_LEFT.set(None);
-    let (held, proposed, _) = home.start();
-    assert_eq!((held, proposed), (2, None), "{case}, {operations} operations");
+    let (committed_version, proposed, _) = home.start();
+    assert_eq!((committed_version, proposed), (2, None), "{case}, {operations} operations");
     is_cut
 }
 
@@ -238,15 +238,20 @@ fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], o
 fn a_restart_after_a_crash_at_any_operation_finds_what_was_saved() {
     let three = line(1, "participant") + &line(2, "participant") + &line(3, "participant");
     let joining = three.clone() + &line(4, "observer");
-    let proposed_and_held = |one: Membership, two: Membership| {
+    let proposed_and_committed = |one: Membership, two: Membership| {
         let first = voters(&[1, 2, 3], 0);
         vec![(first, Some(one.clone())), (one.clone(), None), (one, Some(two.clone())), (two, None)]
     };
     let stories = [
-        ("a member", 1, &three, proposed_and_held(voters(&[1, 2], 1), voters(&[1, 2, 4], 2))),
-        ("a member that is removed", 3, &three, proposed_and_held(voters(&[1, 2, 3, 4], 1), voters(&[1, 2, 4], 2))),
+        ("a member", 1, &three, proposed_and_committed(voters(&[1, 2], 1), voters(&[1, 2, 4], 2))),
+        (
+            "a member that is removed",
+            3,
+            &three,
+            proposed_and_committed(voters(&[1, 2, 3, 4], 1), voters(&[1, 2, 4], 2)),
+        ),
         // The joining server first learns a configuration that excludes it, then one that includes it.
-        ("a member that joins", 4, &joining, proposed_and_held(voters(&[1, 2, 3], 1), voters(&[1, 2, 3, 4], 2))),
+        ("a member that joins", 4, &joining, proposed_and_committed(voters(&[1, 2, 3], 1), voters(&[1, 2, 3, 4], 2))),
     ];
     for (who, my_id, first, saves) in stories {
         for is_read_only in [false, true] {

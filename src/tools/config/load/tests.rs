@@ -213,7 +213,7 @@ fn every_supported_key_takes_effect() {
 fn list_of_supported_keys_matches_the_keys_that_are_read() {
     with("dynamicConfigFile=DIR/members.0").file("members.0", "").load().unwrap();
     let read: Vec<_> = READ.with(|read| read.borrow().iter().copied().collect());
-    let mut listed = keys::ACTS.to_vec();
+    let mut listed = keys::APPLIED.to_vec();
     listed.sort_unstable();
     assert_eq!(read, listed);
 }

@@ -204,8 +204,8 @@ fn unusable_tls_settings_are_rejected() {
         (&[keys, trust, ("ssl.enabledProtocols", "TLSv1,TLSv1.1")], "none of \"TLSv1,TLSv1.1\" is supported"),
         (&[keys, trust, ("ssl.ciphersuites", "NULL")], "none of \"NULL\" is supported; choose from TLS_AES_256_GCM"),
     ] {
-        let said = error(&[&[port], more].concat());
-        assert!(said.contains(words), "{more:?}: {said}");
+        let message = error(&[&[port], more].concat());
+        assert!(message.contains(words), "{more:?}: {message}");
     }
     // A key store without a key is rejected, and so is an empty trust store.
     let no_key = store("ca.pem");

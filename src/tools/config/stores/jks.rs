@@ -41,7 +41,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
         return Err(StoreError::Password);
     }
     let mut reader = Reader(content);
-    reader.take(MAGIC.len())?;
+    reader.read_bytes(MAGIC.len())?;
     let version = reader.number()?;
     if !(1..=2).contains(&version) {
         return Err(StoreError::Malformed("unknown version"));
@@ -50,7 +50,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     for _ in 0..reader.number()? {
         let kind = reader.number()?;
         reader.text()?;
-        reader.take(8)?;
+        reader.read_bytes(8)?;
         match kind {
             1 => {
                 let protected = reader.bytes()?;
@@ -100,7 +100,7 @@ fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
+    fn read_bytes(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
         let (taken, rest) = self.0.split_at_checked(len).ok_or(StoreError::Malformed("unexpected end of file"))?;
         self.0 = rest;
         Ok(taken)
@@ -114,13 +114,13 @@ impl<'a> Reader<'a> {
 
     fn bytes(&mut self) -> Result<&'a [u8], StoreError> {
         let len = self.number()?;
-        self.take(len as usize)
+        self.read_bytes(len as usize)
     }
 
     fn text(&mut self) -> Result<&'a [u8], StoreError> {
         let (digits, rest) = self.0.split_first_chunk::<2>().ok_or(StoreError::Malformed("unexpected end of file"))?;
         self.0 = rest;
-        self.take(usize::from(u16::from_be_bytes(*digits)))
+        self.read_bytes(usize::from(u16::from_be_bytes(*digits)))
     }
 
     fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {

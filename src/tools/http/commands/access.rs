@@ -6,7 +6,7 @@ use zoo_core::pipeline::{acl, auth};
 use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::command::Command;
-use zoo_runtime::server::Observation;
+use zoo_runtime::server::Inspection;
 use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};
@@ -48,9 +48,9 @@ pub(super) async fn authorize(
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
         AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);
-    let check = move |observation: Observation| {
-        check_serving(command, &observation)?;
-        let (identities, tree) = (identities?, &observation.version);
+    let check = move |inspection: Inspection| {
+        check_serving(command, &inspection)?;
+        let (identities, tree) = (identities?, &inspection.version);
         let root = tree.znode("/").map(|root| tree.acl(root.acl_id()));
         let is_allowed = match access {
             Access::RootAcl => root.is_some_and(|root| acl::grants_all_by_name(root, &identities, &options)),
@@ -59,7 +59,7 @@ pub(super) async fn authorize(
         };
         if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
     };
-    let result = context.observe(FourLetterCommand::Isro, check).await?;
+    let result = context.inspect(FourLetterCommand::Isro, check).await?;
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
         audit.finished(false);

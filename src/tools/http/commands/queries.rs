@@ -8,7 +8,7 @@ use zoo_runtime::admin::json::Fields;
 use zoo_runtime::admin::{Status, report};
 use zoo_runtime::fields;
 use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::{Gathering, Observation, backup};
+use zoo_runtime::server::{Inspection, StatusReports, backup};
 
 use super::reply::{self, check_serving};
 use crate::http::context::Context;
@@ -21,8 +21,8 @@ pub(super) async fn run(context: &Arc<Context>, command: Command, request: Reque
         return set_trace_mask(context, parameter(&request, "traceMask").as_deref());
     }
     let shared = context.clone();
-    let render = move |observation| check_serving(command, &observation).map(|()| body(&shared, command, observation));
-    Ok(reply::ok(context.gather(command.four_letter(), |gathering: Gathering| gathering.render(render)).await??))
+    let render = move |inspection| check_serving(command, &inspection).map(|()| body(&shared, command, inspection));
+    Ok(reply::ok(context.gather(command.four_letter(), |reports: StatusReports| reports.render(render)).await??))
 }
 
 fn set_trace_mask(context: &Context, text: Option<&str>) -> reply::Result {
@@ -36,8 +36,8 @@ fn set_trace_mask(context: &Context, text: Option<&str>) -> reply::Result {
 }
 
 /// Formats the response. This may block on file access.
-fn body(context: &Context, command: Command, observation: Observation) -> String {
-    let Observation { mut status, uptime_ms, .. } = observation;
+fn body(context: &Context, command: Command, inspection: Inspection) -> String {
+    let Inspection { mut status, uptime_ms, .. } = inspection;
     if matches!(command, Command::ServerStats | Command::Stats) {
         measure_folders(&mut status);
     }

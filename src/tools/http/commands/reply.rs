@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
-use zoo_runtime::server::Observation;
+use zoo_runtime::server::Inspection;
 use zoo_runtime::server::inspector::Unavailable;
 use zoo_runtime::server::listings::TooLarge;
 
@@ -81,8 +81,12 @@ impl From<Unavailable> for Refusal {
 
 /// Fails if the command needs a leader and the member has none. As in Apache, the check passes even on a leader that
 /// accepts no clients (`leaderServes=no`).
-pub(super) fn check_serving(command: Command, observation: &Observation) -> Result<()> {
-    if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
+pub(super) fn check_serving(command: Command, inspection: &Inspection) -> Result<()> {
+    if command.needs_serving() && inspection.serving_state == ServingState::Looking {
+        Err(Refusal::NotServing)
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn ok(body: impl Into<Bytes>) -> Response {

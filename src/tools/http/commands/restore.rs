@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use zoo_runtime::admin::command::Command;
-use zoo_runtime::admin::figures::{Counter, Measure};
+use zoo_runtime::admin::metrics::{Counter, Measure};
 use zoo_runtime::fields;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::audit::AdminRecorder;
@@ -37,7 +37,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
         return Ok(reply::refusal(StatusCode::SERVICE_UNAVAILABLE, COMMAND.name(), error));
     }
     let restorer = context.commands.restorer.get().ok_or(Refusal::NotServing)?.clone();
-    let current = context.observe(COMMAND.four_letter(), |observation| observation.version).await?;
+    let current = context.inspect(COMMAND.four_letter(), |inspection| inspection.version).await?;
     let begun = clock::now();
     let permit = match context.commands.restores.admit(begun, options.interval) {
         Ok(permit) => permit,

@@ -17,8 +17,8 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use zoo_runtime::admin::command::Command;
-use zoo_runtime::admin::figures::Counter;
 use zoo_runtime::admin::json::Fields;
+use zoo_runtime::admin::metrics::Counter;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::audit::AdminRecorder;
 use zoo_runtime::server::backup::Backup;
@@ -48,8 +48,8 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
         }
     };
     let is_streaming = parameter(&request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let capture = |observation| check_serving(COMMAND, &observation).map(|()| Backup::new(observation));
-    let backup = context.observe(COMMAND.four_letter(), capture).await??;
+    let capture = |inspection| check_serving(COMMAND, &inspection).map(|()| Backup::new(inspection));
+    let backup = context.inspect(COMMAND.four_letter(), capture).await??;
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {

@@ -15,7 +15,7 @@ use zoo_runtime::admin::status::ConnectionStatus;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::Unavailable;
 use zoo_runtime::server::listings::TooLarge;
-use zoo_runtime::server::{Findings, Survey};
+use zoo_runtime::server::{ListQuery, ListResult};
 
 use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};
@@ -23,11 +23,11 @@ use super::report::parse_hex;
 use crate::http::context::Context;
 use crate::http::exchange::{Request, parameter};
 
-/// How long the shards may take for a survey, which is a query for their sessions, connections or watches.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the shards may take for a list query.
+const LIST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Sets the pause between two surveys. The pause is this factor times the duration of the previous survey, but at most
-/// [`PAUSE_MAX`].
+/// Sets the pause between two list queries. The pause is this factor times the duration of the previous list query, but
+/// at most [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -55,8 +55,8 @@ pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
         _ => |row| row.connection.as_ref().map_or(0, |connection| connection.received),
     };
     let rank = move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|own| own.peer));
-    survey(context, Survey::Connections, move |mut findings, tree| {
-        let mut rows = rows(&mut findings, tree)?;
+    list(context, ListQuery::Connections, move |mut result, tree| {
+        let mut rows = rows(&mut result, tree)?;
         rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
         Ok(paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json))
     })
@@ -69,15 +69,15 @@ pub(super) async fn session(context: &Context, request: &Request) -> Reply {
     let id = parameter(request, "id").and_then(|id| parse_hex(&id)).filter(|id| *id != 0).map(SessionId);
     let (id, paging) = (id.ok_or_else(|| Failure::invalid("The session id is not valid."))?, Paging::of(request));
     if parameter(request, "list").as_deref() == Some("watches") {
-        return survey(context, Survey::WatchesOf(id), move |findings, _| {
-            let paths = findings.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
-            Ok(watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), findings.is_partial))
+        return list(context, ListQuery::WatchesOf(id), move |result, _| {
+            let paths = result.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
+            Ok(watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), result.is_partial))
         })
         .await;
     }
-    let page = context.observe(TREE_ONLY, move |mut observation| {
-        let paths = observation.version.ephemerals(id).filter(|path| path.contains(&paging.filter));
-        let paths = observation.reservation.collect(paths)?;
+    let page = context.inspect(TREE_ONLY, move |mut inspection| {
+        let paths = inspection.version.ephemerals(id).filter(|path| path.contains(&paging.filter));
+        let paths = inspection.reservation.collect(paths)?;
         Ok(ok(&paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }))))
     });
     page.await?
@@ -86,10 +86,10 @@ pub(super) async fn session(context: &Context, request: &Request) -> Reply {
 /// `GET watches?filter=&offset=`: the watched paths, those with the most watches first.
 pub(super) async fn watches(context: &Context, request: &Request) -> Reply {
     let paging = Paging::of(request);
-    survey(context, Survey::Watches(paging.filter.clone()), move |findings, _| {
+    list(context, ListQuery::Watches(paging.filter.clone()), move |result, _| {
         let mut paths = BTreeMap::<&str, WatchCounts>::new();
-        findings.paths.iter().for_each(|(path, counts)| paths.entry(path).or_default().merge(counts));
-        Ok(watch_page(&paging, paths, findings.is_partial))
+        result.paths.iter().for_each(|(path, counts)| paths.entry(path).or_default().merge(counts));
+        Ok(watch_page(&paging, paths, result.is_partial))
     })
     .await
 }
@@ -106,35 +106,35 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
     page
 }
 
-/// Collects a listing from the shards (a survey), then renders the result on a worker thread. Only one survey runs at a
-/// time, so this function first waits for earlier surveys.
-async fn survey(
+/// Collects a listing from the shards, then renders the result on a worker thread. Only one list query runs at a time,
+/// so this function first waits for earlier list queries.
+async fn list(
     context: &Context,
-    survey: Survey,
-    render: impl FnOnce(Findings, &View) -> Result<Value, TooLarge> + Send + 'static,
+    query: ListQuery,
+    render: impl FnOnce(ListResult, &View) -> Result<Value, TooLarge> + Send + 'static,
 ) -> Reply {
-    let turn = context.console.surveys.clone().lock_owned().await;
+    let guard = context.console.list_queries.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
-    // Run the survey in a separate task, which owns the lock. If the HTTP client disconnects, this function is
-    // canceled, but the task keeps the lock. So a client cannot start the next survey early by disconnecting.
+    // Run the list query in a separate task, which owns the lock. If the HTTP client disconnects, this function is
+    // canceled, but the task keeps the lock. So a client cannot start the next list query early by disconnecting.
     tokio::spawn(async move {
         let begun = clock::now();
         let run = async {
-            let findings = inspector.survey(&survey).await?;
-            let gathering = inspector.gather(TREE_ONLY).await?;
-            let worker = tokio::task::spawn_blocking(move || render(findings, &gathering.finish().version));
+            let result = inspector.list(&query).await?;
+            let reports = inspector.gather(TREE_ONLY).await?;
+            let worker = tokio::task::spawn_blocking(move || render(result, &reports.finish().version));
             Ok(ok(&worker.await.map_err(|_| Unavailable::Stopping)??))
         };
-        drop(reply.send(timeout(SURVEY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
+        drop(reply.send(timeout(LIST_QUERY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
         sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX)).await;
-        drop(turn);
+        drop(guard);
     });
     Ok(answer.await.unwrap_or(Err(Unavailable::Stopping))?)
 }
 
-fn rows(findings: &mut Findings, tree: &View) -> Result<Vec<Row>, TooLarge> {
-    if findings.is_partial {
+fn rows(result: &mut ListResult, tree: &View) -> Result<Vec<Row>, TooLarge> {
+    if result.is_partial {
         return Err(TooLarge);
     }
     let row = |session, connection, watches| Row {
@@ -144,10 +144,10 @@ fn rows(findings: &mut Findings, tree: &View) -> Result<Vec<Row>, TooLarge> {
         ephemerals: tree.ephemeral_count_of(session),
     };
     let session_of = |connection: &ConnectionStatus| connection.session.as_ref().map_or(SessionId::NONE, |own| own.id);
-    let here: BTreeSet<_> = findings.connections.iter().map(|(connection, _)| session_of(connection)).collect();
-    let connected = findings.connections.drain(..).map(|(own, watches)| row(session_of(&own), Some(own), watches));
+    let here: BTreeSet<_> = result.connections.iter().map(|(connection, _)| session_of(connection)).collect();
+    let connected = result.connections.drain(..).map(|(own, watches)| row(session_of(&own), Some(own), watches));
     let others = tree.ephemeral_sessions().filter(|session| !here.contains(session));
-    findings.reservation.collect(connected.chain(others.map(|session| row(session, None, 0))))
+    result.reservation.collect(connected.chain(others.map(|session| row(session, None, 0))))
 }
 
 impl Row {

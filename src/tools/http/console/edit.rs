@@ -47,7 +47,7 @@ pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Re
     if !options.policy.may_write {
         return Err(Failure::forbidden("READ_ONLY", "Editing is disabled. Set admin.console.write=true to enable it."));
     }
-    let turn = context.console.edits.clone().lock_owned().await;
+    let guard = context.console.edits.clone().lock_owned().await;
     let form = read_form(request, options.request_bytes_max.saturating_mul(4) / 3 + FIELDS_BYTES_MAX).await?;
     let (op, body) = encode(&form)?;
     if RequestHeader::LEN + body.len() > options.request_bytes_max {
@@ -56,7 +56,7 @@ pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Re
     let stream = connect(&context.inspector()?, peer.address, identities)?;
     // Run the session in a separate task, so that it is closed properly even if the browser disconnects.
     let session = tokio::spawn(async move {
-        let _turn = turn;
+        let _guard = guard;
         timeout(EDIT_TIMEOUT, perform(stream, op, &body)).await.unwrap_or_else(|_| Err(outcome_unknown()))
     });
     let response = session.await.map_err(|_| Unavailable::Stopping)??;

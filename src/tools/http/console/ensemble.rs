@@ -11,8 +11,8 @@ use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::{Member, Membership};
 
 use super::options::Endpoint;
-use super::peers::{Finding, Probed};
-use super::probe::Miss;
+use super::peers::{ProbeOutcome, Probed};
+use super::probe::ProbeError;
 use super::report::{Learner, Report, Role};
 
 /// What this server knows about the ensemble.
@@ -82,9 +82,9 @@ impl Evidence<'_> {
     }
 
     fn report_of(&self, id: ServerId) -> Option<&Report> {
-        match self.probed.get(&id).map(|probed| &probed.finding) {
+        match self.probed.get(&id).map(|probed| &probed.outcome) {
             _ if id == self.own_id => Some(self.own),
-            Some(Finding::Answered(report, _)) => Some(report),
+            Some(ProbeOutcome::Answered(report, _)) => Some(report),
             _ => None,
         }
     }
@@ -115,7 +115,7 @@ impl Evidence<'_> {
                 state.report = self.own.clone();
                 self.committed()
             }
-            Some(Probed { finding: Finding::Answered(report, endpoint), committed }) => {
+            Some(Probed { outcome: ProbeOutcome::Answered(report, endpoint), committed }) => {
                 state.report = (**report).clone();
                 match endpoint {
                     Endpoint::Client(address) => state.source = format!("Reported by srvr on {address}."),
@@ -124,7 +124,7 @@ impl Evidence<'_> {
                 *committed
             }
             _ => {
-                self.infer(&mut state, probed.map(|probed| &probed.finding), learner);
+                self.infer(&mut state, probed.map(|probed| &probed.outcome), learner);
                 return state;
             }
         };
@@ -142,24 +142,24 @@ impl Evidence<'_> {
     }
 
     /// Derives the state of a member that gave no report.
-    fn infer(&self, state: &mut MemberState, finding: Option<&Finding>, learner: Option<&Learner>) {
+    fn infer(&self, state: &mut MemberState, outcome: Option<&ProbeOutcome>, learner: Option<&Learner>) {
         let id = ServerId(state.id);
         let has_contact = self.contacts.contains(&id);
-        state.is_running = has_contact || learner.is_some() || matches!(finding, Some(Finding::Listens(_)));
-        (state.report.role, state.source) = match (finding, learner) {
+        state.is_running = has_contact || learner.is_some() || matches!(outcome, Some(ProbeOutcome::Listens(_)));
+        (state.report.role, state.source) = match (outcome, learner) {
             (_, Some(learner)) => (learner.role, "Reported by the leader.".to_owned()),
             _ if self.leader == Some(id) && self.own.role.is_in_service() => {
                 state.is_running = true;
                 (Role::Leader, "This server follows it.".to_owned())
             }
-            (Some(Finding::Missed(Miss::Silent, address)), _) => {
+            (Some(ProbeOutcome::Missed(ProbeError::Silent, address)), _) => {
                 state.is_running = false;
                 (Role::Unresponsive, format!("{address} accepts connections but does not answer."))
             }
-            (Some(Finding::Missed(Miss::Refused, address)), _) if !has_contact => {
+            (Some(ProbeOutcome::Missed(ProbeError::Refused, address)), _) if !has_contact => {
                 (Role::Down, format!("Its election port {address} is closed. The process is probably not running."))
             }
-            (Some(Finding::Missed(_, address)), _) if !has_contact => (
+            (Some(ProbeOutcome::Missed(_, address)), _) if !has_contact => (
                 Role::Down,
                 format!("Its election port {address} cannot be reached. The host or the network may be down."),
             ),

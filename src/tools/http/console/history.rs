@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use zoo_core::latency::{Histogram, Kind, Stage};
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
-use zoo_runtime::server::Reading;
+use zoo_runtime::server::ServerSummary;
 use zoo_runtime::server::inspector::Unavailable;
 
 use super::report::Space;
@@ -27,7 +27,7 @@ const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
-    pub(super) reading: Reading,
+    pub(super) summary: ServerSummary,
     /// The disk space of one file system. The log and the snapshots may be on different file systems. In that case,
     /// this describes the one with less free space.
     pub(super) disk: Option<Space>,
@@ -128,11 +128,11 @@ impl History {
     }
 
     fn note_events(&mut self, sample: &Sample) {
-        let (reading, before) = (&sample.reading, self.latest.as_ref().map(|sample| &sample.reading));
-        let slow = increase(reading.slow_syncs, before.map_or(0, |before| before.slow_syncs));
-        let role = role_text(reading);
+        let (summary, before) = (&sample.summary, self.latest.as_ref().map(|sample| &sample.summary));
+        let slow = increase(summary.slow_syncs, before.map_or(0, |before| before.slow_syncs));
+        let role = role_text(summary);
         if before.is_none_or(|before| role_text(before) != role) {
-            let wall = WallTime(sample.wall.0 - sample.at.since(reading.since).as_millis() as i64);
+            let wall = WallTime(sample.wall.0 - sample.at.since(summary.since).as_millis() as i64);
             self.events.push_back((wall, Event::Role(role)));
         }
         if slow > 0 {
@@ -160,15 +160,15 @@ impl Track {
     }
 }
 
-fn role_text(reading: &Reading) -> String {
-    let Some((report, _)) = &reading.ensemble else { return "Started as a standalone server".to_owned() };
+fn role_text(summary: &ServerSummary) -> String {
+    let Some((report, _)) = &summary.ensemble else { return "Started as a standalone server".to_owned() };
     let (leader, epoch) = (report.leader.map_or(0, |leader| leader.0), report.epoch.0);
-    match reading.standing {
-        Standing::Leading => format!("Became the leader of epoch {epoch}"),
-        Standing::Following => format!("Started following server {leader} in epoch {epoch}"),
-        Standing::Observing => format!("Started observing server {leader} in epoch {epoch}"),
-        Standing::ReadOnly => "Entered read-only mode, without a leader".to_owned(),
-        Standing::Looking | Standing::Standalone => "Started looking for a leader".to_owned(),
+    match summary.serving_state {
+        ServingState::Leading => format!("Became the leader of epoch {epoch}"),
+        ServingState::Following => format!("Started following server {leader} in epoch {epoch}"),
+        ServingState::Observing => format!("Started observing server {leader} in epoch {epoch}"),
+        ServingState::ReadOnly => "Entered read-only mode, without a leader".to_owned(),
+        ServingState::Looking | ServingState::Standalone => "Started looking for a leader".to_owned(),
     }
 }
 
@@ -179,7 +179,7 @@ fn increase(now: u64, before: u64) -> u64 {
 }
 
 fn point(start: &Sample, end: &Sample) -> Value {
-    let (before, now) = (&start.reading, &end.reading);
+    let (before, now) = (&start.summary, &end.summary);
     let earlier = |name| before.operations.iter().find(|(known, _)| *known == name).map(|(_, histogram)| histogram);
     let operations = now.operations.iter().map(|(name, histogram)| (name, interval(histogram, earlier(name))));
     let stages = Stage::ALL

@@ -6,7 +6,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `page` | assembles the page from the files in `page/`, and sets the security headers |
+//! | `html` | assembles the page from the files in `page/`, and sets the security headers |
 //! | `options`, `state`, `reply` | startup options; shared state; JSON responses and errors |
 //! | `sampler`, `history` | sample this server in the background, and keep the last hour |
 //! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
@@ -21,11 +21,11 @@ mod clients;
 mod edit;
 mod ensemble;
 mod history;
+mod html;
 mod logins;
 mod options;
 mod origin;
 mod overview;
-mod page;
 mod paging;
 mod peers;
 mod probe;
@@ -66,7 +66,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("logout") => access::logout(context, &request),
         Some("edit") => edit::edit(context, peer, request).await,
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => Ok(method_not_allowed("GET, HEAD")),
-        None => Ok(page::page()),
+        None => Ok(html::page()),
         Some("overview") => overview::overview(context, &request).await,
         Some("member") => overview::member(context).await,
         Some("sessions") => clients::sessions(context, &request).await,
@@ -78,5 +78,5 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("quotas") => tree::quotas(context, peer, &request).await,
         Some(_) => Err(Failure::new(StatusCode::NOT_FOUND, "NOT_FOUND", "The console has no such endpoint.")),
     };
-    page::protect(result.unwrap_or_else(Failure::into_response))
+    html::protect(result.unwrap_or_else(Failure::into_response))
 }

@@ -52,9 +52,9 @@ pub(in crate::http) fn has_known_host(context: &Context, headers: &HeaderMap) ->
         return true;
     }
     let Ok(sample) = lock(&context.console.history).latest() else { return false };
-    let members = sample.reading.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
+    let members = sample.summary.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
     let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
-    addresses.map(|address| &address.host).chain(&sample.reading.about.told.environment.host_name).any(matches)
+    addresses.map(|address| &address.host).chain(&sample.summary.info.about.environment.host_name).any(matches)
 }
 
 /// The host of `host:port` or `[address]:port`, in lower case.

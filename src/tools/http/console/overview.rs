@@ -7,11 +7,11 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use zoo_core::quorum::Membership;
-use zoo_core::replica::message::{EnsembleReport, LearnerReport, Standing};
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::rt::clock;
-use zoo_runtime::server::Reading;
+use zoo_runtime::server::ServerSummary;
 
 use super::ensemble::{Evidence, MemberState};
 use super::history::{Range, Sample};
@@ -47,42 +47,42 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
     };
     let since = parameter(request, "since").and_then(|since| since.parse().ok()).unwrap_or(0);
     let sample = sampler::recent(context).await?;
-    let reading = &sample.reading;
-    let members = match &reading.ensemble {
+    let summary = &sample.summary;
+    let members = match &summary.ensemble {
         Some((report, membership)) => members(context, &sample, report, membership).await?,
         None => {
-            let host = reading.about.told.environment.host_name.clone().unwrap_or_default();
+            let host = summary.info.about.environment.host_name.clone().unwrap_or_default();
             let report = own_report(context, &sample)?;
             vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
         }
     };
-    let verdict = Verdict::of(&members, reading.ensemble.as_ref().map(|(_, membership)| membership));
+    let verdict = Verdict::of(&members, summary.ensemble.as_ref().map(|(_, membership)| membership));
     let history = lock(&context.console.history);
     let state = json!({
         "at": sample.at.as_millis(),
         "wall": sample.wall.0,
         "verdict": verdict.to_json(),
-        "server": server(reading),
+        "server": server(summary),
         "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
         "events": history.events(),
     });
     Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
 }
 
-fn server(reading: &Reading) -> Value {
+fn server(summary: &ServerSummary) -> Value {
     json!({
         // The page uses this time to detect a restart of the server. When the time changes, the page discards the
         // metrics that it has collected.
-        "startedAt": reading.about.started.as_millis(),
-        "isStandalone": reading.ensemble.is_none(),
-        "electionMs": reading.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
-        "znodes": reading.znodes,
-        "ephemerals": reading.ephemerals,
-        "dataBytes": reading.data_bytes,
-        "sessions": reading.sessions,
-        "connections": reading.connections,
-        "watches": reading.watches,
-        "outstanding": reading.outstanding,
+        "startedAt": summary.info.started.as_millis(),
+        "isStandalone": summary.ensemble.is_none(),
+        "electionMs": summary.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
+        "znodes": summary.znodes,
+        "ephemerals": summary.ephemerals,
+        "dataBytes": summary.data_bytes,
+        "sessions": summary.sessions,
+        "connections": summary.connections,
+        "watches": summary.watches,
+        "outstanding": summary.outstanding,
     })
 }
 
@@ -94,12 +94,12 @@ async fn members(
     report: &EnsembleReport,
     membership: &Membership,
 ) -> Result<Vec<MemberState>, Failure> {
-    let (peers, own_id) = (&context.console.peers, sample.reading.id);
+    let (peers, own_id) = (&context.console.peers, sample.summary.id);
     let (own, probed) = (own_report(context, sample)?, peers.results());
     let evidence =
         Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
     let ports = OwnPorts {
-        client: Some(sample.reading.client_port).filter(|port| *port != 0),
+        client: Some(sample.summary.client_port).filter(|port| *port != 0),
         admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
     };
     peers.retain(membership);
@@ -122,29 +122,29 @@ async fn members(
 }
 
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
-    let reading = &sample.reading;
-    let ensemble = reading.ensemble.as_ref().map(|(report, _)| report);
+    let summary = &sample.summary;
+    let ensemble = summary.ensemble.as_ref().map(|(report, _)| report);
     let health = context.inspector()?.health();
-    let role = match reading.standing {
-        Standing::Looking if health.state == State::Synchronizing => Role::Syncing,
-        Standing::Standalone => Role::Standalone,
-        Standing::Looking => Role::Looking,
-        Standing::ReadOnly => Role::ReadOnly,
-        Standing::Leading => Role::Leader,
-        Standing::Following => Role::Follower,
-        Standing::Observing => Role::Observer,
+    let role = match summary.serving_state {
+        ServingState::Looking if health.state == State::Synchronizing => Role::Syncing,
+        ServingState::Standalone => Role::Standalone,
+        ServingState::Looking => Role::Looking,
+        ServingState::ReadOnly => Role::ReadOnly,
+        ServingState::Leading => Role::Leader,
+        ServingState::Following => Role::Follower,
+        ServingState::Observing => Role::Observer,
     };
     let slow_sync_at = lock(&context.console.history).slow_sync_at;
     Ok(Report {
         role,
         version: Some(format!("zoo-server {VERSION}")),
         zxid: health.zxid,
-        connections: Some(reading.connections),
-        znodes: Some(reading.znodes),
-        id: Some(reading.id),
+        connections: Some(summary.connections),
+        znodes: Some(summary.znodes),
+        id: Some(summary.id),
         epoch: ensemble.map(|report| u64::from(report.epoch.0)),
         elections: ensemble.map(|report| report.elections),
-        uptime_ms: Some(clock::now().since(reading.about.started).as_millis() as u64),
+        uptime_ms: Some(clock::now().since(summary.info.started).as_millis() as u64),
         io: health.io.clone(),
         disk: sample.disk,
         is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),

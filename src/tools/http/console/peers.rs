@@ -15,7 +15,7 @@ use zoo_core::time::Instant;
 use zoo_runtime::rt::clock;
 
 use super::options::Endpoint;
-use super::probe::{self, Miss};
+use super::probe::{self, ProbeError};
 use super::report::Report;
 
 /// The shortest time between two probes of one member.
@@ -26,7 +26,7 @@ const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// How long the console waits before it tests a member's open election port again. Each test opens a connection and
 /// sends no vote. The member logs every such connection, so frequent tests would clutter its log.
-const KNOCK_PERIOD: Duration = Duration::from_secs(30);
+const ELECTION_PROBE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
 #[derive(Clone, Copy, Debug)]
@@ -75,12 +75,12 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 
 /// What a probe found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum ProbeOutcome {
     /// The member answered the probe. The fields are its status report and the endpoint at which it answered.
     Answered(Box<Report>, Endpoint),
     /// The probe could not reach the member at this address. There are two cases. Either the client port accepted a
     /// connection but did not respond, or the probe could not connect to the election port.
-    Missed(Miss, HostPort),
+    Missed(ProbeError, HostPort),
     /// The member's election port accepted a connection at this time.
     Listens(Instant),
     /// The probe could not tell whether the member is running.
@@ -90,7 +90,7 @@ pub(super) enum Finding {
 /// The result of a probe.
 #[derive(Clone, Debug)]
 pub(super) struct Probed {
-    pub(super) finding: Finding,
+    pub(super) outcome: ProbeOutcome,
     /// The newest transaction that was known to be committed when the probe began.
     pub(super) committed: Zxid,
 }
@@ -132,13 +132,13 @@ impl Peers {
             return None;
         }
         (slot.is_running, slot.since) = (true, Some(clock::now()));
-        let previous = slot.last.as_ref().map_or(Finding::Nothing, |(_, probed)| probed.finding.clone());
+        let previous = slot.last.as_ref().map_or(ProbeOutcome::Nothing, |(_, probed)| probed.outcome.clone());
         let peers = self.clone();
         Some(tokio::spawn(async move {
-            let finding = examine(id, target, previous).await;
+            let outcome = examine(id, target, previous).await;
             let mut slots = peers.slots();
             let slot = slots.entry(id).or_default();
-            (slot.is_running, slot.last) = (false, Some((clock::now(), Probed { finding, committed })));
+            (slot.is_running, slot.last) = (false, Some((clock::now(), Probed { outcome, committed })));
         }))
     }
 
@@ -147,31 +147,31 @@ impl Peers {
     }
 }
 
-async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
+async fn examine(id: ServerId, target: Target, previous: ProbeOutcome) -> ProbeOutcome {
     let ask = async |endpoint: Option<Endpoint>| {
-        let endpoint = endpoint.ok_or(Miss::Unintelligible)?;
+        let endpoint = endpoint.ok_or(ProbeError::Unintelligible)?;
         let report = probe::ask(&endpoint).await?;
         let is_other = report.id.is_some_and(|reported| reported != id);
-        if is_other { Err(Miss::Unintelligible) } else { Ok(Finding::Answered(Box::new(report), endpoint)) }
+        if is_other { Err(ProbeError::Unintelligible) } else { Ok(ProbeOutcome::Answered(Box::new(report), endpoint)) }
     };
     let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));
     // The admin port gives more information than the `srvr` command. If the admin port answered the last probe, ask it
     // first, and send `srvr` only if that fails.
     let (by_admin, by_client) = match previous {
-        Finding::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
-            Ok(finding) => return finding,
+        ProbeOutcome::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
+            Ok(outcome) => return outcome,
             missed => (missed, ask(client).await),
         },
         _ => zip(ask(admin), ask(client)).await,
     };
     match (by_admin.or(by_client), target.client, target.election, previous) {
-        (Ok(finding), ..) => finding,
-        (Err(Miss::Silent), Some(client), ..) => Finding::Missed(Miss::Silent, client),
-        (_, _, None, _) => Finding::Nothing,
-        (.., Finding::Listens(at)) if clock::now().since(at) < KNOCK_PERIOD => Finding::Listens(at),
+        (Ok(outcome), ..) => outcome,
+        (Err(ProbeError::Silent), Some(client), ..) => ProbeOutcome::Missed(ProbeError::Silent, client),
+        (_, _, None, _) => ProbeOutcome::Nothing,
+        (.., ProbeOutcome::Listens(at)) if clock::now().since(at) < ELECTION_PROBE_PERIOD => ProbeOutcome::Listens(at),
         (_, _, Some(election), _) => match probe::connect(&election).await {
-            Ok(_) => Finding::Listens(clock::now()),
-            Err(miss) => Finding::Missed(miss, election),
+            Ok(_) => ProbeOutcome::Listens(clock::now()),
+            Err(miss) => ProbeOutcome::Missed(miss, election),
         },
     }
 }

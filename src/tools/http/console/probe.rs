@@ -22,7 +22,7 @@ const RESPONSE_BYTES_MAX: u64 = 32 << 10;
 
 /// Why a member gave no report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Miss {
+pub(super) enum ProbeError {
     /// Nothing listens on the port.
     Refused,
     /// The name does not resolve, or the host does not answer.
@@ -34,7 +34,7 @@ pub(super) enum Miss {
 }
 
 /// Requests a status report from the member at `endpoint`.
-pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, Miss> {
+pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, ProbeError> {
     let report = match endpoint {
         Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr").await?),
         Endpoint::Admin(address) => {
@@ -46,20 +46,20 @@ pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, Miss> {
             body.as_ref().and_then(Report::from_json)
         }
     };
-    report.ok_or(Miss::Unintelligible)
+    report.ok_or(ProbeError::Unintelligible)
 }
 
 /// Connects to a port.
-pub(super) async fn connect(address: &HostPort) -> Result<TcpStream, Miss> {
-    let addresses = resolve(address).await.map_err(|_| Miss::Unreachable)?;
+pub(super) async fn connect(address: &HostPort) -> Result<TcpStream, ProbeError> {
+    let addresses = resolve(address).await.map_err(|_| ProbeError::Unreachable)?;
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(addresses.as_slice())).await {
         Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(Miss::Refused),
-        Ok(Err(_)) | Err(_) => Err(Miss::Unreachable),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(ProbeError::Refused),
+        Ok(Err(_)) | Err(_) => Err(ProbeError::Unreachable),
     }
 }
 
-async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
+async fn exchange(address: &HostPort, request: &str) -> Result<String, ProbeError> {
     let mut stream = connect(address).await?;
     let mut response = Vec::new();
     let talk = async {
@@ -67,7 +67,7 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
         stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await
     };
     // Ignore I/O errors: a TCP reset after the response is harmless, and an incomplete response fails to parse later.
-    let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| Miss::Silent)?;
+    let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| ProbeError::Silent)?;
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 

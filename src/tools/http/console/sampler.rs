@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::Gathering;
+use zoo_runtime::server::StatusReports;
 use zoo_runtime::server::inspector::Unavailable;
 
 use super::history::Sample;
@@ -36,7 +36,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(in crate::http) async fn keep_sampling(context: Arc<Context>) {
     let console = &context.console;
     loop {
-        let sample = take(&context).await;
+        let sample = take_sample(&context).await;
         let is_starting = matches!(sample, Err(Unavailable::Starting));
         lock(&console.history).add(sample);
         console.sampled.notify_waiters();
@@ -60,19 +60,19 @@ pub(super) async fn recent(context: &Context) -> Result<Arc<Sample>, Unavailable
     latest()
 }
 
-async fn take(context: &Context) -> Result<Sample, Unavailable> {
+async fn take_sample(context: &Context) -> Result<Sample, Unavailable> {
     let inspector = context.inspector()?;
-    let gathering = timeout(GATHER_TIMEOUT, inspector.gather(FourLetterCommand::Srvr)).await;
-    let gathering = gathering.map_err(|_| Unavailable::Unresponsive)??;
-    tokio::task::spawn_blocking(|| finish(gathering)).await.ok().flatten().ok_or(Unavailable::Stopping)
+    let reports = timeout(GATHER_TIMEOUT, inspector.gather(FourLetterCommand::Srvr)).await;
+    let reports = reports.map_err(|_| Unavailable::Unresponsive)??;
+    tokio::task::spawn_blocking(|| finish(reports)).await.ok().flatten().ok_or(Unavailable::Stopping)
 }
 
 /// Builds a sample from the gathered status, and adds the free disk space. This may block on a hanging file system.
-fn finish(gathering: Gathering) -> Option<Sample> {
+fn finish(reports: StatusReports) -> Option<Sample> {
     let (at, wall) = (clock::now(), clock::wall());
-    let reading = gathering.into_reading()?;
-    let folders = [&reading.about.log_folder, &reading.about.data_folder];
+    let summary = reports.into_summary()?;
+    let folders = [&summary.info.log_folder, &summary.info.data_folder];
     let spaces = folders.into_iter().filter_map(|folder| process::disk_space(folder));
     let disk = spaces.min().map(|(free, total)| Space { free, total });
-    Some(Sample { at, wall, reading, disk })
+    Some(Sample { at, wall, summary, disk })
 }

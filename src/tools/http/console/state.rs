@@ -19,7 +19,7 @@ pub(in crate::http) struct Console {
     pub(super) peers: Peers,
     pub(super) logins: Mutex<Logins>,
     /// Makes the queries for sessions and watches run one at a time, which bounds their memory and their cost.
-    pub(super) surveys: Arc<Queue<()>>,
+    pub(super) list_queries: Arc<Queue<()>>,
     /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
 }

@@ -13,10 +13,10 @@ use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::latency::{Histogram, Operations, Stages};
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::{HostPort, Membership};
-use zoo_core::replica::message::Standing;
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
 use zoo_runtime::server::inspector::ClientPort;
-use zoo_runtime::server::{self, Reading};
+use zoo_runtime::server::{self, ServerSummary};
 
 use super::Endpoint;
 use super::access::admit;
@@ -24,8 +24,8 @@ use super::ensemble::{Evidence, MemberState};
 use super::history::{History, Range, Sample, interval};
 use super::logins::{ATTEMPT_BURST, ATTEMPT_PERIOD, IDLE_MAX, LOGINS_MAX, Logins};
 use super::options::{Options, Policy};
-use super::peers::{Finding, OwnPorts, Probed, Target};
-use super::probe::Miss;
+use super::peers::{OwnPorts, ProbeOutcome, Probed, Target};
+use super::probe::ProbeError;
 use super::report::{Report, Role, Space};
 use super::verdict::{Level, Verdict};
 use crate::http::exchange::{Interface, Peer};
@@ -70,10 +70,10 @@ fn percentiles_describe_only_their_interval() {
 
 #[test]
 fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
-    let mut reading = Reading {
-        about: server::options::Options::in_folder(Path::new("/")).shard.about,
+    let mut summary = ServerSummary {
+        info: server::options::Options::in_folder(Path::new("/")).shard.info,
         id: ServerId(0),
-        standing: Standing::Standalone,
+        serving_state: ServingState::Standalone,
         since: at(0),
         client_port: 0,
         zxid: Zxid::ZERO,
@@ -91,11 +91,11 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
     };
     let mut history = History::default();
     for second in (0..=4200).step_by(10) {
-        reading.slow_syncs = second / 100 % 7 + 1;
+        summary.slow_syncs = second / 100 % 7 + 1;
         history.add(Ok(Sample {
             at: at(second),
             wall: WallTime(second as i64 * 1000),
-            reading: reading.clone(),
+            summary: summary.clone(),
             disk: None,
         }));
     }
@@ -140,21 +140,21 @@ fn the_verdict_names_the_cause() {
 #[test]
 fn a_member_is_down_only_with_proof() {
     let address = HostPort { host: "zk3".into(), port: 1 };
-    let state = |finding: Finding, contacts: &[ServerId]| {
-        let probed = BTreeMap::from([(ServerId(3), Probed { finding, committed: Zxid(0x1_0000_0009) })]);
+    let state = |outcome: ProbeOutcome, contacts: &[ServerId]| {
+        let probed = BTreeMap::from([(ServerId(3), Probed { outcome, committed: Zxid(0x1_0000_0009) })]);
         let (membership, own) = (&ensemble(3), &Report { role: Role::Follower, ..Report::default() });
         let evidence =
             Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts, probed: &probed };
         let member = evidence.members().remove(2);
         (member.report.role, member.lag)
     };
-    let missed = |miss| Finding::Missed(miss, address.clone());
-    assert_eq!(state(Finding::Nothing, &[]).0, Role::Unknown);
-    assert_eq!(state(missed(Miss::Refused), &[]).0, Role::Down);
-    assert_eq!(state(missed(Miss::Refused), &[ServerId(3)]).0, Role::Unknown, "the member reconnected");
-    assert_eq!(state(missed(Miss::Silent), &[ServerId(3)]).0, Role::Unresponsive);
+    let missed = |miss| ProbeOutcome::Missed(miss, address.clone());
+    assert_eq!(state(ProbeOutcome::Nothing, &[]).0, Role::Unknown);
+    assert_eq!(state(missed(ProbeError::Refused), &[]).0, Role::Down);
+    assert_eq!(state(missed(ProbeError::Refused), &[ServerId(3)]).0, Role::Unknown, "the member reconnected");
+    assert_eq!(state(missed(ProbeError::Silent), &[ServerId(3)]).0, Role::Unresponsive);
     let report = Report::from_srvr("Zookeeper version: 3.8.0-x, built\nZxid: 0x100000004\nMode: follower\n").unwrap();
-    assert_eq!(state(Finding::Answered(report.into(), Endpoint::Client(address)), &[]), (Role::Follower, Some(5)));
+    assert_eq!(state(ProbeOutcome::Answered(report.into(), Endpoint::Client(address)), &[]), (Role::Follower, Some(5)));
     assert_eq!(Report::from_srvr("srvr is not executed because it is not in the whitelist.\n"), None);
 }
 

@@ -31,14 +31,14 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn may(&self, znode: &Znode, wanted: Perms) -> bool {
+    fn allows(&self, znode: &Znode, wanted: Perms) -> bool {
         acl::check(self.view.acl(znode.acl_id()), wanted, self.identities, self.options).is_ok()
     }
 
     /// The znode, if the user has one of the `wanted` permissions on it.
     fn find(&self, path: &str, wanted: Perms) -> Result<&'a Znode, ErrorCode> {
         let znode = self.view.znode(path).ok_or(ErrorCode::NO_NODE)?;
-        if self.may(znode, wanted) { Ok(znode) } else { Err(ErrorCode::NO_AUTH) }
+        if self.allows(znode, wanted) { Ok(znode) } else { Err(ErrorCode::NO_AUTH) }
     }
 }
 
@@ -50,14 +50,14 @@ async fn read(
 ) -> Reply {
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseExpired;
-    let reply = context.observe(TREE_ONLY, move |mut observation| {
+    let reply = context.inspect(TREE_ONLY, move |mut inspection| {
         // If this server is not serving or its lease has expired, its copy of the ACLs may be outdated. Refuse the
         // read.
-        if !observation.is_serving || !has_lease {
+        if !inspection.is_serving || !has_lease {
             return Err(Failure::not_serving());
         }
-        let reader = Reader { view: &observation.version, identities: &identities, options: &options };
-        Ok(ok(&render(&reader, &mut observation.reservation)?))
+        let reader = Reader { view: &inspection.version, identities: &identities, options: &options };
+        Ok(ok(&render(&reader, &mut inspection.reservation)?))
     });
     reply.await?
 }
@@ -74,7 +74,7 @@ pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> 
     let path = path_of(request)?;
     read(context, peer, request, move |reader, _| {
         let znode = reader.find(&path, Perms::READ | Perms::ADMIN)?;
-        let (may_read, may_admin) = (reader.may(znode, Perms::READ), reader.may(znode, Perms::ADMIN));
+        let (may_read, may_admin) = (reader.allows(znode, Perms::READ), reader.allows(znode, Perms::ADMIN));
         let entry = reader.view.acl(znode.acl_id());
         let acl = if may_admin { entry.list.borrowed() } else { acl::masked(entry) };
         let acl_entry = |acl: Acl<'_>| json!({ "scheme": acl.id.scheme, "id": acl.id.id, "perms": acl.perms.0 });
@@ -87,8 +87,8 @@ pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> 
             "acl": acl.iter().map(acl_entry).collect::<Vec<_>>(),
             "may": {
                 "read": may_read,
-                "write": reader.may(znode, Perms::WRITE),
-                "create": reader.may(znode, Perms::CREATE),
+                "write": reader.allows(znode, Perms::WRITE),
+                "create": reader.allows(znode, Perms::CREATE),
                 "admin": may_admin,
             },
         }))

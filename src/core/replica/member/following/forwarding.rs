@@ -13,11 +13,11 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 
-use super::waiting::{SyncDone, Waiting, WaitingLines};
+use super::waiting::{PendingQueues, PendingRequest, SyncDone};
 use crate::ids::SessionId;
-use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Reopened, Route, begins_end};
+use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Reopened, Route, begins_stepwise_close};
 use crate::replica::batch::ReplyKind;
-use crate::replica::core::{Core, clients, request_of};
+use crate::replica::common::{Common, clients, request_of};
 use crate::replica::message::{Connect, ConnectionId, Write};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
@@ -32,14 +32,14 @@ use crate::zab::Learner;
 /// The requests and handshakes that wait for the leader.
 #[derive(Default)]
 pub(super) struct Forwarding {
-    waiting: WaitingLines,
+    waiting: PendingQueues,
     /// The clients that are resuming a session and wait for the leader to revalidate it. Each session has its own
     /// queue, in arrival order.
-    revalidating: HashMap<SessionId, VecDeque<Returning>, FixedState>,
+    revalidating: HashMap<SessionId, VecDeque<ResumingClient>, FixedState>,
 }
 
 /// A client that is resuming its session.
-struct Returning {
+struct ResumingClient {
     connection: ConnectionId,
     timeout_ms: i32,
     /// Whether this server has verified the password. If not, the leader checks it.
@@ -61,25 +61,25 @@ fn request_sync(zab: &mut Learner, session: SessionId) {
 /// The methods that forward writes and `sync` requests to the leader.
 impl Forwarding {
     /// Whether this session has requests that wait for the leader.
-    pub(super) fn owes_answers(&self, session: SessionId) -> bool {
-        self.waiting.has_line(session)
+    pub(super) fn has_pending_requests(&self, session: SessionId) -> bool {
+        self.waiting.has_pending(session)
     }
 
     /// Forwards a client's request to the leader, unless this server can answer the request itself. In both cases, the
     /// client receives its responses in the order of its requests.
-    pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
-        if self.has_moved(core, write) {
+    pub(super) fn forward_write(&mut self, common: &mut Common, zab: &mut Learner, bodies: &[u8], write: &Write) {
+        if self.has_moved(common, write) {
             // The session has moved to another connection, so close this one. Apache would have closed it already.
-            return core.turn_away(write.connection);
+            return common.disconnect(write.connection);
         }
         let request = request_of(bodies, write);
-        let waiting = Waiting::of_write(write).sent(core.now().instant);
+        let waiting = PendingRequest::of_write(write).sent(common.now().instant);
         let mut frame = Vec::new();
-        match core.pipeline_mut().route(&request, &mut frame) {
+        match common.pipeline_mut().route(&request, &mut frame) {
             Route::Answered(done) => {
                 self.waiting.push(write.session, waiting.answered(frame, done.close));
-                self.answer_ready(core, write.session);
-                clients::close_ended(core, done.ended, Some(write.connection));
+                self.answer_ready(common, write.session);
+                clients::close_ended(common, done.ended, Some(write.connection));
             }
             Route::Forward { upgrade_ms, refused } => {
                 if let Some(timeout_ms) = upgrade_ms {
@@ -89,9 +89,14 @@ impl Forwarding {
                 let waiting = waiting.forwarded(refused, create2s);
                 if write.op == OpCode::SYNC {
                     let Ok(path) = decode_path(&mut Reader::new(request.body)) else {
-                        put_header_reply(&mut frame, write.xid, core.published().zxid(), ErrorCode::MARSHALLING_ERROR);
+                        put_header_reply(
+                            &mut frame,
+                            write.xid,
+                            common.published().zxid(),
+                            ErrorCode::MARSHALLING_ERROR,
+                        );
                         self.waiting.push(write.session, waiting.answered(frame, false));
-                        return self.answer_ready(core, write.session);
+                        return self.answer_ready(common, write.session);
                     };
                     self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
                 } else {
@@ -107,10 +112,10 @@ impl Forwarding {
 
     /// Whether the write's session has left the write's connection, or is about to. The client may since have sent
     /// newer requests through another server, so the write would run out of order.
-    fn has_moved(&self, core: &Core, write: &Write) -> bool {
-        let is_returning = |line: &VecDeque<Returning>| line.iter().any(|returning| returning.is_checked);
-        self.revalidating.get(&write.session).is_some_and(is_returning)
-            || core.pipeline().has_left(write.session, write.connection.owner())
+    fn has_moved(&self, common: &Common, write: &Write) -> bool {
+        let is_resuming = |queue: &VecDeque<ResumingClient>| queue.iter().any(|client| client.is_checked);
+        self.revalidating.get(&write.session).is_some_and(is_resuming)
+            || common.pipeline().has_moved_from(write.session, write.connection.owner())
     }
 
     /// Sends the leader a `sync` that no client requested. The request carries `session` as its session id.
@@ -121,13 +126,13 @@ impl Forwarding {
 
     /// Answers the oldest pending `sync`. Call this only after applying all proposals that precede the `sync`. Returns
     /// true if the `sync` came from `send_own_sync`.
-    pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
-        match self.waiting.sync_done(core.pipeline().zxid()) {
+    pub(super) fn answer_sync(&mut self, common: &mut Common) -> bool {
+        match self.waiting.sync_done(common.pipeline().zxid()) {
             Some(SyncDone::Own) => return true,
-            Some(SyncDone::Of(session)) => self.answer_ready(core, session),
+            Some(SyncDone::Of(session)) => self.answer_ready(common, session),
             Some(SyncDone::Resume { session, connection, timeout_ms }) => {
                 // If the session has ended or moved again meanwhile, the connection is closed and gets no response.
-                clients::reply_resumed(core, connection, session, timeout_ms);
+                clients::reply_resumed(common, connection, session, timeout_ms);
             }
             None => {}
         }
@@ -137,42 +142,43 @@ impl Forwarding {
     /// Keeps a local client's reads from seeing that client's later writes. Call this before applying a committed
     /// record.
     ///
-    /// If the record is a local client's write, this function may end the current segment of the open batch. The
-    /// client's earlier reads are then served from that segment's tree version, which does not contain the write.
-    pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
+    /// If the record is a local client's write, this function may end the current sub-batch of the open batch. The
+    /// client's earlier reads are then served from that sub-batch's tree version, which does not contain the write.
+    pub(super) fn prepare_sub_batch(&self, common: &mut Common, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         // Closing a session may take several transactions. The first of them only marks the session as closing, and
         // reuses the `createSession` opcode. So if the session has a pending `closeSession` request, a `createSession`
         // record belongs to that request.
-        let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
-        if let Some(waiting) = self.waiting.front(&header).or_else(asks_for_end) {
-            waiting.begin_write(core);
+        let pending_close =
+            || self.waiting.pending_close(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
+        if let Some(waiting) = self.waiting.front(&header).or_else(pending_close) {
+            waiting.begin_write(common);
         }
     }
 
     /// Answers the local client that requested this transaction, and returns whether there was such a client. If the
     /// transaction ends a session, closes that session's connection.
-    pub(super) fn answer_followed(&mut self, core: &mut Core, followed: &Followed<'_>) -> bool {
+    pub(super) fn answer_followed(&mut self, common: &mut Common, followed: &Followed<'_>) -> bool {
         let session = followed.header.session;
-        if begins_end(&followed.header, &followed.txn) {
+        if begins_stepwise_close(&followed.header, &followed.txn) {
             // Closing this session takes several transactions, and this is the first. The client gets its response only
             // after the last one.
-            let asker = self.waiting.end_of(session).map(Waiting::connection);
-            clients::close_ended(core, followed.closed, asker);
+            let requester = self.waiting.pending_close(session).map(PendingRequest::connection);
+            clients::close_ended(common, followed.closed, requester);
             return false;
         }
         let waiting = self.waiting.take_front(&followed.header);
-        let answered = waiting.as_ref().map(Waiting::connection);
+        let answered = waiting.as_ref().map(PendingRequest::connection);
         if let Some(waiting) = waiting {
-            waiting.reply(core, followed);
-            self.answer_ready(core, session);
+            waiting.reply(common, followed);
+            self.answer_ready(common, session);
         }
-        clients::close_ended(core, followed.closed, answered);
+        clients::close_ended(common, followed.closed, answered);
         if matches!(followed.txn, Txn::CloseSession { .. }) {
             // A client may still wait for the response to its `closeSession`. If the session has ended for another
             // reason, such as expiry, that response never comes. So close the connection.
-            if let Some(asker) = self.waiting.end_of(session) {
-                core.reply(asker.connection(), ReplyKind::Close);
+            if let Some(requester) = self.waiting.pending_close(session) {
+                common.reply(requester.connection(), ReplyKind::Close);
             }
             self.waiting.forget(session);
         }
@@ -180,9 +186,9 @@ impl Forwarding {
     }
 
     /// Moves the ready responses at the front of a session's queue to the open batch.
-    fn answer_ready(&mut self, core: &mut Core, session: SessionId) {
+    fn answer_ready(&mut self, common: &mut Common, session: SessionId) {
         while let Some((waiting, answer)) = self.waiting.pop_answered(session) {
-            waiting.reply_locally(core, &answer);
+            waiting.reply_locally(common, &answer);
         }
     }
 }
@@ -191,29 +197,29 @@ impl Forwarding {
 impl Forwarding {
     /// Creates or resumes a client's session. This server handles a local session itself. For any other session, it
     /// asks the leader.
-    pub(super) fn forward_connect(&mut self, core: &mut Core, zab: &mut Learner, connect: &Connect) {
-        let (connection, session, now) = (connect.connection, connect.session, core.now().instant);
+    pub(super) fn forward_connect(&mut self, common: &mut Common, zab: &mut Learner, connect: &Connect) {
+        let (connection, session, now) = (connect.connection, connect.session, common.now().instant);
         if session == SessionId::NONE {
-            if core.pipeline().creates_local_sessions() {
-                return clients::open_local_session(core, connect);
+            if common.pipeline().creates_local_sessions() {
+                return clients::open_local_session(common, connect);
             }
-            let (session, timeout_ms) = core.pipeline_mut().ask_session(connect.timeout_ms, connection.owner());
-            self.waiting.push(session, Waiting::new(connection, Xid(0), OpCode::CREATE_SESSION).sent(now));
+            let (session, timeout_ms) = common.pipeline_mut().prepare_session(connect.timeout_ms, connection.owner());
+            self.waiting.push(session, PendingRequest::new(connection, Xid(0), OpCode::CREATE_SESSION).sent(now));
             return request_session(zab, session, timeout_ms);
         }
         let Some(password) = connect.password else {
-            return core.reply(connection, ReplyKind::Refused);
+            return common.reply(connection, ReplyKind::Refused);
         };
-        match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
-            LearnerReopened::Here(reopened) => self.resume(core, zab, connection, session, reopened),
+        match common.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
+            LearnerReopened::Here(reopened) => self.resume(common, zab, connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
-                let returning = Returning { connection, timeout_ms, is_checked: true };
-                self.revalidating.entry(session).or_default().push_back(returning);
+                let client = ResumingClient { connection, timeout_ms, is_checked: true };
+                self.revalidating.entry(session).or_default().push_back(client);
                 zab.revalidate(session, timeout_ms, None);
             }
             LearnerReopened::LetLeaderCheck { timeout_ms } => {
-                let returning = Returning { connection, timeout_ms, is_checked: false };
-                self.revalidating.entry(session).or_default().push_back(returning);
+                let client = ResumingClient { connection, timeout_ms, is_checked: false };
+                self.revalidating.entry(session).or_default().push_back(client);
                 zab.revalidate(session, timeout_ms, Some(&password));
             }
         }
@@ -223,25 +229,25 @@ impl Forwarding {
     /// once if the session was not reopened.
     fn resume(
         &mut self,
-        core: &mut Core,
+        common: &mut Common,
         zab: &mut Learner,
         connection: ConnectionId,
         session: SessionId,
         reopened: Reopened,
     ) {
         let Reopened::Ok { timeout_ms, previous_owner } = reopened else {
-            return core.reply(connection, ReplyKind::Refused);
+            return common.reply(connection, ReplyKind::Refused);
         };
-        clients::close_previous(core, previous_owner);
+        clients::close_previous(common, previous_owner);
         self.waiting.push_resume(session, connection, timeout_ms);
         request_sync(zab, session);
     }
 
     /// Removes and returns the client that has waited longest for the leader to revalidate this session.
-    fn take_returning(&mut self, session: SessionId) -> Option<Returning> {
-        let line = self.revalidating.get_mut(&session)?;
-        let oldest = line.pop_front();
-        if line.is_empty() {
+    fn take_resuming(&mut self, session: SessionId) -> Option<ResumingClient> {
+        let queue = self.revalidating.get_mut(&session)?;
+        let oldest = queue.pop_front();
+        if queue.is_empty() {
             self.revalidating.remove(&session);
         }
         oldest
@@ -250,14 +256,14 @@ impl Forwarding {
     /// Handles the leader's response to a session revalidation.
     pub(super) fn handle_revalidated(
         &mut self,
-        core: &mut Core,
+        common: &mut Common,
         zab: &mut Learner,
         session: SessionId,
         is_valid: bool,
     ) {
-        let Some(Returning { connection, timeout_ms, .. }) = self.take_returning(session) else { return };
-        let now = core.now().instant;
-        let reopened = core.pipeline_mut().revalidated(now, session, timeout_ms, connection.owner(), is_valid);
-        self.resume(core, zab, connection, session, reopened);
+        let Some(ResumingClient { connection, timeout_ms, .. }) = self.take_resuming(session) else { return };
+        let now = common.now().instant;
+        let reopened = common.pipeline_mut().revalidated(now, session, timeout_ms, connection.owner(), is_valid);
+        self.resume(common, zab, connection, session, reopened);
     }
 }

@@ -1,9 +1,9 @@
 //! The learner role: logs the leader's proposals, applies and publishes its commits, and forwards client writes to it.
 
 mod backlog;
+mod foreign_history;
 mod forwarding;
 mod reconfig;
-mod refusing;
 mod state;
 mod uplink;
 mod waiting;
@@ -11,6 +11,6 @@ mod waiting;
 pub(super) use state::Following;
 #[cfg(test)]
 pub(super) use {
-    backlog::HELD_SLOW_BYTES,
+    backlog::BACKLOG_SLOW_BYTES,
     state::{LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE},
 };

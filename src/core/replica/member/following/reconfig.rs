@@ -6,7 +6,7 @@ use crate::ids::SessionId;
 use crate::quorum::Membership;
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::reconfiguring::{answer_or_leave, parse};
+use crate::replica::member::reconfig_common::{answer_or_step_down, parse};
 use crate::time::Instant;
 use crate::zab::{Learner, LearnerPhase};
 
@@ -26,20 +26,20 @@ pub(super) struct Reconfiguration {
     /// confirmation. The leader confirms a reconfiguration once a quorum has saved it. The number can exceed 1, because
     /// a second reconfiguration can commit before the first is confirmed (seed 195039 of the simulator).
     unconfirmed: u32,
-    handover: Handover,
-    leaves: Option<StepDown>,
+    handover: HandoverWait,
+    pending_step_down: Option<StepDown>,
 }
 
 /// The wait for the confirmation of a configuration that changes the leader.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Handover {
+enum HandoverWait {
     /// This server does not wait for such a confirmation.
     #[default]
     None,
     /// This server asks the leader as soon as it has saved the configuration itself.
     Saving,
     /// This server asked at this time.
-    Asked(Instant),
+    Reported(Instant),
 }
 
 impl Reconfiguration {
@@ -57,7 +57,7 @@ impl Reconfiguration {
     }
 
     fn awaits_quorum(&self) -> bool {
-        self.unconfirmed > 0 || self.handover != Handover::None
+        self.unconfirmed > 0 || self.handover != HandoverWait::None
     }
 
     /// Holds back the response to a client's `reconfig` until a quorum has saved the configuration that was just
@@ -82,23 +82,23 @@ impl Reconfiguration {
     /// If the leader cannot confirm a handover, a response waits only until this server has saved the configuration.
     pub(super) fn begin_handover_wait(&mut self, zab: &mut Learner, cx: &Context<'_>) {
         self.requested_by = None;
-        if zab.can_ask_about_handover() {
-            (self.unconfirmed, self.handover) = (0, Handover::Saving);
-            self.ask_if_saved(zab, cx);
+        if zab.supports_handover_ack() {
+            (self.unconfirmed, self.handover) = (0, HandoverWait::Saving);
+            self.report_if_saved(zab, cx);
         }
     }
 
     /// Asks for the confirmation of a handover, if one is needed and this server has saved the configuration.
-    pub(super) fn ask_if_saved(&mut self, zab: &mut Learner, cx: &Context<'_>) {
-        if self.handover == Handover::Saving && !cx.configurations.is_saving() {
-            self.handover = Handover::Asked(cx.now());
-            zab.ask_about_handover(cx.configurations.active().version);
+    pub(super) fn report_if_saved(&mut self, zab: &mut Learner, cx: &Context<'_>) {
+        if self.handover == HandoverWait::Saving && !cx.configurations.is_saving() {
+            self.handover = HandoverWait::Reported(cx.now());
+            zab.report_handover_saved(cx.configurations.active().version);
         }
     }
 
     /// Notes that a quorum has saved the configuration that changes the leader.
     pub(super) fn end_handover_wait(&mut self, cx: &mut Context<'_>) -> Step {
-        self.handover = Handover::None;
+        self.handover = HandoverWait::None;
         self.finish_if_saved(cx)
     }
 
@@ -111,27 +111,27 @@ impl Reconfiguration {
 
     /// Schedules a step-down. It happens once the configuration is saved and the client that requested the change has
     /// been answered.
-    pub(super) fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
-        self.leaves = Some(step_down);
+    pub(super) fn step_down_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
+        self.pending_step_down = Some(step_down);
         self.finish_if_saved(cx)
     }
 
-    pub(super) const fn is_leaving(&self) -> bool {
-        self.leaves.is_some()
+    pub(super) const fn is_stepping_down(&self) -> bool {
+        self.pending_step_down.is_some()
     }
 
     /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. If a client is
-    /// waiting for the `reconfig` response, sends it. Any step-down that `leave_when_saved` has scheduled happens now,
-    /// or in a later turn if a response was just sent.
+    /// waiting for the `reconfig` response, sends it. Any step-down that `step_down_when_saved` has scheduled happens
+    /// now, or in a later turn if a response was just sent.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
-        if matches!(self.handover, Handover::Asked(at) if cx.now().since(at) >= HANDOVER_WAIT_MAX) {
-            return self.leaves.take().map_or(Ok(()), Err);
+        if matches!(self.handover, HandoverWait::Reported(at) if cx.now().since(at) >= HANDOVER_WAIT_MAX) {
+            return self.pending_step_down.take().map_or(Ok(()), Err);
         }
         if cx.configurations.is_saving() || self.awaits_quorum() {
             return Ok(());
         }
         self.is_answer_open = false;
-        answer_or_leave(cx, &mut self.leaves)
+        answer_or_step_down(cx, &mut self.pending_step_down)
     }
 }
 
@@ -144,7 +144,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
             // such old transactions during catch-up. This check does not apply to a configuration that came with
             // NEWLEADER (`is_awaited`).
             Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
-            Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, membership),
+            Some(membership) => cx.configurations.set_last_seen(cx.common, cx.election, membership),
             None => tracing::error!(
                 target: "ensemble",
                 config = ?String::from_utf8_lossy(text), "leader proposed an invalid configuration, ignoring it"
@@ -154,7 +154,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
         // Check whether this server can follow the leader while keeping its own configuration. Skip this check for a
         // configuration that arrived before NEWLEADER, because it may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
-        if is_current && !can_keep(cx.configurations.active(), text) {
+        if is_current && !can_keep_configuration(cx.configurations.active(), text) {
             // With `reconfigEnabled` off, this server cannot switch to the new configuration. An acknowledgment would
             // promise that switch, so the server stops following the leader instead.
             cx.abstain();
@@ -179,7 +179,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 /// If the ensemble has been reconfigured nevertheless, this server refuses to follow the leader, unlike Apache. If it
 /// followed, it would acknowledge the new configuration but forget it on restart. Several such servers could form a
 /// quorum of the old configuration and elect a second leader.
-fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
+fn can_keep_configuration(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.agrees_with(own)) {
         return true;

@@ -7,19 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
+use super::foreign_history;
 use super::forwarding::Forwarding;
 use super::reconfig::{self, Reconfiguration};
-use super::refusing;
 use super::uplink::Uplink;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
 use crate::pipeline::{FollowError, Followed};
-use crate::replica::core::{ClientRequest, Core, Launch, clients};
+use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::{doubt, reconfiguring, replacing};
-use crate::replica::message::{ConnectionId, EnsembleReport, Standing};
+use crate::replica::member::{doubt, rebuild, reconfig_common};
+use crate::replica::message::{ConnectionId, EnsembleReport, ServingState};
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
@@ -71,9 +71,8 @@ enum Phase {
     },
     /// Serves clients.
     Serving {
-        /// `Some` while this member is "in doubt", which means that it may have lost acknowledged writes. The doubt
-        /// ends once the member's log is durable up to this zxid.
-        proves_at: Option<Zxid>,
+        /// `Some` while this member is in doubt. The doubt ends once the member's log is durable up to this zxid.
+        doubt_ends_at: Option<Zxid>,
     },
 }
 
@@ -82,12 +81,12 @@ impl Following {
     /// Starts following after an election.
     pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options, leader: ServerId, is_observer: bool) -> Self {
         let (now, epochs) = (cx.now(), cx.disk.epochs());
-        let (dial, pause) = (cx.handover.take_dial(), cx.backoff.pause_before_dial(cx.options));
+        let (dial, pause) = (cx.carryover.next_dial_id(), cx.backoff.pause_before_dial(cx.options));
         Self {
-            zab: Learner::new(options, now, is_observer, leader, epochs.accepted, epochs.current, cx.core.log_end()),
+            zab: Learner::new(options, now, is_observer, leader, epochs.accepted, epochs.current, cx.common.log_end()),
             phase: Phase::Synchronizing { by: "DIFF" },
             since: now,
-            uplink: Uplink::connect(cx.core, dial, leader, pause, cx.options.packet_bytes_max()),
+            uplink: Uplink::connect(cx.common, dial, leader, pause, cx.options.packet_bytes_max()),
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             offered: None,
@@ -100,38 +99,38 @@ impl Following {
 
     /// Starts serving clients. By now, the leader's initial history is durable on this server and on a quorum.
     fn serve(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        let proves_at = cx.disk.epochs().in_doubt.then(|| self.zab.appended());
-        let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
+        let doubt_ends_at = cx.disk.epochs().in_doubt.then(|| self.zab.appended());
+        let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { doubt_ends_at }) else {
             panic!("a learner starts serving once");
         };
         // Resume the digest checks, which were suspended when this server installed a fuzzy snapshot. Such a snapshot
         // may contain parts of later transactions, so the digests need not match at first. By UPTODATE, all of those
         // transactions have arrived.
-        cx.core.pipeline_mut().end_fuzzy();
-        cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
-        reconfiguring::write_config_znode(cx);
-        cx.core.publish_head();
+        cx.common.pipeline_mut().end_fuzzy();
+        cx.common.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
+        reconfig_common::write_config_znode(cx);
+        cx.common.publish_head();
         cx.note_serving(epoch);
-        cx.refusal.clear();
+        cx.rejoin_backoff.clear();
         self.zab.renew_lease(cx.now());
-        if proves_at.is_none() {
-            self.zab.history_is_proven();
+        if doubt_ends_at.is_none() {
+            self.zab.ack_up_to_date();
         }
         tracing::info!(
             target: "ensemble",
-            epoch = epoch.0, zxid = %cx.core.published().zxid(), leader = self.zab.leader().0,
+            epoch = epoch.0, zxid = %cx.common.published().zxid(), leader = self.zab.leader().0,
             observer = self.zab.is_observer(), synchronized_by = by, "synchronized with the leader"
         );
-        cx.core.announce(self.standing());
-        refusing::save_leaders_history(&self.zab, cx);
-        self.end_doubt_if_proven(cx);
+        cx.common.announce(self.serving_state());
+        foreign_history::save_leaders_history(&self.zab, cx);
+        self.end_doubt_if_durable(cx);
     }
 
-    /// Clears the "in doubt" mark once all records that the leader sent before UPTODATE are durable. The mark means
-    /// that this member may have lost acknowledged writes. After the mark is cleared, the member's vote counts again.
-    fn end_doubt_if_proven(&mut self, cx: &mut Context<'_>) {
-        if let Phase::Serving { proves_at } = &mut self.phase
-            && proves_at.take_if(|at| cx.core.log_durable() >= *at).is_some()
+    /// Clears the in-doubt mark once all records that the leader sent before UPTODATE are durable. After the mark is
+    /// cleared, the member's vote counts again.
+    fn end_doubt_if_durable(&mut self, cx: &mut Context<'_>) {
+        if let Phase::Serving { doubt_ends_at } = &mut self.phase
+            && doubt_ends_at.take_if(|at| cx.common.log_durable() >= *at).is_some()
         {
             tracing::info!(target: "ensemble", "caught up with the leader; this member's vote now counts in elections");
             doubt::save_mark(cx, false);
@@ -140,15 +139,15 @@ impl Following {
 
     /// Stops following the leader if a new configuration changes the leader or this server's role. Does nothing until
     /// that configuration has been saved.
-    pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
-        if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
+    pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.reconfiguration.is_stepping_down() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
     }
 
-    /// Call this when the log asks for a snapshot to replace an overwritten file. The log withholds its acknowledgments
+    /// Call this when the log asks for a snapshot to replace an overwritten file. The log delays its acknowledgments
     /// until it has one, and the tree lacks the pending records. If the quorum needs this member, they never commit. So
     /// it stops following if nothing has committed since the last request, which applies them.
-    pub(crate) fn leave_if_snapshot_is_blocked(&mut self, core: &Core) -> Step {
-        let applied = core.pipeline().view().zxid();
+    pub(crate) fn step_down_if_snapshot_is_blocked(&mut self, common: &Common) -> Step {
+        let applied = common.pipeline().view().zxid();
         if self.offered.replace(applied) == Some(applied) && !self.pending.is_empty() {
             return Err(StepDown::because("a data file was overwritten, and its uncommitted records must be saved"));
         }
@@ -167,7 +166,7 @@ impl Following {
     /// this server hides its history, the new leader gets no quorum. If this server shows its history, synchronization
     /// fails again. These two failures would alternate forever (seed 452268 of the simulator).
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
-        cx.handover.request_snapshot_from(self.zab.leader());
+        cx.carryover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))
     }
 
@@ -178,13 +177,13 @@ impl Following {
         if !self.is_serving() {
             cx.backoff.count_failed_join();
         }
-        self.uplink.hang_up(cx.core);
+        self.uplink.hang_up(cx.common);
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
         // because a quorum can commit without this server.
-        self.backlog.append_all(cx.core);
-        let log_end = cx.core.log_end();
+        self.backlog.append_all(cx.common);
+        let log_end = cx.common.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
-            if let Err(error) = apply_silently(cx.core, &record) {
+            if let Err(error) = apply_silently(cx.common, &record) {
                 panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
             }
             add_to_history(cx, zxid, record);
@@ -198,11 +197,11 @@ impl Following {
         matches!(self.phase, Phase::Serving { .. })
     }
 
-    pub(crate) const fn standing(&self) -> Standing {
+    pub(crate) const fn serving_state(&self) -> ServingState {
         match self.phase {
-            Phase::Synchronizing { .. } => Standing::Looking,
-            Phase::Serving { .. } if self.zab.is_observer() => Standing::Observing,
-            Phase::Serving { .. } => Standing::Following,
+            Phase::Synchronizing { .. } => ServingState::Looking,
+            Phase::Serving { .. } if self.zab.is_observer() => ServingState::Observing,
+            Phase::Serving { .. } => ServingState::Following,
         }
     }
 
@@ -216,18 +215,18 @@ impl Following {
     }
 
     /// Whether this session has requests that wait for the leader.
-    pub(crate) fn owes_answers(&self, session: SessionId) -> bool {
-        self.forwarding.owes_answers(session)
+    pub(crate) fn has_pending_requests(&self, session: SessionId) -> bool {
+        self.forwarding.has_pending_requests(session)
     }
 
     /// Whether any records from the leader are waiting for space in the log.
-    pub(crate) fn has_held(&self) -> bool {
-        self.backlog.held_len() > 0
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.backlog.queued_len() > 0
     }
 
     /// How long to pause between reads from the leader's connection, to apply back-pressure.
     pub(crate) fn read_pause(&self) -> Duration {
-        if self.zab.is_nearly_overfull() {
+        if self.zab.is_near_limit() {
             LONG_READ_PAUSE
         } else if self.zab.is_full() {
             STEP_READ_PAUSE
@@ -245,9 +244,9 @@ impl Following {
 
 /// Event handlers.
 impl Following {
-    pub(crate) fn tick(&mut self, core: &mut Core) {
-        self.uplink.tick(core, self.zab.leader());
-        self.zab.tick(core.now().instant);
+    pub(crate) fn tick(&mut self, common: &mut Common) {
+        self.uplink.tick(common, self.zab.leader());
+        self.zab.tick(common.now().instant);
     }
 
     /// Called when this process resumes after a suspension. Requests a new lease if one is due, so that clients need
@@ -273,41 +272,41 @@ impl Following {
         Ok(())
     }
 
-    pub(crate) fn handle_request(&mut self, core: &mut Core, bodies: &[u8], request: &ClientRequest) {
-        let now = core.now().instant;
+    pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &[u8], request: &ClientRequest) {
+        let now = common.now().instant;
         match request {
-            _ if !self.is_serving() => core.turn_away(request.connection()),
+            _ if !self.is_serving() => common.disconnect(request.connection()),
             ClientRequest::Connect(connect) => {
-                if !clients::close_if_ahead(core, connect, Zxid::new(self.zab.epoch(), 0)) {
-                    core.meter_mut().record_forwarded(now, connect.handed);
-                    self.forwarding.forward_connect(core, &mut self.zab, connect);
+                if !clients::close_if_ahead(common, connect, Zxid::new(self.zab.epoch(), 0)) {
+                    common.meter_mut().record_forwarded(now, connect.enqueued_at);
+                    self.forwarding.forward_connect(common, &mut self.zab, connect);
                 }
             }
             ClientRequest::Write(write) => {
-                core.meter_mut().record_forwarded(now, write.handed);
-                self.forwarding.forward_write(core, &mut self.zab, bodies, write);
+                common.meter_mut().record_forwarded(now, write.enqueued_at);
+                self.forwarding.forward_write(common, &mut self.zab, bodies, write);
             }
         }
     }
 
     pub(crate) fn handle_durable(&mut self, cx: &mut Context<'_>, through: Zxid) {
-        let now = cx.core.now();
-        while let Some((_, made, count)) = self.unacknowledged.pop_front_if(|(last, ..)| *last <= through) {
-            cx.core.meter_mut().record_remote(Milestone::Acknowledged, now.wall, made, count);
+        let now = cx.common.now();
+        while let Some((_, created_at, count)) = self.unacknowledged.pop_front_if(|(last, ..)| *last <= through) {
+            cx.common.meter_mut().record_remote(Milestone::Acknowledged, now.wall, created_at, count);
         }
         self.zab.durable(now.instant, through);
-        self.end_doubt_if_proven(cx);
+        self.end_doubt_if_durable(cx);
     }
 
     /// Appends as many waiting records as fit into the log. Call this after the log has reported its free space.
-    pub(crate) fn append_held(&mut self, core: &mut Core) {
-        self.backlog.append_held(core);
+    pub(crate) fn append_backlog(&mut self, common: &mut Common) {
+        self.backlog.append_backlog(common);
     }
 
     pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {
         let epochs = cx.disk.epochs();
         if self.is_serving() && !epochs.in_doubt {
-            self.zab.history_is_proven();
+            self.zab.ack_up_to_date();
         }
         self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
     }
@@ -323,22 +322,22 @@ impl Following {
     /// Resumes the work that was waiting for the configurations to be saved.
     pub(crate) fn handle_configurations_saved(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.configuration_saved(cx.now());
-        self.answer_pings(cx.core);
-        self.reconfiguration.ask_if_saved(&mut self.zab, cx);
+        self.answer_pings(cx.common);
+        self.reconfiguration.report_if_saved(&mut self.zab, cx);
         self.reconfiguration.finish_if_saved(cx)
     }
 
     /// Closes the open batch and queues it for publishing. The batch holds responses and applied transactions. It has
     /// no log records, because a learner passes its records to the log separately.
-    pub(crate) fn launch(&mut self, core: &mut Core, configurations: &Configurations) {
+    pub(crate) fn submit_batch(&mut self, common: &mut Common, configurations: &Configurations) {
         let awaits_configuration = self.reconfiguration.take_open_answer(configurations);
-        core.launch(Launch::new(self.is_serving()).awaiting_configuration(awaits_configuration));
+        common.submit_batch(SubmitOptions::new(self.is_serving()).awaiting_configuration(awaits_configuration));
     }
 
     /// Flushes the buffered packets to the leader and the buffered records to the log.
-    pub(crate) fn flush(&mut self, core: &mut Core) -> Step {
-        self.uplink.flush(core);
-        if self.backlog.flush(core, self.is_serving()) {
+    pub(crate) fn flush(&mut self, common: &mut Common) -> Step {
+        self.uplink.flush(common);
+        if self.backlog.flush(common, self.is_serving()) {
             Ok(())
         } else {
             Err(StepDown::because("replication backlog too large: local disk is full or too slow"))
@@ -359,13 +358,13 @@ impl Following {
     fn perform(&mut self, cx: &mut Context<'_>, action: LearnerAction) -> Step {
         match action {
             LearnerAction::SaveEpochs { accepted, current } => {
-                let history = refusing::history_to_save(&self.zab, cx, current);
-                cx.disk.save_epochs(cx.core, EpochChange { accepted, current, in_doubt: None, history });
+                let history = foreign_history::history_to_save(&self.zab, cx, current);
+                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, in_doubt: None, history });
             }
             LearnerAction::Send(packet) => self.uplink.send(&packet),
             LearnerAction::Append(zxid, record) => {
                 self.backlog.push(zxid, &record);
-                self.measure_proposed(cx.core, zxid, &record);
+                self.measure_proposed(cx.common, zxid, &record);
                 self.pending.push_back((zxid, record));
             }
             LearnerAction::Commit(through) => self.apply_committed(cx, through)?,
@@ -375,40 +374,40 @@ impl Following {
             LearnerAction::ConfigurationActivated { text, designated } => self.activate(cx, &text, designated)?,
             LearnerAction::Truncate { to } => {
                 self.note_synchronization("TRUNC");
-                cx.disk.truncate(cx.core, to);
+                cx.disk.truncate(cx.common, to);
             }
             LearnerAction::ReceiveSnapshot { zxid } => {
                 self.note_synchronization("SNAP");
                 doubt::mark_if_snapshot_has_history(cx, zxid);
-                let options = *cx.core.pipeline().tree().options();
+                let options = *cx.common.pipeline().tree().options();
                 self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
             }
             LearnerAction::InstallSnapshot { zxid } => self.install_received(cx, zxid)?,
             LearnerAction::Serving { epoch } => self.serve(cx, epoch),
             LearnerAction::SyncDone => {
-                if self.forwarding.answer_sync(cx.core) {
+                if self.forwarding.answer_sync(cx.common) {
                     self.reconfiguration.end_quorum_wait(cx)?;
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
             LearnerAction::Revalidated { session, valid } => {
-                self.forwarding.handle_revalidated(cx.core, &mut self.zab, session, valid);
+                self.forwarding.handle_revalidated(cx.common, &mut self.zab, session, valid);
             }
-            LearnerAction::MovedAway { session } => {
-                if let Some(owner) = cx.core.pipeline().owner_here(session) {
-                    clients::tell_moved(cx.core, ConnectionId::of(owner));
+            LearnerAction::SessionMoved { session } => {
+                if let Some(owner) = cx.common.pipeline().local_owner(session) {
+                    clients::notify_moved(cx.common, ConnectionId::of(owner));
                 }
             }
             LearnerAction::TouchesWanted => {
                 self.unanswered_pings += 1;
                 if !cx.configurations.is_saving() {
-                    self.answer_pings(cx.core);
+                    self.answer_pings(cx.common);
                 }
             }
             LearnerAction::Abandon { why, want_snapshot: true } => return Err(self.request_snapshot(cx, &why)),
             LearnerAction::Abandon { why, want_snapshot: false } => {
-                return Err(match refusing::loss_to_younger(&self.zab, cx) {
-                    Some(loss) => refusing::refuse(&self.zab, cx, &loss),
+                return Err(match foreign_history::loss_to_younger_leader(&self.zab, cx) {
+                    Some(loss) => foreign_history::refuse(&self.zab, cx, &loss),
                     None => StepDown::because(why),
                 });
             }
@@ -424,24 +423,24 @@ impl Following {
 
     /// Records the latency of a proposal that has just arrived. Does nothing on an observer, which receives only
     /// committed transactions.
-    fn measure_proposed(&mut self, core: &mut Core, zxid: Zxid, record: &[u8]) {
-        if self.standing() != Standing::Following {
+    fn measure_proposed(&mut self, common: &mut Common, zxid: Zxid, record: &[u8]) {
+        if self.serving_state() != ServingState::Following {
             return;
         }
-        let Ok(TxnHeader { time: made, .. }) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        let now = core.now().wall;
-        core.meter_mut().record_remote(Milestone::Proposed, now, made, 1);
+        let Ok(TxnHeader { time: created_at, .. }) = TxnHeader::decode(&mut Reader::new(record)) else { return };
+        let now = common.now().wall;
+        common.meter_mut().record_remote(Milestone::Proposed, now, created_at, 1);
         match self.unacknowledged.back_mut() {
-            Some((last, time, count)) if *time == made => (*last, *count) = (zxid, *count + 1),
-            _ => self.unacknowledged.push_back((zxid, made, 1)),
+            Some((last, time, count)) if *time == created_at => (*last, *count) = (zxid, *count + 1),
+            _ => self.unacknowledged.push_back((zxid, created_at, 1)),
         }
     }
 
     /// Answers the leader's pings. An answer also confirms that this server has saved every configuration that the
     /// leader sent before the ping.
-    fn answer_pings(&mut self, core: &mut Core) {
+    fn answer_pings(&mut self, common: &mut Common) {
         for _ in 0..std::mem::take(&mut self.unanswered_pings) {
-            self.zab.touches(&core.pipeline_mut().take_touched());
+            self.zab.touches(&common.pipeline_mut().take_touched());
         }
     }
 
@@ -451,11 +450,13 @@ impl Following {
         let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
-        match refusing::loss_by(&self.zab, cx, &tree) {
-            Some(loss) if refusing::must_not_lose(&self.zab, cx, &loss) => Err(refusing::refuse(&self.zab, cx, &loss)),
+        match foreign_history::loss_by(&self.zab, cx, &tree) {
+            Some(loss) if foreign_history::must_refuse(&self.zab, cx, &loss) => {
+                Err(foreign_history::refuse(&self.zab, cx, &loss))
+            }
             loss => {
                 let is_foreign = loss.is_some_and(|loss| loss.survivors == 0);
-                replacing::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
+                rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
                 Ok(())
             }
         }
@@ -465,8 +466,8 @@ impl Following {
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             let applied = match self.phase {
-                Phase::Synchronizing { .. } => apply_silently(cx.core, &record),
-                Phase::Serving { .. } => self.apply_and_answer(cx.core, &record),
+                Phase::Synchronizing { .. } => apply_silently(cx.common, &record),
+                Phase::Serving { .. } => self.apply_and_answer(cx.common, &record),
             };
             if let Err(error) = applied {
                 return Err(StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}")));
@@ -477,28 +478,28 @@ impl Following {
     }
 
     /// Applies a record to the newest state, and queues its responses and watch events.
-    fn apply_and_answer(&mut self, core: &mut Core, record: &[u8]) -> Result<(), FollowError> {
-        let now = core.now();
-        self.forwarding.prepare_segment(core, record);
-        let followed = core.with_sink(|pipeline, sink| pipeline.follow(now.instant, record, sink.changes))?;
+    fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<(), FollowError> {
+        let now = common.now();
+        self.forwarding.prepare_sub_batch(common, record);
+        let followed = common.with_sink(|pipeline, sink| pipeline.follow(now.instant, record, sink.changes))?;
         log_if_mismatch(&followed);
-        core.open_mut().note_applied();
-        core.meter_mut().count_followed(now.wall, followed.header.time);
-        if self.forwarding.answer_followed(core, &followed) && followed.header.op == OpCode::RECONFIG {
+        common.open_mut().note_applied();
+        common.meter_mut().count_followed(now.wall, followed.header.time);
+        if self.forwarding.answer_followed(common, &followed) && followed.header.op == OpCode::RECONFIG {
             self.reconfiguration.note_answer(followed.header.session);
         }
         if followed.withdraws_key {
-            clients::close_users_of_key(core);
+            clients::close_users_of_key(common);
         }
         Ok(())
     }
 
     /// Activates a configuration on the leader's instruction.
     fn activate(&mut self, cx: &mut Context<'_>, text: &[u8], designated: Option<ServerId>) -> Step {
-        let Some(membership) = reconfiguring::parse(text) else { return Ok(()) };
+        let Some(membership) = reconfig_common::parse(text) else { return Ok(()) };
         let membership = cx.configurations.with_known_hosts(membership);
         reconfig::log_if_older(cx, &membership);
-        let before = cx.configurations.activate(cx.core, cx.election, &membership);
+        let before = cx.configurations.activate(cx.common, cx.election, &membership);
         let leader = self.zab.leader();
         if designated.is_some_and(|designated| designated != leader) {
             self.reconfiguration.begin_handover_wait(&mut self.zab, cx);
@@ -510,16 +511,16 @@ impl Following {
         let observes = membership.members.get(&cx.options.my_id()).is_some_and(|member| !member.is_participant());
         let is_same_leader = match designated {
             Some(designated) => designated == leader,
-            None => reconfiguring::is_same_leader(leader, &before, &membership),
+            None => reconfig_common::is_same_leader(leader, &before, &membership),
         };
         if is_same_leader && observes == self.zab.is_observer() {
-            if !reconfiguring::is_same_leader(leader, &before, &membership) {
+            if !reconfig_common::is_same_leader(leader, &before, &membership) {
                 // The leader will disconnect soon, and then lead at its new address without an election.
-                cx.handover.designate(designated);
+                cx.carryover.designate(designated);
             }
             return Ok(());
         }
-        cx.handover.designate(designated);
+        cx.carryover.designate(designated);
         let step_down = StepDown::because("the ensemble was reconfigured: new leader or new role");
         if designated.is_none() {
             // `designated` is `None` only for a configuration that arrived during synchronization. This server has no
@@ -527,17 +528,17 @@ impl Following {
             return Err(step_down);
         }
         // Before stepping down, try to answer the client that requested the reconfiguration.
-        if !cx.core.open().is_empty() {
-            self.launch(cx.core, cx.configurations);
+        if !cx.common.open().is_empty() {
+            self.submit_batch(cx.common, cx.configurations);
         }
-        self.reconfiguration.leave_when_saved(cx, step_down)
+        self.reconfiguration.step_down_when_saved(cx, step_down)
     }
 }
 
 /// Applies a record to the newest state without responses or watch events, because this server has no clients yet.
-fn apply_silently(core: &mut Core, record: &[u8]) -> Result<(), FollowError> {
-    let now = core.now().instant;
-    log_if_mismatch(&core.pipeline_mut().follow(now, record, &mut Vec::new())?);
+fn apply_silently(common: &mut Common, record: &[u8]) -> Result<(), FollowError> {
+    let now = common.now().instant;
+    log_if_mismatch(&common.pipeline_mut().follow(now, record, &mut Vec::new())?);
     Ok(())
 }
 
@@ -560,7 +561,7 @@ fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {
 #[cfg(test)]
 impl Following {
     /// The number and total size of the batches that wait for log space.
-    pub(crate) fn held(&self) -> (usize, u64) {
-        (self.backlog.held_len(), self.backlog.held_bytes())
+    pub(crate) fn backlog_size(&self) -> (usize, u64) {
+        (self.backlog.queued_len(), self.backlog.queued_bytes())
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::ids::ServerId;
-use crate::replica::core::Core;
+use crate::replica::common::Common;
 use crate::replica::event::{Action, DialId};
 use crate::replica::member::buffers::take_filled;
 use crate::replica::member::context::StepDown;
@@ -31,18 +31,18 @@ pub(super) struct Uplink {
 impl Uplink {
     /// Connects to the leader, at once or after a `pause`.
     pub(super) fn connect(
-        core: &mut Core,
+        common: &mut Common,
         dial: DialId,
         leader: ServerId,
         pause: Option<Duration>,
         packet_bytes_max: usize,
     ) -> Self {
         if pause.is_none() {
-            core.emit(Action::Dial(dial, leader));
+            common.emit(Action::Dial(dial, leader));
         }
         Self {
             dial,
-            dial_at: pause.map(|pause| core.now().instant + pause),
+            dial_at: pause.map(|pause| common.now().instant + pause),
             reader: PacketReader::new(packet_bytes_max),
             receiving: None,
             received: None,
@@ -61,15 +61,15 @@ impl Uplink {
     }
 
     /// Connects to the leader once the backoff delay has passed.
-    pub(super) fn tick(&mut self, core: &mut Core, leader: ServerId) {
-        if self.dial_at.take_if(|at| core.now().instant >= *at).is_some() {
-            core.emit(Action::Dial(self.dial, leader));
+    pub(super) fn tick(&mut self, common: &mut Common, leader: ServerId) {
+        if self.dial_at.take_if(|at| common.now().instant >= *at).is_some() {
+            common.emit(Action::Dial(self.dial, leader));
         }
     }
 
-    pub(super) fn hang_up(self, core: &mut Core) {
+    pub(super) fn hang_up(self, common: &mut Common) {
         if self.dial_at.is_none() {
-            core.emit(Action::HangUp(self.dial));
+            common.emit(Action::HangUp(self.dial));
         }
     }
 
@@ -94,7 +94,7 @@ impl Uplink {
         if bytes.is_empty() {
             return Ok(false);
         }
-        zab.heard(now);
+        zab.on_snapshot_bytes(now);
         match snapshot.push(&bytes) {
             Ok(Pushed::More) => Ok(false),
             Ok(Pushed::Complete { used }) => {
@@ -121,9 +121,9 @@ impl Uplink {
         packet.encode(&mut self.out);
     }
 
-    pub(super) fn flush(&mut self, core: &mut Core) {
+    pub(super) fn flush(&mut self, common: &mut Common) {
         if !self.out.is_empty() {
-            core.emit(Action::ToLeader(self.dial, take_filled(&mut self.out)));
+            common.emit(Action::ToLeader(self.dial, take_filled(&mut self.out)));
         }
     }
 }

@@ -7,7 +7,7 @@
 //! `sync` requests with SYNC packets, in the order of those requests.
 //!
 //! A resumed session sends no request until the leader has answered a `sync` for its handshake
-//! ([`WaitingLines::push_resume`]). The leader answers after the transactions of all earlier connections. So these
+//! ([`PendingQueues::push_resume`]). The leader answers after the transactions of all earlier connections. So these
 //! cannot look like the answer to a new request, although some clients restart their xids on each connection.
 //!
 //! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
@@ -20,7 +20,7 @@ use foldhash::fast::FixedState;
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Awaiting, Followed, answer_of};
 use crate::replica::batch::ReplyKind;
-use crate::replica::core::Core;
+use crate::replica::common::Common;
 use crate::replica::message::{ConnectionId, Write};
 use crate::time::Instant;
 use crate::wire::error_code::ErrorCode;
@@ -32,7 +32,7 @@ use crate::wire::txn::TxnHeader;
 
 /// A client request that is not answered yet.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRequest {
     connection: ConnectionId,
     xid: Xid,
     /// The request's operation. For a connection handshake, this is [`OpCode::CREATE_SESSION`].
@@ -58,7 +58,7 @@ pub(super) struct Answer {
     close: bool,
 }
 
-impl Waiting {
+impl PendingRequest {
     pub(super) fn new(connection: ConnectionId, xid: Xid, op: OpCode) -> Self {
         Self { connection, xid, op, after_read: false, sent: None, refused: None, create2s: Vec::new(), answer: None }
     }
@@ -100,18 +100,18 @@ impl Waiting {
         self.answer.is_none() && self.op != OpCode::SYNC && self.xid.0 == header.cxid && is_same_kind
     }
 
-    /// Keeps the client's earlier reads from seeing this write. Reads see the tree only at the end of a batch segment,
-    /// so two writes with a read between them must go into different segments.
-    pub(super) fn begin_write(&self, core: &mut Core) {
-        core.begin_write(self.connection, self.after_read);
+    /// Keeps the client's earlier reads from seeing this write. Reads see the tree only at the end of a sub-batch,
+    /// so two writes with a read between them must go into different sub-batches.
+    pub(super) fn begin_write(&self, common: &mut Common) {
+        common.begin_write(self.connection, self.after_read);
     }
 
     /// Queues the response to this request. `followed` is the transaction that the leader created for it.
-    pub(super) fn reply(self, core: &mut Core, followed: &Followed<'_>) {
+    pub(super) fn reply(self, common: &mut Common, followed: &Followed<'_>) {
         let Self { connection, xid, op, sent, refused, create2s, .. } = self;
-        let (session, now) = (followed.header.session, core.now().instant);
+        let (session, now) = (followed.header.session, common.now().instant);
         if let Some(sent) = sent {
-            core.meter_mut().record_round_trip(now, sent);
+            common.meter_mut().record_round_trip(now, sent);
         }
         if op == OpCode::CREATE_SESSION {
             let kind = followed.created().map_or(ReplyKind::Refused, |created| ReplyKind::Opened {
@@ -119,18 +119,18 @@ impl Waiting {
                 timeout_ms: created.timeout_ms,
                 password: created.password,
             });
-            return core.reply(connection, kind);
+            return common.reply(connection, kind);
         }
-        let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, core.open().frames_len());
-        let answered = core.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
-        core.open_mut().reply_with_frame(connection, frame_start, answered.close);
+        let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, common.open().frames_len());
+        let answered = common.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
+        common.open_mut().reply_with_frame(connection, frame_start, answered.close);
     }
 
     /// Queues a response that this server built itself.
-    pub(super) fn reply_locally(&self, core: &mut Core, answer: &Answer) {
-        self.begin_write(core);
-        let zxid = core.pipeline().zxid();
-        let frame = core.open_mut().put_frame(|frames| {
+    pub(super) fn reply_locally(&self, common: &mut Common, answer: &Answer) {
+        self.begin_write(common);
+        let zxid = common.pipeline().zxid();
+        let frame = common.open_mut().put_frame(|frames| {
             let start = frames.len();
             frames.extend_from_slice(&answer.frame);
             // Update the zxid in a delayed response, because the client has seen later zxids since the response was
@@ -138,7 +138,7 @@ impl Waiting {
             ReplyHeader::raise_zxid(&mut frames[start..], zxid);
         });
         let kind = if answer.close { ReplyKind::Last(frame) } else { ReplyKind::Answer(frame) };
-        core.reply(self.connection, kind);
+        common.reply(self.connection, kind);
     }
 }
 
@@ -158,27 +158,27 @@ enum Sync {
 pub(super) enum SyncDone {
     /// An entry in this session's queue. Responses may now be ready at the front of that queue.
     Of(SessionId),
-    /// A handshake from [`WaitingLines::push_resume`].
+    /// A handshake from [`PendingQueues::push_resume`].
     Resume { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
-    /// A request from [`WaitingLines::push_own_sync`].
+    /// A request from [`PendingQueues::push_own_sync`].
     Own,
 }
 
 /// The unanswered client requests, in one queue per session.
 #[derive(Default)]
-pub(super) struct WaitingLines {
-    lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
+pub(super) struct PendingQueues {
+    queues: HashMap<SessionId, VecDeque<PendingRequest>, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
 }
 
-impl WaitingLines {
-    pub(super) fn push(&mut self, session: SessionId, waiting: Waiting) {
-        self.lines.entry(session).or_default().push_back(waiting);
+impl PendingQueues {
+    pub(super) fn push(&mut self, session: SessionId, waiting: PendingRequest) {
+        self.queues.entry(session).or_default().push_back(waiting);
     }
 
     /// Queues a client's `sync`. The response echoes `path`.
-    pub(super) fn push_sync(&mut self, session: SessionId, waiting: Waiting, path: Option<String>) {
+    pub(super) fn push_sync(&mut self, session: SessionId, waiting: PendingRequest, path: Option<String>) {
         self.syncs.push_back(Sync::Client { session, connection: waiting.connection, xid: waiting.xid, path });
         self.push(session, waiting);
     }
@@ -200,7 +200,7 @@ impl WaitingLines {
     /// session's queue no longer holds the request.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SyncDone> {
         // The leader answers in order, so the answer belongs to the connection's first unanswered `sync`.
-        let is_open_sync = |waiting: &Waiting, connection| {
+        let is_open_sync = |waiting: &PendingRequest, connection| {
             waiting.op == OpCode::SYNC && waiting.connection == connection && waiting.answer.is_none()
         };
         match self.syncs.pop_front()? {
@@ -209,7 +209,7 @@ impl WaitingLines {
                 Some(SyncDone::Resume { session, connection, timeout_ms })
             }
             Sync::Client { session, connection, xid, path } => {
-                let waiting = self.lines.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
+                let waiting = self.queues.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
                 let mut frame = Vec::new();
                 put_reply(&mut frame, xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
                 waiting.answer = Some(Answer { frame, close: false });
@@ -219,39 +219,39 @@ impl WaitingLines {
     }
 
     /// Returns the request that the transaction with this header answers. Only a session's oldest request qualifies.
-    pub(super) fn front(&self, header: &TxnHeader) -> Option<&Waiting> {
-        self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))
+    pub(super) fn front(&self, header: &TxnHeader) -> Option<&PendingRequest> {
+        self.queues.get(&header.session)?.front().filter(|front| front.is_answered_by(header))
     }
 
     /// Removes and returns the request that [`Self::front`] finds.
-    pub(super) fn take_front(&mut self, header: &TxnHeader) -> Option<Waiting> {
+    pub(super) fn take_front(&mut self, header: &TxnHeader) -> Option<PendingRequest> {
         self.front(header)?;
         self.pop(header.session)
     }
 
     /// The session's `closeSession` request that has not been answered yet, if any.
-    pub(super) fn end_of(&self, session: SessionId) -> Option<&Waiting> {
-        self.lines.get(&session)?.iter().find(|waiting| waiting.op == OpCode::CLOSE_SESSION)
+    pub(super) fn pending_close(&self, session: SessionId) -> Option<&PendingRequest> {
+        self.queues.get(&session)?.iter().find(|waiting| waiting.op == OpCode::CLOSE_SESSION)
     }
 
     /// Removes the session's oldest request.
-    fn pop(&mut self, session: SessionId) -> Option<Waiting> {
-        let line = self.lines.get_mut(&session)?;
-        let front = line.pop_front();
-        if line.is_empty() {
-            self.lines.remove(&session);
+    fn pop(&mut self, session: SessionId) -> Option<PendingRequest> {
+        let queue = self.queues.get_mut(&session)?;
+        let front = queue.pop_front();
+        if queue.is_empty() {
+            self.queues.remove(&session);
         }
         front
     }
 
     /// Whether this session has a queue of requests that wait for their responses.
-    pub(super) fn has_line(&self, session: SessionId) -> bool {
-        self.lines.contains_key(&session)
+    pub(super) fn has_pending(&self, session: SessionId) -> bool {
+        self.queues.contains_key(&session)
     }
 
     /// Removes the session's oldest request if its response is ready.
-    pub(super) fn pop_answered(&mut self, session: SessionId) -> Option<(Waiting, Answer)> {
-        let answer = self.lines.get_mut(&session)?.front_mut()?.answer.take()?;
+    pub(super) fn pop_answered(&mut self, session: SessionId) -> Option<(PendingRequest, Answer)> {
+        let answer = self.queues.get_mut(&session)?.front_mut()?.answer.take()?;
         Some((self.pop(session)?, answer))
     }
 
@@ -259,7 +259,7 @@ impl WaitingLines {
     /// leader will still answer them. Each SYNC packet from the leader is matched to the oldest request in that queue.
     /// Removing a request would therefore match later packets to the wrong requests.
     pub(super) fn forget(&mut self, session: SessionId) {
-        self.lines.remove(&session);
+        self.queues.remove(&session);
     }
 }
 
@@ -270,8 +270,8 @@ mod tests {
     const SESSION: SessionId = SessionId(7);
     const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 1, generation: 1 };
 
-    fn waiting(xid: i32, op: OpCode) -> Waiting {
-        Waiting::new(CONNECTION, Xid(xid), op)
+    fn waiting(xid: i32, op: OpCode) -> PendingRequest {
+        PendingRequest::new(CONNECTION, Xid(xid), op)
     }
 
     fn header(cxid: i32, op: OpCode) -> TxnHeader {
@@ -287,36 +287,36 @@ mod tests {
             (OpCode::CLOSE_SESSION, OpCode::MULTI),
             (OpCode::CREATE, OpCode::MULTI),
         ] {
-            let mut lines = WaitingLines::default();
-            lines.push(SESSION, waiting(0, request));
-            assert!(lines.front(&header(0, unrequested)).is_none(), "{request}");
-            assert!(lines.front(&header(0, request)).is_some() && lines.front(&header(0, OpCode::ERROR)).is_some());
+            let mut queues = PendingQueues::default();
+            queues.push(SESSION, waiting(0, request));
+            assert!(queues.front(&header(0, unrequested)).is_none(), "{request}");
+            assert!(queues.front(&header(0, request)).is_some() && queues.front(&header(0, OpCode::ERROR)).is_some());
         }
     }
 
     /// ZOOKEEPER-1863, ZOOKEEPER-4537: every request is answered, in request order, whichever response is ready first.
     #[test]
     fn zookeeper_1863_4537_answers_go_out_in_the_order_of_the_requests() {
-        let mut lines = WaitingLines::default();
-        lines.push(SESSION, waiting(1, OpCode::SET_DATA));
-        lines.push_sync(SESSION, waiting(2, OpCode::SYNC), Some("/a".to_owned()));
-        lines.push(SESSION, waiting(3, OpCode::SET_DATA));
-        lines.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
+        let mut queues = PendingQueues::default();
+        queues.push(SESSION, waiting(1, OpCode::SET_DATA));
+        queues.push_sync(SESSION, waiting(2, OpCode::SYNC), Some("/a".to_owned()));
+        queues.push(SESSION, waiting(3, OpCode::SET_DATA));
+        queues.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
         // The leader answers the sync before the earlier write.
-        assert_eq!(lines.sync_done(Zxid(9)), Some(SyncDone::Of(SESSION)));
-        assert!(lines.pop_answered(SESSION).is_none());
+        assert_eq!(queues.sync_done(Zxid(9)), Some(SyncDone::Of(SESSION)));
+        assert!(queues.pop_answered(SESSION).is_none());
         assert!(
-            lines.front(&header(3, OpCode::SET_DATA)).is_none(),
+            queues.front(&header(3, OpCode::SET_DATA)).is_none(),
             "a transaction of a later request answers nothing now"
         );
-        assert_eq!(lines.front(&header(1, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(1)));
-        lines.pop(SESSION);
-        let (answered, _) = lines.pop_answered(SESSION).expect("the sync is next");
+        assert_eq!(queues.front(&header(1, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(1)));
+        queues.pop(SESSION);
+        let (answered, _) = queues.pop_answered(SESSION).expect("the sync is next");
         assert_eq!(answered.xid, Xid(2));
-        assert!(lines.pop_answered(SESSION).is_none(), "3 is not answered");
-        assert_eq!(lines.front(&header(3, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(3)));
-        lines.pop(SESSION);
-        assert_eq!(lines.pop_answered(SESSION).map(|(_, answer)| answer.frame), Some(b"four".to_vec()));
-        assert!(lines.pop_answered(SESSION).is_none());
+        assert!(queues.pop_answered(SESSION).is_none(), "3 is not answered");
+        assert_eq!(queues.front(&header(3, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(3)));
+        queues.pop(SESSION);
+        assert_eq!(queues.pop_answered(SESSION).map(|(_, answer)| answer.frame), Some(b"four".to_vec()));
+        assert!(queues.pop_answered(SESSION).is_none());
     }
 }

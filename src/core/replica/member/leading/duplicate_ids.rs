@@ -2,7 +2,7 @@
 //!
 //! The leader normally does not check the address from which a member connects. That address may differ from the
 //! member's `server.N` line: behind NAT, in Docker, with Kubernetes service names, or on a multi-homed host. The
-//! configured address matters only if two servers claim the same id from different addresses ([`is_taken`]):
+//! configured address matters only if two servers claim the same id from different addresses ([`must_reject`]):
 //!
 //! - A new connection from a configured address always replaces the existing connection.
 //! - A new connection from any other address is rejected if the server on the existing connection is following, or is
@@ -30,21 +30,27 @@ pub(super) fn contested(
     greeting: &QuorumPacket,
 ) -> Option<ServerId> {
     let server = LearnerInfo::decode(greeting.data.as_deref()).server?;
-    rival(zab, links, now, link, server).map(|_| server)
+    existing_link(zab, links, now, link, server).map(|_| server)
 }
 
 /// Checks whether `server` is already connected from a different IP address than `link`. If so, returns the address of
 /// that existing connection and a flag. The flag is true if the server is following on that connection, and false if it
 /// is still joining.
-fn rival(zab: &Leader, links: &Links, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
-    let (present, follows) = zab.present(now, server)?;
-    let (peer, present) = (links.peer(link)?, links.peer(present)?);
-    (peer.ip() != present.ip()).then_some((present, follows))
+fn existing_link(
+    zab: &Leader,
+    links: &Links,
+    now: Instant,
+    link: LinkId,
+    server: ServerId,
+) -> Option<(SocketAddr, bool)> {
+    let (existing, follows) = zab.active_link(now, server)?;
+    let (peer, existing) = (links.peer(link)?, links.peer(existing)?);
+    (peer.ip() != existing.ip()).then_some((existing, follows))
 }
 
 /// Whether to reject `link` because another connected server already uses the id `server`. `configured` holds the
 /// addresses in the `server.N` line for that id.
-pub(super) fn is_taken(
+pub(super) fn must_reject(
     zab: &Leader,
     links: &Links,
     now: Instant,
@@ -52,15 +58,15 @@ pub(super) fn is_taken(
     server: ServerId,
     configured: &[IpAddr],
 ) -> bool {
-    let Some((present, follows)) = rival(zab, links, now, link, server) else { return false };
+    let Some((existing, follows)) = existing_link(zab, links, now, link, server) else { return false };
     let is_configured = |peer: SocketAddr| configured.contains(&peer.ip().to_canonical());
-    let is_taken = !links.peer(link).is_some_and(is_configured) && (follows || is_configured(present));
-    if is_taken {
+    let must_reject = !links.peer(link).is_some_and(is_configured) && (follows || is_configured(existing));
+    if must_reject {
         tracing::warn!(
             target: "ensemble",
-            server = server.0, new_peer = ?links.peer(link), existing_peer = %present,
+            server = server.0, new_peer = ?links.peer(link), existing_peer = %existing,
             "two servers use the same id, closing the newer connection; check the myid files"
         );
     }
-    is_taken
+    must_reject
 }

@@ -12,24 +12,24 @@
 //! stopped.
 
 use crate::ids::Zxid;
-use crate::replica::core::{Core, clients};
+use crate::replica::common::{Common, clients};
 use crate::zab::{KeyPlan, Leader};
 
 /// Decides whether the ensemble must start or stop using the key for session passwords. The answer depends on whether
 /// all members support the key. Call this when a member connects. Also call it periodically, because the configuration
 /// may change.
-pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
-    let pipeline = core.pipeline();
+pub(super) fn plan(zab: &mut Leader, common: &Common) -> Option<KeyPlan> {
+    let pipeline = common.pipeline();
     if pipeline.is_leading() && pipeline.has_to_withdraw_key() {
         return Some(KeyPlan::Withdraw);
     }
-    zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
+    zab.plan_key(common.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
 }
 
 /// Does the remaining work after the leader has turned the key for session passwords on or off. The caller has already
 /// created a transaction for `plan`, and `zxid` identifies it. `was_in_use` says whether the key was in use before that
 /// transaction.
-pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
+pub(super) fn finish(zab: &mut Leader, common: &mut Common, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
     zab.key_proposed(plan);
     match plan {
         KeyPlan::Use => {
@@ -50,7 +50,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
                  The cause is a member that runs Apache ZooKeeper or that sets \
                  zoo.sessionPasswords=apache"
             );
-            clients::close_users_of_key(core);
+            clients::close_users_of_key(common);
         }
     }
 }

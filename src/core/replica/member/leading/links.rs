@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::ids::{ServerId, Zxid};
-use crate::replica::core::{Core, SyncKind};
+use crate::replica::common::{Common, SyncKind};
 use crate::replica::event::{Action, LinkId};
 use crate::replica::member::buffers::take_filled;
 use crate::replica::message::LinkReport;
@@ -56,9 +56,9 @@ impl Link {
         if let Greeting::Contested(server, _) = self.greeting { Some(server) } else { None }
     }
 
-    fn flush(&mut self, core: &mut Core, link: LinkId) {
+    fn flush(&mut self, common: &mut Common, link: LinkId) {
         if !self.out.is_empty() {
-            core.emit(Action::ToLink(link, take_filled(&mut self.out)));
+            common.emit(Action::ToLink(link, take_filled(&mut self.out)));
         }
     }
 }
@@ -80,8 +80,8 @@ impl Links {
     }
 
     /// Removes the entry of a connection that has closed. Returns whether the entry still existed.
-    pub(super) fn remove(&mut self, core: &mut Core, link: LinkId) -> bool {
-        self.note_syncing(core, link, None);
+    pub(super) fn remove(&mut self, common: &mut Common, link: LinkId) -> bool {
+        self.note_syncing(common, link, None);
         self.links.remove(&link).is_some()
     }
 
@@ -140,9 +140,9 @@ impl Links {
     /// decide which of the two connections is the real member. To do so, it needs the member's addresses, so this
     /// function requests a lookup of the member's host names. Meanwhile, it holds back `greeting`, the first packet of
     /// the new connection.
-    pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
+    pub(super) fn contest(&mut self, common: &mut Common, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         if !self.links.values().any(|link| link.contested() == Some(server)) {
-            core.emit(Action::LookUpMember(server));
+            common.emit(Action::LookUpMember(server));
         }
         if let Some(entry) = self.links.get_mut(&link) {
             entry.greeting = Greeting::Contested(server, greeting);
@@ -169,27 +169,27 @@ impl Links {
     }
 
     /// Sends the packets that are buffered for this link, and then emits `action`.
-    pub(super) fn emit_in_order(&mut self, core: &mut Core, link: LinkId, action: Action) {
+    pub(super) fn emit_in_order(&mut self, common: &mut Common, link: LinkId, action: Action) {
         if let Some(entry) = self.links.get_mut(&link) {
-            entry.flush(core, link);
+            entry.flush(common, link);
         }
-        core.emit(action);
+        common.emit(action);
     }
 
     /// Sends the buffered packets, with one write per learner.
-    pub(super) fn flush(&mut self, core: &mut Core) {
+    pub(super) fn flush(&mut self, common: &mut Common) {
         for (link, entry) in &mut self.links {
-            entry.flush(core, *link);
+            entry.flush(common, *link);
         }
     }
 
     /// Updates the metric that counts the running synchronizations of each kind. Pass the kind in `syncing` when a
     /// learner's synchronization starts, and `None` when it ends.
-    pub(super) fn note_syncing(&mut self, core: &mut Core, link: LinkId, syncing: Option<SyncKind>) {
+    pub(super) fn note_syncing(&mut self, common: &mut Common, link: LinkId, syncing: Option<SyncKind>) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         let before = std::mem::replace(&mut entry.syncing, syncing);
         let Some(kind) = syncing.or(before) else { return };
         let count = self.links.values().filter(|link| link.syncing == Some(kind)).count() as u64;
-        core.meter_mut().record_syncing(kind, count);
+        common.meter_mut().record_syncing(kind, count);
     }
 }

@@ -6,14 +6,14 @@
 //! space, it does not block other learners or the leader's own clients.
 //!
 //! When a session moves to another origin, its new requests could overtake its old ones. To prevent this reordering,
-//! the leader marks the old requests ([`StalledLines::moved`]). It rejects them when they leave the queue.
+//! the leader marks the old requests ([`StalledQueues::moved`]). It rejects them when they leave the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::learner_request::LearnerRequest;
 use crate::ids::SessionId;
-use crate::replica::core::ClientRequest;
+use crate::replica::common::ClientRequest;
 use crate::replica::event::LinkId;
 use crate::session::Owner;
 
@@ -56,20 +56,20 @@ impl Stalled {
 
 /// All waiting requests, in arrival order.
 #[derive(Default)]
-pub(super) struct StalledLines {
+pub(super) struct StalledQueues {
     items: VecDeque<Stalled>,
     forwarded_bytes: usize,
     /// Number of waiting requests per origin. Has no zero entries.
     origins: BTreeMap<Origin, usize>,
 }
 
-impl StalledLines {
+impl StalledQueues {
     pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
     /// Whether requests from `origin` are already waiting. If so, its new requests must wait too, to keep their order.
-    pub(super) fn holds_up(&self, origin: Origin) -> bool {
+    pub(super) fn has_origin(&self, origin: Origin) -> bool {
         self.origins.contains_key(&origin)
     }
 
@@ -80,18 +80,18 @@ impl StalledLines {
     }
 
     /// Whether the total size of the waiting forwarded requests exceeds `FORWARDED_BYTES_MAX`.
-    pub(super) fn is_too_much(&self) -> bool {
+    pub(super) fn is_over_limit(&self) -> bool {
         self.forwarded_bytes > FORWARDED_BYTES_MAX
     }
 
     /// Removes the oldest request if `is_ready` accepts it.
     pub(super) fn pop_if(&mut self, is_ready: impl FnOnce(&Stalled) -> bool) -> Option<Stalled> {
         let stalled = self.items.pop_front_if(|stalled| is_ready(stalled))?;
-        self.count_out(&stalled);
+        self.uncount(&stalled);
         Some(stalled)
     }
 
-    fn count_out(&mut self, stalled: &Stalled) {
+    fn uncount(&mut self, stalled: &Stalled) {
         self.forwarded_bytes -= stalled.forwarded_len();
         let origin = stalled.origin();
         let count = self.origins.get_mut(&origin).expect("every stalled request is counted");
@@ -104,12 +104,12 @@ impl StalledLines {
     /// Drops the requests of a disconnected learner.
     pub(super) fn forget_link(&mut self, link: LinkId) {
         let origin = Origin::Learner(link);
-        if !self.holds_up(origin) {
+        if !self.has_origin(origin) {
             return;
         }
         for stalled in std::mem::take(&mut self.items) {
             if stalled.origin() == origin {
-                self.count_out(&stalled);
+                self.uncount(&stalled);
             } else {
                 self.items.push_back(stalled);
             }

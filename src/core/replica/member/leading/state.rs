@@ -8,20 +8,20 @@ use std::time::Duration;
 use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
 use super::proposals::Proposals;
-use super::stalled::{Origin, Stalled, StalledLines};
+use super::stalled::{Origin, Stalled, StalledQueues};
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
 use crate::pipeline::QuorumView;
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
-use crate::replica::core::{ClientRequest, Core, Launch, Moments, SyncKind, clients};
+use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::lease::Gap;
-use crate::replica::member::{doubt, reconfiguring};
-use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, Standing};
-use crate::replica::primary::{self, Asker, Endings, Primary};
+use crate::replica::member::{doubt, reconfig_common};
+use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
+use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
 use crate::session::{Owner, SessionError};
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
@@ -40,22 +40,22 @@ pub(crate) struct Leading {
     /// The newest committed version, used for learners' snapshots.
     committed_version: Version,
     /// Requests that wait for log space.
-    stalled: StalledLines,
-    endings: Endings,
+    stalled: StalledQueues,
+    close_queue: CloseQueue,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
     /// earlier if the session moves back, or if it ends and that connection awaits no close response.
-    left: BTreeMap<SessionId, (Instant, ConnectionId)>,
+    moved_sessions: BTreeMap<SessionId, (Instant, ConnectionId)>,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     is_configuration_saved: bool,
     /// Set if the leader has decided to step down, but must first finish saving the ensemble configuration to disk. It
     /// steps down as soon as that save completes.
-    leaves: Option<StepDown>,
-    moves: Move,
+    pending_step_down: Option<StepDown>,
+    address_change: AddressChange,
     /// Timing data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry
     /// holds the batch's last zxid and the times at which its records were created. The batch cannot carry this data
     /// itself, because a quorum may commit the batch before the local write finishes.
-    unlogged: VecDeque<(Zxid, Moments)>,
+    unlogged: VecDeque<(Zxid, Timestamps)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,8 +72,8 @@ enum Phase {
 
 /// The progress of this leader's move to a new address. The leader steps down, and then leads again at that address.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Move {
-    No,
+enum AddressChange {
+    None,
     /// The leader keeps its learners until a quorum has saved the configuration.
     WhenSaved,
     /// A quorum has saved the configuration. Holds the time at which the leader learned this.
@@ -84,35 +84,35 @@ const HAS_NEW_ADDRESS: &str = "the ensemble was reconfigured: this leader has a 
 
 /// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after this server has won an election. Even a server that is in doubt (it may have lost
-    /// acknowledged writes) can win, once it has heard from all other voters.
+    /// Starts leading after this server has won an election. Even a server that is in doubt can win, once it has heard
+    /// from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
         // During a pending reconfiguration, ZAB may truncate a follower that is ahead of the leader. Clearing
-        // `is_counted` prevents this. A leader in doubt must clear it, because the follower's extra records may be
-        // acknowledged writes that the leader has lost.
-        options.is_counted = !doubt::is_in_doubt(cx);
-        options.is_named = options.history != HistoryId::UNKNOWN;
-        if !options.is_named {
-            options.history = draw_history(cx);
+        // `counts_in_quorum` prevents this. A leader in doubt must clear it, because the follower's extra records may
+        // be acknowledged writes that the leader has lost.
+        options.counts_in_quorum = !doubt::is_in_doubt(cx);
+        options.has_history_id = options.history != HistoryId::UNKNOWN;
+        if !options.has_history_id {
+            options.history = generate_history_id(cx);
         }
         let epochs = cx.disk.epochs();
-        let accepted = epochs.accepted.max(cx.handover.promised_beyond());
-        let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.core.log_end());
-        cx.core.publish_head();
-        cx.core.emit(Action::Listen(true));
+        let accepted = epochs.accepted.max(cx.carryover.higher_accepted_epoch());
+        let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.common.log_end());
+        cx.common.publish_head();
+        cx.common.emit(Action::Listen(true));
         Self {
             zab,
             phase: Phase::Establishing,
             since: cx.now(),
             links: Links::default(),
             proposals: Proposals::default(),
-            committed_version: cx.core.published().clone(),
-            stalled: StalledLines::default(),
-            endings: Endings::default(),
-            left: BTreeMap::new(),
+            committed_version: cx.common.published().clone(),
+            stalled: StalledQueues::default(),
+            close_queue: CloseQueue::default(),
+            moved_sessions: BTreeMap::new(),
             is_configuration_saved: false,
-            leaves: None,
-            moves: Move::No,
+            pending_step_down: None,
+            address_change: AddressChange::None,
             unlogged: VecDeque::new(),
         }
     }
@@ -121,30 +121,30 @@ impl Leading {
         assert!(self.phase == Phase::Establishing, "a term is established once, and before the leader retires");
         self.phase = Phase::Established;
         let now = cx.now();
-        cx.core.pipeline_mut().begin_epoch(epoch, now);
-        reconfiguring::write_config_znode(cx);
-        cx.core.publish_head();
-        self.committed_version = cx.core.published().clone();
+        cx.common.pipeline_mut().begin_epoch(epoch, now);
+        reconfig_common::write_config_znode(cx);
+        cx.common.publish_head();
+        self.committed_version = cx.common.published().clone();
         cx.note_serving(epoch);
         cx.history.epoch_started(epoch);
-        cx.core.meter_mut().begin_term();
-        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.core.published().zxid(), "quorum established, now the leader");
-        cx.core.announce(Standing::Leading);
-        self.update_key(cx.core)
+        cx.common.meter_mut().begin_term();
+        tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.common.published().zxid(), "quorum established, now the leader");
+        cx.common.announce(ServingState::Leading);
+        self.update_key(cx.common)
     }
 
     /// Steps down if a reconfiguration requires it. Also steps down if the disk has been full for too long and the
     /// other members can elect a new leader.
-    pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+    pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
-        if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
+        if is_disk_full && self.has_clients() && self.zab.followers_form_quorum() {
             cx.full_disk.count_step_down();
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
         }
-        if self.is_move_due(cx) {
+        if self.is_address_change_due(cx) {
             return Err(StepDown::because(HAS_NEW_ADDRESS));
         }
-        if self.leaves.is_some() { self.finish_reconfiguration_if_saved(cx) } else { Ok(()) }
+        if self.pending_step_down.is_some() { self.finish_reconfiguration_if_saved(cx) } else { Ok(()) }
     }
 
     /// Ends the role. `why` and `next` are for the log message.
@@ -154,27 +154,27 @@ impl Leading {
         if !self.has_clients() {
             cx.backoff.count_failed_term();
         }
-        cx.handover.note_promised(self.zab.promised_beyond().unwrap_or_default());
-        cx.core.emit(Action::Listen(false));
+        cx.carryover.note_accepted_epoch(self.zab.higher_accepted_epoch().unwrap_or_default());
+        cx.common.emit(Action::Listen(false));
         // The leader has already applied its uncommitted records to the tree. Add them to the history and the log,
         // because both must contain every applied record.
         self.proposals.move_to_history(cx.history);
-        cx.core.append_unanswered();
+        cx.common.append_unanswered();
     }
 }
 
 /// Generates a random history id, for a leader whose history has no id yet.
-fn draw_history(cx: &Context<'_>) -> HistoryId {
-    let time = cx.core.now().wall.0.cast_unsigned();
+fn generate_history_id(cx: &Context<'_>) -> HistoryId {
+    let time = cx.common.now().wall.0.cast_unsigned();
     let random = cx.options.seed() ^ time.rotate_left(20) ^ cx.options.my_id().0.cast_unsigned();
-    let is_beginning = cx.core.log_end() == Zxid::ZERO && cx.disk.epochs().current == Epoch(0);
+    let is_beginning = cx.common.log_end() == Zxid::ZERO && cx.disk.epochs().current == Epoch(0);
     if is_beginning { HistoryId::beginning_at(time, random) } else { HistoryId::of_existing_data(random) }
 }
 
 /// Read-only access to the leader's state.
 impl Leading {
     /// Whether this leader is established and can therefore create transactions.
-    pub(crate) fn is_deciding(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         self.phase == Phase::Established
     }
 
@@ -182,13 +182,13 @@ impl Leading {
         matches!(self.phase, Phase::Established | Phase::Retiring { was_established: true })
     }
 
-    pub(crate) const fn standing(&self) -> Standing {
-        if self.has_clients() { Standing::Leading } else { Standing::Looking }
+    pub(crate) const fn serving_state(&self) -> ServingState {
+        if self.has_clients() { ServingState::Leading } else { ServingState::Looking }
     }
 
     /// The first zxid of the epoch in which this server creates transactions, or zero if it creates none.
     fn epoch_start(&self) -> Zxid {
-        if self.is_deciding() { Zxid::new(self.zab.epoch(), 0) } else { Zxid::ZERO }
+        if self.is_established() { Zxid::new(self.zab.epoch(), 0) } else { Zxid::ZERO }
     }
 
     /// The time until which this leader may answer clients, as confirmed by a quorum. `None` if it does not serve
@@ -208,8 +208,8 @@ impl Leading {
     }
 
     /// Whether this connection waits for the response to its `closeSession`.
-    pub(crate) fn owes_close(&self, session: SessionId, connection: ConnectionId) -> bool {
-        self.endings.owes(session, connection)
+    pub(crate) fn awaits_close(&self, session: SessionId, connection: ConnectionId) -> bool {
+        self.close_queue.is_waiting(session, connection)
     }
 
     /// Whether any request waits for log space.
@@ -217,8 +217,8 @@ impl Leading {
         !self.stalled.is_empty()
     }
 
-    pub(crate) fn is_drained(&self, core: &Core) -> bool {
-        self.stalled.is_empty() && self.endings.is_drained(core.pipeline().sessions())
+    pub(crate) fn is_drained(&self, common: &Common) -> bool {
+        self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
     }
 
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
@@ -260,8 +260,8 @@ impl Leading {
     pub(crate) fn tick(&mut self, now: Instant, tick: Duration, history: &History) {
         self.zab.tick(now);
         // Forget sessions that moved more than two ticks ago. The shards have closed their connections by now.
-        self.left.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
-        self.zab.look_into_log(history);
+        self.moved_sessions.retain(|_, (since, _)| now.since(*since) <= 2 * tick);
+        self.zab.resume_catch_ups(history);
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
@@ -270,20 +270,20 @@ impl Leading {
         let now = cx.now();
         match cx.lease.track_gap(now, cx.options) {
             Gap::None => {}
-            Gap::Open => cx.core.schedule_mut().forbid_expiry_at(now),
-            Gap::Closed(length) => cx.core.pipeline_mut().sessions_mut().postpone(length, now),
+            Gap::Open => cx.common.schedule_mut().forbid_expiry_at(now),
+            Gap::Closed(length) => cx.common.pipeline_mut().sessions_mut().postpone(length, now),
         }
-        primary::maintain(self, cx.core)
+        primary::maintain(self, cx.common)
     }
 
-    pub(crate) fn continue_endings(&mut self, cx: &mut Context<'_>) -> Step {
-        primary::continue_endings(self, cx.core)
+    pub(crate) fn process_close_queue(&mut self, cx: &mut Context<'_>) -> Step {
+        primary::process_close_queue(self, cx.common)
     }
 
     /// Call this when the process resumes after a suspension. An established leader then pings its learners to check
     /// that a quorum still follows it.
     pub(crate) fn handle_wake_up(&mut self, now: Instant) {
-        self.zab.woke_up(now);
+        self.zab.on_resume(now);
     }
 
     pub(crate) fn handle_voter_looking(&mut self, now: Instant, voter: ServerId) {
@@ -300,10 +300,10 @@ impl Leading {
         self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
     }
 
-    pub(crate) fn handle_durable(&mut self, core: &mut Core, through: Zxid) {
-        let now = core.now().instant;
-        while let Some((_, made)) = self.unlogged.pop_front_if(|(last, _)| *last <= through) {
-            core.meter_mut().record_local(Milestone::Acknowledged, now, &made);
+    pub(crate) fn handle_durable(&mut self, common: &mut Common, through: Zxid) {
+        let now = common.now().instant;
+        while let Some((_, created_at)) = self.unlogged.pop_front_if(|(last, _)| *last <= through) {
+            common.meter_mut().record_local(Milestone::Acknowledged, now, &created_at);
         }
         self.zab.durable(through);
     }
@@ -315,7 +315,7 @@ impl Leading {
     pub(crate) fn handle_link_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
         match event {
             Event::LinkOpened(link, peer) => {
-                self.links.open(link, peer, cx.core.now().wall, cx.options.packet_bytes_max());
+                self.links.open(link, peer, cx.common.now().wall, cx.options.packet_bytes_max());
                 self.zab.link_opened(cx.now(), link);
             }
             Event::LinkBytes(link, bytes) => {
@@ -325,8 +325,8 @@ impl Leading {
             // Extends a learner's deadline while its snapshot transfer makes progress.
             Event::LinkProgress(link) => self.zab.sync_progress(cx.now(), link),
             // The kernel has accepted the data queued for this learner, so the leader can send more.
-            Event::LinkSent(link) => self.zab.sent(cx.now(), link, cx.history),
-            Event::LinkClosed(link) => self.forget_link(cx.core, link),
+            Event::LinkSent(link) => self.zab.on_sent(cx.now(), link, cx.history),
+            Event::LinkClosed(link) => self.forget_link(cx.common, link),
             Event::MemberAddresses(server, addresses) => self.decide_contests(cx, server, &addresses)?,
             _ => {}
         }
@@ -339,14 +339,14 @@ impl Leading {
             match incoming {
                 Incoming::Greeting(packet) => {
                     if let Some(server) = duplicate_ids::contested(&self.zab, &self.links, cx.now(), link, &packet) {
-                        self.links.contest(cx.core, link, server, packet);
+                        self.links.contest(cx.common, link, server, packet);
                         break;
                     }
                     self.accept_greeting(cx, link, packet);
                 }
                 Incoming::Packet(packet) => self.zab.packet(cx.now(), link, packet, cx.history),
                 Incoming::Invalid => {
-                    self.close_link(cx.core, link);
+                    self.close_link(cx.common, link);
                     break;
                 }
             }
@@ -357,7 +357,7 @@ impl Leading {
 
     fn accept_greeting(&mut self, cx: &Context<'_>, link: LinkId, greeting: QuorumPacket) {
         self.zab.packet(cx.now(), link, greeting, cx.history);
-        if let (Some(server), Some(peer)) = (self.zab.unknown_server(link), self.links.peer(link)) {
+        if let (Some(server), Some(peer)) = (self.zab.non_member(link), self.links.peer(link)) {
             tracing::warn!(
                 target: "ensemble",
                 server = server.0, %peer,
@@ -372,8 +372,8 @@ impl Leading {
     /// result of that lookup.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
-            if duplicate_ids::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
-                self.close_link(cx.core, link);
+            if duplicate_ids::must_reject(&self.zab, &self.links, cx.now(), link, server, addresses) {
+                self.close_link(cx.common, link);
                 continue;
             }
             self.accept_greeting(cx, link, greeting);
@@ -384,13 +384,13 @@ impl Leading {
         Ok(())
     }
 
-    fn close_link(&mut self, core: &mut Core, link: LinkId) {
-        self.links.emit_in_order(core, link, Action::CloseLink(link));
-        self.forget_link(core, link);
+    fn close_link(&mut self, common: &mut Common, link: LinkId) {
+        self.links.emit_in_order(common, link, Action::CloseLink(link));
+        self.forget_link(common, link);
     }
 
-    fn forget_link(&mut self, core: &mut Core, link: LinkId) {
-        if self.links.remove(core, link) {
+    fn forget_link(&mut self, common: &mut Common, link: LinkId) {
+        if self.links.remove(common, link) {
             self.zab.link_closed(link);
             self.stalled.forget_link(link);
         }
@@ -401,7 +401,7 @@ impl Leading {
         match packet.kind {
             PacketType::DIFF | PacketType::TRUNC => self.count_sync(cx, link, SyncKind::Diff),
             PacketType::SNAP => self.count_sync(cx, link, SyncKind::Snapshot),
-            PacketType::UPTODATE => self.links.note_syncing(cx.core, link, None),
+            PacketType::UPTODATE => self.links.note_syncing(cx.common, link, None),
             _ => {}
         }
         self.links.send(link, packet);
@@ -409,7 +409,7 @@ impl Leading {
 
     fn count_sync(&mut self, cx: &mut Context<'_>, link: LinkId, kind: SyncKind) {
         cx.stats.count_sync(kind);
-        self.links.note_syncing(cx.core, link, Some(kind));
+        self.links.note_syncing(cx.common, link, Some(kind));
     }
 
     fn send_snapshot(&mut self, cx: &mut Context<'_>, link: LinkId, zxid: Zxid) {
@@ -419,16 +419,16 @@ impl Leading {
             at == zxid || (zxid.counter() == 0 && at < zxid),
             "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
         );
-        let sessions = cx.core.pipeline().sessions_at(at);
+        let sessions = cx.common.pipeline().sessions_at(at);
         // Include a reconfiguration that is still in progress. The learner may become leader right after it installs
         // the snapshot, and must then complete the reconfiguration.
         let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
-        self.links.emit_in_order(cx.core, link, Action::SnapshotToLink { link, version, sessions, configuration });
+        self.links.emit_in_order(cx.common, link, Action::SnapshotToLink { link, version, sessions, configuration });
     }
 
     /// Sends the buffered packets, with one write per learner.
-    pub(crate) fn flush(&mut self, core: &mut Core) {
-        self.links.flush(core);
+    pub(crate) fn flush(&mut self, common: &mut Common) {
+        self.links.flush(common);
     }
 }
 
@@ -439,12 +439,12 @@ impl Leading {
         self.zab.set_saving(cx.configurations.is_saving());
         // Tell ZAB whether the key for session passwords is in use. Check both the newest and the committed version of
         // the tree. A client may hold a password that was derived from the key of either version.
-        let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
+        let is_in_use = cx.common.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
             self.perform(cx, action)?;
         }
-        if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
+        if self.zab.take_key_report() { self.update_key(cx.common) } else { Ok(()) }
     }
 
     /// Performs the actions that the last packet caused. Call this before reading the next packet, which could change
@@ -460,18 +460,20 @@ impl Leading {
         match action {
             LeaderAction::SaveEpochs { accepted, current } => {
                 let history = current.map(|_| self.zab.history());
-                cx.disk.save_epochs(cx.core, EpochChange { accepted, current, in_doubt: None, history });
+                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, in_doubt: None, history });
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
             LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
             LeaderAction::SendLog { link, after, through } => {
-                self.links.emit_in_order(cx.core, link, Action::LogToLink { link, after, through });
+                self.links.emit_in_order(cx.common, link, Action::LogToLink { link, after, through });
             }
-            LeaderAction::TellWhenSent { link } => self.links.emit_in_order(cx.core, link, Action::TellWhenSent(link)),
+            LeaderAction::ReportWhenSent { link } => {
+                self.links.emit_in_order(cx.common, link, Action::ReportWhenSent(link))
+            }
             LeaderAction::Close { link, why } => {
                 let peer = self.links.peer(link);
                 tracing::info!(target: "ensemble", ?link, ?peer, why, "closing learner connection");
-                self.close_link(cx.core, link);
+                self.close_link(cx.common, link);
             }
             LeaderAction::Throttled { server, bytes_per_second } => {
                 cx.stats.count_slowdown();
@@ -486,8 +488,8 @@ impl Leading {
             LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated)?,
             LeaderAction::Saved => {
                 self.is_configuration_saved = true;
-                if self.moves == Move::WhenSaved {
-                    self.moves = Move::Saved(cx.now());
+                if self.address_change == AddressChange::WhenSaved {
+                    self.address_change = AddressChange::Saved(cx.now());
                 }
                 self.finish_reconfiguration_if_saved(cx)?;
             }
@@ -495,7 +497,7 @@ impl Leading {
                 self.handle_forwarded(cx, link, LearnerRequest::new(request, identities, link))?;
             }
             LeaderAction::Revalidate { link, session, password: Some(password), .. }
-                if !cx.core.pipeline().is_password_of(session, &password) =>
+                if !cx.common.pipeline().is_password_of(session, &password) =>
             {
                 self.zab.revalidated(link, session, false);
             }
@@ -504,11 +506,11 @@ impl Leading {
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
             LeaderAction::SyncDone => {
-                cx.core.confirm_sync();
+                cx.common.confirm_sync();
                 cx.publish_ready();
             }
             LeaderAction::StepDown { why } => match self.phase {
-                Phase::Retiring { .. } => self.leave_when_saved(cx, StepDown::because(why))?,
+                Phase::Retiring { .. } => self.step_down_when_saved(cx, StepDown::because(why))?,
                 Phase::Establishing | Phase::Established => return Err(StepDown::because(why)),
             },
         }
@@ -521,12 +523,13 @@ impl Leading {
             cx.history.push(zxid, record);
             cx.stats.count_commit();
         }
-        if let Some(version) = cx.core.queue().version_through(through) {
+        if let Some(version) = cx.common.queue().version_through(through) {
             self.committed_version = version.clone();
         }
         let now = cx.now();
-        cx.core.pipeline_mut().committed(through);
-        cx.core.commit(through, |meter, made, launched| meter.record_committed(now, made, launched));
+        cx.common.pipeline_mut().committed(through);
+        cx.common
+            .commit(through, |meter, created_at, submitted_at| meter.record_committed(now, created_at, submitted_at));
         cx.publish_ready();
     }
 
@@ -535,15 +538,15 @@ impl Leading {
     fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) {
         cx.stats.count_revalidation();
         let (now, owner) = (cx.now(), Owner::learner(link.0));
-        let reopened = cx.core.pipeline_mut().revalidate(now, session, timeout_ms, owner);
+        let reopened = cx.common.pipeline_mut().revalidate(now, session, timeout_ms, owner);
         if let Ok(previous) = reopened {
             self.stalled.moved(session, owner);
             match previous.map(|previous| (previous, previous.as_learner())) {
                 None => {}
-                Some((_, Some(other))) => self.zab.moved_away(LinkId(other), session),
+                Some((_, Some(other))) => self.zab.notify_moved(LinkId(other), session),
                 Some((local, None)) => {
-                    clients::tell_moved(cx.core, ConnectionId::of(local));
-                    self.left.insert(session, (now, ConnectionId::of(local)));
+                    clients::notify_moved(cx.common, ConnectionId::of(local));
+                    self.moved_sessions.insert(session, (now, ConnectionId::of(local)));
                 }
             }
         }
@@ -553,10 +556,10 @@ impl Leading {
     /// Renews the sessions that a learner reports as active, except those that have moved to another server.
     fn touch_for_learner(&mut self, cx: &mut Context<'_>, link: LinkId, touched: Vec<(SessionId, i32)>) {
         let now = cx.now();
-        let sessions = cx.core.pipeline_mut().sessions_mut();
+        let sessions = cx.common.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
-                self.zab.still_elsewhere(link, session);
+                self.zab.queue_moved_notice(link, session);
             }
         }
     }
@@ -564,9 +567,9 @@ impl Leading {
     /// Closes the old connection of a session that has moved from this server to a learner. That connection normally
     /// stays open for one tick after the move. Call this to close it earlier, when the session ends or moves back to
     /// this server. Otherwise the client on the old connection could believe that it still holds its locks.
-    fn close_left(&mut self, core: &mut Core, session: SessionId) {
-        if let Some((_, connection)) = self.left.remove(&session) {
-            core.reply(connection, ReplyKind::Close);
+    fn close_moved(&mut self, common: &mut Common, session: SessionId) {
+        if let Some((_, connection)) = self.moved_sessions.remove(&session) {
+            common.reply(connection, ReplyKind::Close);
         }
     }
 }
@@ -580,8 +583,8 @@ impl Leading {
         bodies: &Arc<Vec<u8>>,
         request: ClientRequest,
     ) -> Step {
-        let is_ready = || !self.is_deciding() || primary::can_handle_now(cx.core, bodies, &request);
-        if !self.stalled.holds_up(Origin::Shards) && is_ready() {
+        let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
+        if !self.stalled.has_origin(Origin::Shards) && is_ready() {
             return self.process_local(cx, bodies, &request);
         }
         self.stalled.push(Stalled::Local(bodies.clone(), request));
@@ -594,18 +597,18 @@ impl Leading {
     /// leader cannot reject them, because a rejection travels to the learner as an error transaction. That transaction
     /// would need log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
-        let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
-        if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
+        let is_ready = || !self.is_established() || primary::has_space_for_write(cx.common, &learner.as_request());
+        if !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
         // Check now whether the session has moved to another server, because the request must then fail. Checking only
         // when the request leaves the queue is too late: the session may have moved back by then. The request would
         // then run after newer requests that the client sent through the other server (simulator seed 196353).
-        if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
+        if let Some(owner) = cx.common.pipeline().sessions().owner(learner.as_request().session) {
             learner.note_session_owner(owner);
         }
         self.stalled.push(Stalled::Forwarded(link, learner));
-        if self.stalled.is_too_much() {
+        if self.stalled.is_over_limit() {
             let peer = self.links.peer(link);
             tracing::warn!(
                 target: "ensemble",
@@ -613,19 +616,19 @@ impl Leading {
                 "too many requests from learners are queued on this leader, closing learner connection; check whether \
                  this leader's disk is full or slow"
             );
-            self.close_link(cx.core, link);
+            self.close_link(cx.common, link);
         }
         Ok(())
     }
 
     /// Resumes the stalled requests after the log core has reported how much space it has.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
-        self.endings.retry();
-        let is_deciding = self.is_deciding();
+        self.close_queue.retry();
+        let is_established = self.is_established();
         while let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
-            _ if !is_deciding => true,
-            Stalled::Local(bodies, request) => primary::can_handle_now(cx.core, bodies, request),
-            Stalled::Forwarded(_, learner) => primary::has_room_for_write(cx.core, &learner.as_request()),
+            _ if !is_established => true,
+            Stalled::Local(bodies, request) => primary::can_handle_now(cx.common, bodies, request),
+            Stalled::Forwarded(_, learner) => primary::has_space_for_write(cx.common, &learner.as_request()),
         }) {
             match stalled {
                 Stalled::Local(bodies, request) => self.process_local(cx, &bodies, &request)?,
@@ -637,70 +640,70 @@ impl Leading {
 
     fn process_local(&mut self, cx: &mut Context<'_>, bodies: &[u8], request: &ClientRequest) -> Step {
         let rejected = Some(request.connection());
-        if !self.prepare_to_append(cx.core).map_err(|step_down| step_down.rejecting(rejected))? {
-            cx.core.turn_away(request.connection());
+        if !self.prepare_to_append(cx.common).map_err(|step_down| step_down.rejecting(rejected))? {
+            cx.common.disconnect(request.connection());
             return Ok(());
         }
         match request {
             ClientRequest::Connect(connect) => {
-                if !clients::close_if_ahead(cx.core, connect, self.epoch_start()) {
-                    primary::handle_connect(self, cx.core, connect);
+                if !clients::close_if_ahead(cx.common, connect, self.epoch_start()) {
+                    primary::handle_connect(self, cx.common, connect);
                 }
             }
             // The connection dates from before this term, and the session may have been resumed elsewhere since.
-            ClientRequest::Write(write) if cx.core.pipeline().sessions().is_unowned(write.session) => {
-                cx.core.turn_away(write.connection);
+            ClientRequest::Write(write) if cx.common.pipeline().sessions().is_unowned(write.session) => {
+                cx.common.disconnect(write.connection);
             }
             ClientRequest::Write(write) => {
                 self.prepare_reconfiguration(cx, write.op);
-                primary::handle_write(self, cx.core, bodies, write)?;
-                if cx.core.room().is_exhausted() {
+                primary::handle_write(self, cx.common, bodies, write)?;
+                if cx.common.space().is_exhausted() {
                     cx.full_disk.note_log(cx.now(), true);
                 }
-                self.launch_if_reconfigured(cx);
+                self.submit_if_reconfigured(cx);
             }
         }
         Ok(())
     }
 
     fn process_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, learner: &LearnerRequest) -> Step {
-        if !self.prepare_to_append(cx.core)? {
+        if !self.prepare_to_append(cx.common)? {
             return Ok(());
         }
-        let (request, now) = (learner.as_request(), cx.core.now());
+        let (request, now) = (learner.as_request(), cx.common.now());
         if request.op == OpCode::SYNC {
-            self.zab.sync_request(Some(link), cx.core.pipeline().zxid());
+            self.zab.sync_request(Some(link), cx.common.pipeline().zxid());
             return Ok(());
         }
         if request.op == OpCode::CLOSE_SESSION
-            && self.zab.knows_steps(link)
-            && primary::defer_end(self, cx.core, request.session, Asker::Learner(request.xid.0))
+            && self.zab.supports_stepwise_close(link)
+            && primary::defer_close(self, cx.common, request.session, CloseRequester::Learner(request.xid.0))
         {
             return Ok(());
         }
         self.prepare_reconfiguration(cx, request.op);
-        let done = primary::transact_unanswered(self, cx.core, |pipeline, sink| {
+        let done = primary::transact_unanswered(self, cx.common, |pipeline, sink| {
             pipeline.process_forwarded(now.wall, now.instant, &request, sink)
         });
-        clients::close_ended(cx.core, done.ended, None);
+        clients::close_ended(cx.common, done.ended, None);
         if request.op == OpCode::CLOSE_SESSION {
-            self.close_left(cx.core, request.session);
+            self.close_moved(cx.common, request.session);
         }
-        self.launch_if_reconfigured(cx);
+        self.submit_if_reconfigured(cx);
         Ok(())
     }
 
     /// Closes the open batch, and hands its records to the log and to the learners at the same time.
-    pub(crate) fn launch(&mut self, core: &mut Core) {
-        self.launch_with(core, Launch::new(self.is_deciding()));
+    pub(crate) fn submit_batch(&mut self, common: &mut Common) {
+        self.submit_batch_with(common, SubmitOptions::new(self.is_established()));
     }
 
-    fn launch_with(&mut self, core: &mut Core, launch: Launch) {
-        if let Some(last) = core.open().last() {
-            self.unlogged.push_back((last, core.open().made().clone()));
+    fn submit_batch_with(&mut self, common: &mut Common, submit_batch: SubmitOptions) {
+        if let Some(last) = common.open().last() {
+            self.unlogged.push_back((last, common.open().created_at().clone()));
         }
-        core.launch(launch);
-        self.proposals.propose(&mut self.zab, core.now().instant);
+        common.submit_batch(submit_batch);
+        self.proposals.propose(&mut self.zab, common.now().instant);
     }
 }
 
@@ -710,7 +713,7 @@ impl Leading {
     /// are synchronized. Does nothing for other requests.
     fn prepare_reconfiguration(&self, cx: &mut Context<'_>, op: OpCode) {
         if op == OpCode::RECONFIG {
-            cx.core.pipeline_mut().set_quorum(QuorumView {
+            cx.common.pipeline_mut().set_quorum(QuorumView {
                 newest: cx.configurations.newest().clone(),
                 is_pending: cx.configurations.last_seen().is_some(),
                 synced: self.zab.synced().collect(),
@@ -725,26 +728,26 @@ impl Leading {
     /// There is a known risk here: the leader proposes the new configuration before it has saved it to its own disk.
     /// Suppose that the new configuration has no quorum without this server, and that the save fails. The members that
     /// acknowledged the proposal then cannot elect a leader until this server has saved the configuration.
-    fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
-        let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
-        if let Some(zxid) = cx.core.open().last() {
+    fn submit_if_reconfigured(&mut self, cx: &mut Context<'_>) {
+        let Some(membership) = cx.common.pipeline_mut().take_reconfigured() else { return };
+        if let Some(zxid) = cx.common.open().last() {
             tracing::info!(
                 target: "ensemble",
                 %zxid, members = %membership.to_text().replace('\n', " "), "proposing reconfiguration"
             );
             self.zab.reconfigure(zxid, membership.clone());
-            cx.configurations.set_last_seen(cx.core, cx.election, membership);
+            cx.configurations.set_last_seen(cx.common, cx.election, membership);
         }
-        self.launch_with(cx.core, Launch::new(self.is_deciding()).awaiting_configuration(true));
+        self.submit_batch_with(cx.common, SubmitOptions::new(self.is_established()).awaiting_configuration(true));
     }
 
     /// Activates a configuration that this leader or its predecessor proposed.
     fn activate(&mut self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) -> Step {
         // Count only reconfigurations proposed in this term, not one inherited from an earlier leader.
         if Zxid(membership.version) > self.epoch_start() {
-            cx.core.meter_mut().count_reconfiguration();
+            cx.common.meter_mut().count_reconfiguration();
         }
-        let before = cx.configurations.activate(cx.core, cx.election, membership);
+        let before = cx.configurations.activate(cx.common, cx.election, membership);
         let my_id = cx.options.my_id();
         self.is_configuration_saved = false;
         if designated != my_id {
@@ -752,16 +755,16 @@ impl Leading {
                 target: "ensemble",
                 new_leader = designated.0, "handing over leadership after reconfiguration"
             );
-            cx.handover.designate(Some(designated));
+            cx.carryover.designate(Some(designated));
             self.phase = Phase::Retiring { was_established: self.has_clients() };
-        } else if before.is_some_and(|before| !reconfiguring::is_same_leader(my_id, &before, membership)) {
+        } else if before.is_some_and(|before| !reconfig_common::is_same_leader(my_id, &before, membership)) {
             // This server is still the designated leader, but its address has changed. It steps down, and then leads
             // again at the new address.
-            cx.handover.designate(Some(my_id));
-            if self.is_deciding() {
-                self.moves = Move::WhenSaved;
+            cx.carryover.designate(Some(my_id));
+            if self.is_established() {
+                self.address_change = AddressChange::WhenSaved;
             } else {
-                return self.leave_when_saved(cx, StepDown::because(HAS_NEW_ADDRESS));
+                return self.step_down_when_saved(cx, StepDown::because(HAS_NEW_ADDRESS));
             }
         }
         Ok(())
@@ -769,63 +772,63 @@ impl Leading {
 
     /// Whether this leader should now step down to move to its new address. A learner may still wait for the answer to
     /// a `sync` before it responds to the `reconfig`, so the leader gives pending `sync` requests one tick.
-    fn is_move_due(&self, cx: &Context<'_>) -> bool {
-        let Move::Saved(at) = self.moves else { return false };
+    fn is_address_change_due(&self, cx: &Context<'_>) -> bool {
+        let AddressChange::Saved(at) = self.address_change else { return false };
         let has_waited = cx.now().since(at) >= cx.options.ticks(1);
-        self.is_deciding() && !cx.configurations.is_saving() && (self.zab.pending_syncs() == 0 || has_waited)
+        self.is_established() && !cx.configurations.is_saving() && (self.zab.pending_syncs() == 0 || has_waited)
     }
 
     /// Schedules this leader to step down once it has saved the new configuration. If the response to the `reconfig`
     /// request is ready by then, the leader sends that response first.
-    fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
-        self.leaves = Some(step_down);
+    fn step_down_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
+        self.pending_step_down = Some(step_down);
         self.finish_reconfiguration_if_saved(cx)
     }
 
     /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
     /// saved that configuration.
     ///
-    /// A leader that has decided to step down (`leaves`) waits only for its own disk. In a handover to another leader,
+    /// A leader that has decided to step down waits only for its own disk. In a handover to another leader,
     /// it has already waited for its learners, until they left or a timeout expired.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());
         }
         if self.is_configuration_saved {
-            return reconfiguring::answer_or_leave(cx, &mut self.leaves);
+            return reconfig_common::answer_or_step_down(cx, &mut self.pending_step_down);
         }
-        self.leaves.take().map_or(Ok(()), Err)
+        self.pending_step_down.take().map_or(Ok(()), Err)
     }
 }
 
 impl Primary for Leading {
     type Stop = StepDown;
 
-    fn prepare_to_append(&mut self, core: &mut Core) -> Result<bool, StepDown> {
-        if core.pipeline().is_epoch_full() {
+    fn prepare_to_append(&mut self, common: &mut Common) -> Result<bool, StepDown> {
+        if common.pipeline().is_epoch_full() {
             return Err(StepDown::because("zxid counter exhausted, a new epoch is needed"));
         }
-        if core.open().is_full() {
-            self.launch(core);
+        if common.open().is_full() {
+            self.submit_batch(common);
         }
-        Ok(self.is_deciding())
+        Ok(self.is_established())
     }
 
-    fn endings(&mut self) -> &mut Endings {
-        &mut self.endings
+    fn close_queue(&mut self) -> &mut CloseQueue {
+        &mut self.close_queue
     }
 
-    fn update_key(&mut self, core: &mut Core) -> Step {
-        let Some(plan) = keys::plan(&mut self.zab, core) else { return Ok(()) };
-        let was_in_use = core.pipeline().view().uses_session_key();
-        if let Some(zxid) = primary::change_key(self, core, plan)? {
-            keys::finish(&mut self.zab, core, plan, zxid, was_in_use);
+    fn update_key(&mut self, common: &mut Common) -> Step {
+        let Some(plan) = keys::plan(&mut self.zab, common) else { return Ok(()) };
+        let was_in_use = common.pipeline().view().uses_session_key();
+        if let Some(zxid) = primary::change_key(self, common, plan)? {
+            keys::finish(&mut self.zab, common, plan, zxid, was_in_use);
         }
         Ok(())
     }
 
-    fn can_end_in_steps(&self) -> bool {
-        self.zab.may_end_in_steps()
+    fn supports_stepwise_close(&self) -> bool {
+        self.zab.voters_support_stepwise_close()
     }
 
     fn on_record(&mut self, zxid: Zxid, record: &[u8]) {
@@ -833,26 +836,26 @@ impl Primary for Leading {
     }
 
     /// Delays the response to a client's `sync` until a quorum confirms that this server is still the leader.
-    fn on_sync(&mut self, core: &mut Core) {
-        self.zab.sync_request(None, core.pipeline().zxid());
-        core.open_mut().await_sync();
+    fn on_sync(&mut self, common: &mut Common) {
+        self.zab.sync_request(None, common.pipeline().zxid());
+        common.open_mut().await_sync();
     }
 
-    fn on_resumed(&mut self, core: &mut Core, session: SessionId, at: ConnectionId, previous: Option<Owner>) {
-        self.close_left(core, session);
+    fn on_resumed(&mut self, common: &mut Common, session: SessionId, at: ConnectionId, previous: Option<Owner>) {
+        self.close_moved(common, session);
         self.stalled.moved(session, at.owner());
         if let Some(link) = previous.and_then(Owner::as_learner) {
             // The session was on a learner. Notify that learner, so that it closes the old connection.
-            self.zab.moved_away(LinkId(link), session);
+            self.zab.notify_moved(LinkId(link), session);
         }
         // A leader that has been replaced would lack the writes that the session sent to its successor.
-        self.on_sync(core);
+        self.on_sync(common);
     }
 
-    fn on_ending(&mut self, core: &mut Core, session: SessionId) {
+    fn on_close_step(&mut self, common: &mut Common, session: SessionId) {
         // If the old connection asked to close the session, it stays open for the response.
-        if !self.left.get(&session).is_some_and(|(_, old)| self.endings.owes(session, *old)) {
-            self.close_left(core, session);
+        if !self.moved_sessions.get(&session).is_some_and(|(_, old)| self.close_queue.is_waiting(session, *old)) {
+            self.close_moved(common, session);
         }
     }
 }
@@ -864,6 +867,6 @@ impl Leading {
     }
 
     pub(crate) fn has_stalled_from(&self, link: LinkId) -> bool {
-        self.stalled.holds_up(Origin::Learner(link))
+        self.stalled.has_origin(Origin::Learner(link))
     }
 }

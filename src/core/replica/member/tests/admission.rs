@@ -14,12 +14,15 @@ fn world(reconfig_enabled: bool) -> World {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=0";
     let membership = Arc::new(Membership::parse_text(text).unwrap());
     let mut unknown = replica(4, &membership, options, world.now());
-    unknown.handle(world.now(), Event::room(u64::MAX / 2, false));
+    unknown.handle(world.now(), Event::space(u64::MAX / 2, false));
     world.servers.insert(4, unknown);
     world.logs.insert(4, (0, u64::MAX / 2));
     world.up.insert(4);
     world.run(5_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading, Standing::Following]);
+    assert_eq!(
+        world.serving_states(),
+        [ServingState::Following, ServingState::Following, ServingState::Leading, ServingState::Following]
+    );
     world
 }
 
@@ -45,7 +48,7 @@ fn an_unknown_server_does_not_count_towards_the_quorum() {
     let mut world = world(false);
     world.up.retain(|id| *id >= 3);
     world.run(15_000);
-    assert!(!world.standings().contains(&Standing::Leading), "{:?}", world.standings());
+    assert!(!world.serving_states().contains(&ServingState::Leading), "{:?}", world.serving_states());
 }
 
 /// Regression test for seed 11251 of the simulator. The leader must answer a `sync` even if the client's session has
@@ -61,17 +64,17 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
         .servers
         .get_mut(&3)
         .unwrap()
-        .core_mut()
+        .common_mut()
         .pipeline_mut()
         .revalidate(now, moved, 30_000, CONNECTION.owner())
         .unwrap();
     let [_, replies] = [moved, other].map(|session| {
         let body = b"\0\0\0\x01/".to_vec();
-        world.ask(4, ShardItem::Write(Write::alone(CONNECTION, session, 1, OpCode::SYNC, &body)), body)
+        world.ask(4, ShardItem::Write(Write::single(CONNECTION, session, 1, OpCode::SYNC, &body)), body)
     });
     assert!(matches!(replies[..], [(ReplyKind::Answer(_), _)]), "{replies:?}");
     let role = member(&world.servers[&4]).role();
-    assert!(matches!(role, Role::Following(following) if !following.owes_answers(other)));
+    assert!(matches!(role, Role::Following(following) if !following.has_pending_requests(other)));
 }
 
 impl World {
@@ -98,7 +101,7 @@ fn a_connected_member_cannot_be_replaced_from_another_address() {
         let mut world = world(true);
         world.has_addresses = has_addresses;
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Unknown, "closed");
-        assert_eq!(world.standings()[0], Standing::Following);
+        assert_eq!(world.serving_states()[0], ServingState::Following);
         // Now the follower really moves to another machine. Its old connection stays open but goes silent, so the
         // leader lets the new connection replace it.
         world.up.remove(&1);

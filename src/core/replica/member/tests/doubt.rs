@@ -33,7 +33,7 @@ fn a_member_in_doubt_waits_for_all_voters_and_logs_it_unless_declared_new() {
         change_epochs(&mut world, |epochs| Epochs { in_doubt: true, ..epochs });
         world.servers.get_mut(&1).unwrap().member_mut().unwrap().0.options_mut().is_new = is_new;
         lose_leader(&mut world, &[1, 2], &[1, 2]);
-        assert_eq!(world.standings()[1] == Standing::Leading, is_new, "{:?}", world.standings());
+        assert_eq!(world.serving_states()[1] == ServingState::Leading, is_new, "{:?}", world.serving_states());
         let role = member(&world.servers[&1]).role();
         let has_logged_wait = matches!(role, Role::Looking(looking) if looking.has_logged_wait());
         assert_eq!((has_logged_wait, epochs(&world, 1).in_doubt), (!is_new, !is_new));
@@ -58,7 +58,7 @@ fn a_member_adopts_the_history_id_within_an_epoch() {
 /// member that returned to currentEpoch 0 by losing records must follow, even an Apache leader that sends no id.
 #[test]
 fn a_restored_member_that_has_lost_records_follows_a_leader_without_its_history_id() {
-    for (in_doubt, expected) in [(false, Standing::Looking), (true, Standing::Following)] {
+    for (in_doubt, expected) in [(false, ServingState::Looking), (true, ServingState::Following)] {
         let mut world = World::new();
         world.run(2_000);
         let session = world.open_session(1);
@@ -67,7 +67,11 @@ fn a_restored_member_that_has_lost_records_follows_a_leader_without_its_history_
         change_epochs(&mut world, |epochs| Epochs { current: Epoch(0), in_doubt, history, ..epochs });
         world.has_apache_leader = true;
         lose_leader(&mut world, &[1], &[1, 2, 3]);
-        assert_eq!(world.standings(), [expected, Standing::Following, Standing::Leading], "in doubt: {in_doubt}");
+        assert_eq!(
+            world.serving_states(),
+            [expected, ServingState::Following, ServingState::Leading],
+            "in doubt: {in_doubt}"
+        );
     }
 }
 
@@ -82,7 +86,7 @@ fn a_wiped_member_is_marked_as_in_doubt_even_if_outdated_votes_show_no_data() {
     let membership = member(&world.servers[&1]).configurations().active().clone();
     let wiped = replica(1, &membership, pipeline::Options::default(), world.now());
     world.servers.insert(1, wiped);
-    world.events.push_back((1, Event::room(u64::MAX / 2, false)));
+    world.events.push_back((1, Event::space(u64::MAX / 2, false)));
     world.events.push_back((3, Event::LinkClosed(world.links.remove(&1).unwrap().2)));
     (world.paused, world.installing) = ([2, 3].into(), Some(Vec::new()));
     // The member first collects the votes, and then counts them.

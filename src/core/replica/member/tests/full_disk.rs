@@ -7,8 +7,8 @@ use crate::replica::member::transitions;
 impl World {
     /// Fills a server's disk, leaving only enough log space for a few session records.
     fn fill(&mut self, id: i64) {
-        let room = self.logs[&id].0 + (64 << 10);
-        self.room(id, room, true);
+        let space = self.logs[&id].0 + (64 << 10);
+        self.space(id, space, true);
     }
 
     /// Sends a create request to server `id`, without checking the response.
@@ -28,7 +28,7 @@ impl World {
 fn led() -> World {
     let mut world = World::new();
     world.run(2_000);
-    assert_eq!(world.standings()[2], Standing::Leading);
+    assert_eq!(world.serving_states()[2], ServingState::Leading);
     world
 }
 
@@ -39,22 +39,22 @@ fn a_leader_with_a_full_disk_steps_down_and_follows_the_new_leader() {
     world.fill(3);
     world.ask_for(1, session, 1, "/waits");
     world.run(2_000);
-    assert_eq!(world.standings()[2], Standing::Leading, "a briefly full disk is tolerated");
+    assert_eq!(world.serving_states()[2], ServingState::Leading, "a briefly full disk is tolerated");
     world.run(3_000);
     assert_eq!(
-        world.standings(),
-        [Standing::Following, Standing::Leading, Standing::Looking],
+        world.serving_states(),
+        [ServingState::Following, ServingState::Leading, ServingState::Looking],
         "the server sits out the election"
     );
     let session = world.open_session(1);
     world.create(1, session, 1, "/goes-on");
     world.run(4_000);
-    assert_eq!(world.standings()[2], Standing::Following, "the former leader follows the new one");
-    world.room(3, u64::MAX / 2, false);
+    assert_eq!(world.serving_states()[2], ServingState::Following, "the former leader follows the new one");
+    world.space(3, u64::MAX / 2, false);
     world.run(1_000);
     let session = world.open_session(3);
     world.create(3, session, 1, "/of-3");
-    assert!(world.servers[&3].core().pipeline().view().znode("/goes-on").is_some());
+    assert!(world.servers[&3].common().pipeline().view().znode("/goes-on").is_some());
     assert_eq!(world.terms(), 2, "one election was enough");
 }
 
@@ -63,10 +63,10 @@ fn a_member_stops_abstaining_when_disk_space_is_freed() {
     let mut world = led();
     world.fill(3);
     world.run(4_500);
-    assert_eq!(world.standings()[1..], [Standing::Leading, Standing::Looking]);
-    world.room(3, u64::MAX / 2, false);
+    assert_eq!(world.serving_states()[1..], [ServingState::Leading, ServingState::Looking]);
+    world.space(3, u64::MAX / 2, false);
     world.run(500);
-    assert_eq!(world.standings()[1..], [Standing::Leading, Standing::Following]);
+    assert_eq!(world.serving_states()[1..], [ServingState::Leading, ServingState::Following]);
 }
 
 /// A member sits out elections after it had no disk space to install the leader's snapshot. It then reopens its log,
@@ -91,11 +91,11 @@ fn a_leader_with_a_full_disk_keeps_leading_if_the_others_lack_a_quorum() {
     world.up.remove(&1);
     world.fill(3);
     world.run(60_000);
-    assert_eq!(world.standings()[2], Standing::Leading, "the leader keeps serving reads");
+    assert_eq!(world.serving_states()[2], ServingState::Leading, "the leader keeps serving reads");
     let (bodies, item) = creation(session, 1, "/refused", b"");
     let replies = world.ask(3, item, bodies);
     assert!(matches!(replies.as_slice(), [(ReplyKind::Answer(_), _)]), "{replies:?}");
-    assert!(world.servers[&3].core().pipeline().view().znode("/refused").is_none());
+    assert!(world.servers[&3].common().pipeline().view().znode("/refused").is_none());
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn leader_changes_back_off_when_all_disks_are_full() {
     world.run(600_000);
     let second = world.terms() - first;
     assert!(first <= 16 && second <= 4, "{first} terms in ten minutes, {second} in the next ten");
-    assert!(world.standings().contains(&Standing::Leading), "{:?}", world.standings());
+    assert!(world.serving_states().contains(&ServingState::Leading), "{:?}", world.serving_states());
 }
 
 /// Regression test: a single forwarded write that waited for log space used to block the whole ensemble.
@@ -121,7 +121,7 @@ fn a_forwarded_write_waiting_for_log_space_blocks_only_its_own_learner() {
     world.fill(3);
     world.ask_for(1, first, 1, "/waits");
     assert!(member(&world.servers[&3]).leading().unwrap().has_stalled_from(world.links[&1].2));
-    let sync = |session| ShardItem::Write(Write::alone(CONNECTION, session, 7, OpCode::SYNC, b"\0\0\0\x01/"));
+    let sync = |session| ShardItem::Write(Write::single(CONNECTION, session, 7, OpCode::SYNC, b"\0\0\0\x01/"));
     for (id, session) in [(2, second), (3, own)] {
         let replies = world.ask(id, sync(session), b"\0\0\0\x01/".to_vec());
         assert!(matches!(replies.as_slice(), [(ReplyKind::Answer(_), _)]), "server {id}: {replies:?}");
@@ -129,11 +129,11 @@ fn a_forwarded_write_waiting_for_log_space_blocks_only_its_own_learner() {
     }
     let replies = world.ask(1, sync(first), b"\0\0\0\x01/".to_vec());
     assert!(replies.is_empty(), "an Apache learner needs responses in request order: {replies:?}");
-    world.room(3, u64::MAX / 2, false);
+    world.space(3, u64::MAX / 2, false);
     world.run(500);
     assert_eq!(stalled(&world.servers[&3]), 0);
     assert_eq!(world.answers(1).len(), 2);
-    assert!(world.servers[&1].core().pipeline().view().znode("/waits").is_some());
+    assert!(world.servers[&1].common().pipeline().view().znode("/waits").is_some());
 }
 
 /// A forwarded request waits for log space. Meanwhile its session moves to another server and back. The leader must not
@@ -157,10 +157,10 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     for link in [second, first] {
         leader.handle(now, Event::LinkBytes(link, revalidate.clone()));
     }
-    world.room(3, u64::MAX / 2, false);
+    world.space(3, u64::MAX / 2, false);
     world.run(500);
     assert_eq!(stalled(&world.servers[&3]), 0);
-    assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
+    assert!(world.servers[&3].common().pipeline().view().znode("/left-behind").is_none());
 }
 
 /// A learner that runs out of memory leaves the ensemble, because it cannot reject committed writes and could crash
@@ -170,21 +170,21 @@ fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();
     let measure = |world: &mut World, used: u64| {
         let now = world.now();
-        world.servers.get_mut(&1).unwrap().measured_memory(now, used, 1000);
+        world.servers.get_mut(&1).unwrap().report_memory(now, used, 1000);
     };
     measure(&mut world, 950);
     world.run(100);
-    assert_eq!(world.standings()[0], Standing::Following, "memory is short, and it still follows");
+    assert_eq!(world.serving_states()[0], ServingState::Following, "memory is short, and it still follows");
     let session = world.open_session(2);
     for number in 1..4 {
         measure(&mut world, 980);
         world.run(100);
-        assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+        assert_eq!(world.serving_states(), [ServingState::Looking, ServingState::Following, ServingState::Leading]);
         let path = format!("/goes-on-{number}");
         world.create(2, session, number, &path);
         measure(&mut world, 980);
         world.run(12_000);
-        assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
-        assert!(world.servers[&1].core().pipeline().view().znode(&path).is_some());
+        assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
+        assert!(world.servers[&1].common().pipeline().view().znode(&path).is_some());
     }
 }

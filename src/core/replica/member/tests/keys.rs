@@ -12,10 +12,10 @@ impl World {
     fn with_keys(ids: &[i64]) -> Self {
         let mut world = Self::with("participant", pipeline::Options::default());
         for id in ids {
-            world.servers.get_mut(id).unwrap().core_mut().pipeline_mut().use_session_keys([*id as u8; 16]);
+            world.servers.get_mut(id).unwrap().common_mut().pipeline_mut().use_session_keys([*id as u8; 16]);
         }
         world.run(5_000);
-        assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+        assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
         world
     }
 
@@ -28,9 +28,9 @@ impl World {
         let membership = member(&self.servers[&id]).configurations().active().clone();
         let mut replica = replica(id, &membership, pipeline::Options::default(), self.now());
         if uses_keys {
-            replica.core_mut().pipeline_mut().use_session_keys([id as u8; 16]);
+            replica.common_mut().pipeline_mut().use_session_keys([id as u8; 16]);
         }
-        replica.handle(self.now(), Event::room(u64::MAX / 2, false));
+        replica.handle(self.now(), Event::space(u64::MAX / 2, false));
         self.servers.insert(id, replica);
     }
 
@@ -57,11 +57,12 @@ impl World {
 
     /// Whether this server has closed its first client's connection since the last request.
     fn has_closed(&self, id: i64) -> bool {
-        let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
+        let published = self.to_shards.get(&id).into_iter().flatten().filter_map(|message| match message {
             ToShard::Published(published) => Some(published),
             _ => None,
         });
-        let mut replies = published.flat_map(|published| &published.segments).flat_map(|segment| &segment.replies[0]);
+        let mut replies =
+            published.flat_map(|published| &published.sub_batches).flat_map(|sub_batch| &sub_batch.replies[0]);
         replies.any(|reply| reply.connection == CONNECTION && matches!(reply.kind, ReplyKind::Close))
     }
 }
@@ -70,13 +71,17 @@ impl World {
 fn no_client_can_derive_a_password_while_all_members_use_the_key() {
     let mut world = World::with_keys(&[1, 2, 3]);
     for (first, second) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
-        let (session, told) = world.open(first);
+        let (session, to_shards) = world.open(first);
         for id in [first, second] {
-            assert_eq!(world.comes(id, session, apaches(session)), None, "session of {first}, stranger at {id}");
+            assert_eq!(
+                world.comes(id, session, apaches(session)),
+                None,
+                "session of {first}, guessed password at {id}"
+            );
             assert!(!world.has_closed(first), "the attempt at {id} does not disturb the owner at {first}");
         }
         world.create(first, session, 1, &format!("/owned-{first}-{second}"));
-        assert_eq!(world.comes(second, session, told), Some(told));
+        assert_eq!(world.comes(second, session, to_shards), Some(to_shards));
     }
 }
 
@@ -86,8 +91,8 @@ fn one_member_without_key_support_forces_apache_passwords() {
         let keyed: Vec<i64> = (1..=3).filter(|id| *id != without).collect();
         let mut world = World::with_keys(&keyed);
         for id in 1..=3 {
-            let (session, told) = world.open(id);
-            assert_eq!(told, apaches(session), "server {without} has no key, the client is at {id}");
+            let (session, to_shards) = world.open(id);
+            assert_eq!(to_shards, apaches(session), "server {without} has no key, the client is at {id}");
         }
     }
 }
@@ -97,18 +102,18 @@ fn sessions_survive_a_rollback_to_apache_and_a_new_upgrade() {
     let mut world = World::with_keys(&[1, 2, 3]);
     let sessions = [2, 3].map(|id| (id, world.open(id)));
     world.replace(1, false);
-    world.told.clear();
+    world.to_shards.clear();
     world.run(1_500);
-    assert_eq!(world.standings()[0], Standing::Looking, "server 1 waits until the clients have reconnected");
+    assert_eq!(world.serving_states()[0], ServingState::Looking, "server 1 waits until the clients have reconnected");
     assert!(world.has_closed(2) && world.has_closed(3));
-    for (id, (session, told)) in sessions {
-        assert_eq!(world.comes(id, session, told), Some(apaches(session)));
+    for (id, (session, to_shards)) in sessions {
+        assert_eq!(world.comes(id, session, to_shards), Some(apaches(session)));
     }
     world.run(5_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
-    for (id, (session, told)) in sessions {
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
+    for (id, (session, to_shards)) in sessions {
         assert!(world.comes(1, session, apaches(session)).is_some(), "through the server that uses no key");
-        assert!(world.comes(id, session, told).is_some(), "with the old password");
+        assert!(world.comes(id, session, to_shards).is_some(), "with the old password");
     }
 
     world.replace(1, true);
@@ -117,16 +122,16 @@ fn sessions_survive_a_rollback_to_apache_and_a_new_upgrade() {
         assert!(world.comes(id, session, apaches(session)).is_some(), "sessions keep their passwords");
     }
     for id in 1..=3 {
-        let (session, told) = world.open(id);
-        assert_ne!(told, apaches(session), "new sessions are protected again");
-        assert_eq!(world.comes(5 - id.max(2), session, told), Some(told));
+        let (session, to_shards) = world.open(id);
+        assert_ne!(to_shards, apaches(session), "new sessions are protected again");
+        assert_eq!(world.comes(5 - id.max(2), session, to_shards), Some(to_shards));
     }
 }
 
 #[test]
 fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_support() {
     let mut world = World::with_keys(&[1, 2, 3]);
-    let (session, told) = world.open(2);
+    let (session, to_shards) = world.open(2);
     world.without_keys.insert(1);
     world.up = BTreeSet::from([1, 2]);
     for id in [1, 2] {
@@ -134,8 +139,8 @@ fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_suppo
         world.events.push_back((id, Event::LeaderLost(dial)));
     }
     world.run(15_000);
-    assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
-    assert_eq!(world.comes(2, session, told), Some(apaches(session)));
+    assert_eq!(world.serving_states()[..2], [ServingState::Following, ServingState::Leading]);
+    assert_eq!(world.comes(2, session, to_shards), Some(apaches(session)));
     assert!(world.comes(1, session, apaches(session)).is_some());
 }
 
@@ -149,11 +154,11 @@ fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_suppo
 fn a_leader_with_a_full_disk_steps_down_for_a_voter_that_waits_for_the_withdrawal() {
     let mut world = World::with_keys(&[1, 2, 3]);
     let (session, _) = world.open(2);
-    world.room(3, world.logs[&3].0, true);
+    world.space(3, world.logs[&3].0, true);
     world.without_keys.insert(1);
     let (dial, leader, link) = world.links.remove(&1).unwrap();
     world.events.extend([(1, Event::LeaderLost(dial)), (leader, Event::LinkClosed(link))]);
     world.run(20_000);
-    assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states()[..2], [ServingState::Following, ServingState::Leading]);
     assert!(world.comes(1, session, apaches(session)).is_some());
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::replica::event::Reloaded;
-use crate::replica::member::replacing::install_snapshot;
+use crate::replica::member::rebuild::install_snapshot;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::request::ReconfigRequest;
 use crate::wire::txn::{Txn, TxnHeader};
@@ -19,7 +19,7 @@ fn reconfig_request(
     ReconfigRequest { joining, leaving, members: None, from_version: -1 }.encode(&mut body);
     let write = Write {
         identities: vec![crate::wire::acl::Id::new("super", "")].into(),
-        ..Write::alone(CONNECTION, session, xid, OpCode::RECONFIG, &body)
+        ..Write::single(CONNECTION, session, xid, OpCode::RECONFIG, &body)
     };
     (body, ShardItem::Write(write))
 }
@@ -57,9 +57,9 @@ impl World {
     }
 
     fn leader(&self) -> i64 {
-        let leading = self.servers.iter().filter(|(_, replica)| replica.standing() == Standing::Leading);
+        let leading = self.servers.iter().filter(|(_, replica)| replica.serving_state() == ServingState::Leading);
         let leading: Vec<_> = leading.map(|(id, _)| *id).collect();
-        assert_eq!(leading.len(), 1, "{:?}", self.standings());
+        assert_eq!(leading.len(), 1, "{:?}", self.serving_states());
         leading[0]
     }
 }
@@ -105,7 +105,7 @@ fn a_reconfig_through_any_server_is_applied_by_all_and_returns_the_configuration
 fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
     let mut world = led();
     let session = world.open_session(1);
-    world.told.clear();
+    world.to_shards.clear();
     for xid in [1, 2] {
         let (bodies, item) = reconfig_request(session, xid, Some(&format!("server.9=h{xid}:1:2:observer;3")), None);
         // Server 1 forwards the request before it reads anything else from the leader.
@@ -133,7 +133,7 @@ fn a_reconfig_that_ends_the_term_is_answered_only_after_a_quorum_has_saved_it() 
     for (through, joining, leaving) in [(1, None, "3"), (3, None, "3"), (3, moved, "1"), (1, moved, "1")] {
         let mut world = led();
         let session = world.open_session(through);
-        world.told.clear();
+        world.to_shards.clear();
         let (bodies, item) = reconfig_request(session, 1, joining, Some(leaving));
         world.events.push_back((through, Event::Shard(ShardBatch { bodies, items: vec![item] })));
         // Server 2 acknowledges the proposal, but does not see the commit.
@@ -146,7 +146,7 @@ fn a_reconfig_that_ends_the_term_is_answered_only_after_a_quorum_has_saved_it() 
         world.paused.clear();
         world.run(1_500);
         assert!(matches!(world.answers(through)[..], [(ReplyKind::Answer(_), _)]), "through {through}, {joining:?}");
-        assert!(!world.standings().contains(&Standing::Looking), "through {through}, {joining:?}");
+        assert!(!world.serving_states().contains(&ServingState::Looking), "through {through}, {joining:?}");
     }
 }
 
@@ -154,7 +154,7 @@ fn a_reconfig_that_ends_the_term_is_answered_only_after_a_quorum_has_saved_it() 
 fn a_handover_completes_soon_even_if_the_old_leader_freezes_after_the_commit() {
     let mut world = led();
     let session = world.open_session(1);
-    world.told.clear();
+    world.to_shards.clear();
     let (bodies, item) = reconfig_request(session, 1, None, Some("3"));
     world.events.push_back((1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
     for paused in [&[2][..], &[3], &[1, 2]] {
@@ -163,20 +163,20 @@ fn a_handover_completes_soon_even_if_the_old_leader_freezes_after_the_commit() {
     }
     world.paused = BTreeSet::from([3]);
     world.run(3_000);
-    assert_eq!(world.standings()[..2], [Standing::Leading, Standing::Following], "long before syncLimit");
+    assert_eq!(world.serving_states()[..2], [ServingState::Leading, ServingState::Following], "long before syncLimit");
     assert_eq!(world.answers(1), [], "nobody has confirmed the save");
 }
 
 #[test]
 fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     let mut world = led();
-    let elections = |world: &World| world.servers[&1].report(Question::Stats).ensemble.unwrap().elections;
+    let elections = |world: &World| world.servers[&1].report(QueryKind::Stats).ensemble.unwrap().elections;
     let before = elections(&world);
     let (err, text) = world.reconfig(3, 1, None, Some("3"));
     assert_eq!(err, 0);
     world.run(1_500);
     assert_eq!(world.leader(), 1, "the first of two equally current servers leads");
-    assert_eq!(world.standings(), [Standing::Leading, Standing::Following, Standing::Following]);
+    assert_eq!(world.serving_states(), [ServingState::Leading, ServingState::Following, ServingState::Following]);
     assert_eq!(elections(&world), before + 1);
     for id in 1..=3 {
         assert_eq!(world.membership(id).to_text(), text, "server {id}");
@@ -199,7 +199,10 @@ fn a_removed_and_isolated_leader_stops_serving_clients() {
     assert_eq!(err, 0);
     world.up = BTreeSet::from([3]);
     world.run(500);
-    assert_eq!((world.servers[&3].standing(), world.stood[&3]), (Standing::Looking, Standing::Looking));
+    assert_eq!(
+        (world.servers[&3].serving_state(), world.announced[&3]),
+        (ServingState::Looking, ServingState::Looking)
+    );
 }
 
 /// A member that cannot save a configuration must not acknowledge it. The acknowledgment would promise that the member
@@ -211,12 +214,12 @@ fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
     let (err, text) = world.reconfig(3, 1, Some("server.9=h:1:2:observer;3"), None);
     assert_eq!(err, 0, "the other servers commit the reconfig");
     world.run(1_000);
-    assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Looking, ServingState::Following, ServingState::Leading]);
     world.run(10_000);
-    assert_eq!(world.standings()[0], Standing::Looking, "the member still cannot save");
+    assert_eq!(world.serving_states()[0], ServingState::Looking, "the member still cannot save");
     world.unsavable.clear();
     world.run(30_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
     assert!((1..=3).all(|id| world.membership(id).to_text() == text));
 }
 
@@ -229,7 +232,7 @@ fn a_leader_that_cannot_save_its_proposed_configuration_steps_down() {
     let (bodies, item) = reconfig_request(session, 2, Some("server.9=h:1:2:observer;3"), None);
     world.events.push_back((1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
     world.run(3_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Leading, Standing::Looking]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Leading, ServingState::Looking]);
 }
 
 #[test]
@@ -239,12 +242,12 @@ fn a_member_without_reconfig_enabled_acknowledges_no_reconfiguration() {
     // Replace server 1 with one that has the default options, so `reconfigEnabled` is off.
     world.replace(1, false);
     world.run(3_000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
     let (err, _) = world.reconfig(3, 1, Some("server.9=h:1:2:observer;3"), None);
     assert_eq!(err, 0);
     for _ in 0..10 {
         world.run(3_000);
-        assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
+        assert_eq!(world.serving_states(), [ServingState::Looking, ServingState::Following, ServingState::Leading]);
         assert_eq!(world.membership(1), first);
     }
 }
@@ -255,11 +258,11 @@ fn a_follower_is_reconfigured_to_observer_and_back() {
     let (err, _) = world.reconfig(2, 1, Some("server.1=a:1:2:observer;3"), None);
     assert_eq!(err, 0);
     world.run(1_500);
-    assert_eq!(world.standings(), [Standing::Observing, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Observing, ServingState::Following, ServingState::Leading]);
     let (err, _) = world.reconfig(1, 2, Some("server.1=a:1:2:participant;3"), None);
     assert_eq!(err, 0);
     world.run(1_500);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
     // Server 1 counts as a voter: with the leader it forms a quorum of the three servers.
     world.up.remove(&2);
     world.run(500);
@@ -282,11 +285,11 @@ fn a_member_without_reconfig_enabled_accepts_the_epochs_first_zxid_as_config_ver
     let mut world = World::new();
     let own = Membership::parse_text("server.1=0.0.0.0:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
     let mut replica = replica(1, &Arc::new(own), pipeline::Options::default(), world.now());
-    replica.handle(world.now(), Event::room(u64::MAX / 2, false));
+    replica.handle(world.now(), Event::space(u64::MAX / 2, false));
     world.servers.insert(1, replica);
     world.run(4_000);
     assert_eq!(world.membership(3).version, 0x1_0000_0000);
-    assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
+    assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
 }
 
 /// Regression test for seed 32808 of the simulator. A leader sent a snapshot that included a reconfiguration, and
@@ -333,7 +336,7 @@ fn led_with_wildcards(mut world: World, ids: &[i64], lines: &str) -> World {
             .replace(&format!("server.{id}={}", ["a", "b", "c"][*id as usize - 1]), &format!("server.{id}=0.0.0.0"));
         let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let mut server = replica(*id, &Arc::new(Membership::parse_text(&own).unwrap()), options, world.now());
-        server.handle(world.now(), Event::room(u64::MAX / 2, false));
+        server.handle(world.now(), Event::space(u64::MAX / 2, false));
         world.servers.insert(*id, server);
     }
     world.run(5_000);
@@ -358,7 +361,7 @@ fn the_only_voter_learns_its_address_from_a_joining_server() {
     world.up.insert(2);
     let world = led_with_wildcards(world, &[2], "server.1=a:1:2\nserver.2=b:1:2:observer");
     // The leader's configuration does not list server 2. As in Apache, it then follows without a vote.
-    assert_eq!(world.servers[&2].standing(), Standing::Following);
+    assert_eq!(world.servers[&2].serving_state(), ServingState::Following);
     for id in [1, 2] {
         assert!(world.membership(id).to_text().starts_with("server.1=a:1:2:"), "{:?}", world.membership(id));
     }

@@ -13,7 +13,7 @@ impl World {
     fn of_three(role: &str) -> Self {
         let mut world = Self::with(role, pipeline::Options::default());
         world.run(5_000);
-        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
+        assert_eq!(world.serving_states()[1..], [ServingState::Following, ServingState::Leading]);
         world
     }
 
@@ -21,7 +21,7 @@ impl World {
         let mut world = Self::with(role, pipeline::Options::default());
         for (id, replica) in &mut world.servers {
             let server_id = ServerId(*id);
-            replica.core_mut().pipeline_mut().join(pipeline::MemberOptions {
+            replica.common_mut().pipeline_mut().join(pipeline::MemberOptions {
                 server_id,
                 local_sessions: true,
                 local_sessions_upgrading: false,
@@ -40,7 +40,7 @@ impl World {
 
     fn send_handshake(&mut self, id: i64, session: SessionId) {
         let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
-        self.told.clear();
+        self.to_shards.clear();
         let items = vec![ShardItem::Connect(connect)];
         self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
         self.run(200);
@@ -58,12 +58,12 @@ impl World {
     fn resume_during_commit(&mut self, id: i64, session: SessionId, case: &str) {
         self.send_handshake(id, session);
         assert_eq!(self.replies_to(id, SECOND).count(), 0, "{case}: the handshake overtakes the write");
-        (1..=2).for_each(|id| self.room(id, u64::MAX, false));
+        (1..=2).for_each(|id| self.space(id, u64::MAX, false));
         self.run(200);
         assert!(matches!(self.replies_to(id, SECOND).next(), Some(ReplyKind::Opened { .. })), "{case}");
         assert!(self.servers[&id].published_version().znode("/old").is_some(), "{case}");
         let (body, _) = creation(session, 2, "/old", b"");
-        let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
+        let write = Write::single(SECOND, session, 2, OpCode::CREATE, &body);
         let answers = self.ask(id, ShardItem::Write(write), body);
         let [(ReplyKind::Answer(frame), frames)] = &answers[..] else { panic!("{case}: {answers:?}") };
         assert_eq!(frames[frame.clone()][16..20], ErrorCode::NODE_EXISTS.0.to_be_bytes(), "{case}");
@@ -77,36 +77,39 @@ impl World {
     }
 
     fn has_old_write(&self) -> bool {
-        self.servers.values().any(|replica| replica.core().pipeline().view().znode("/old").is_some())
+        self.servers.values().any(|replica| replica.common().pipeline().view().znode("/old").is_some())
     }
 
     /// The replies that a server's shard has received for this connection.
     fn replies_to(&self, id: i64, connection: ConnectionId) -> impl Iterator<Item = &ReplyKind> {
-        let published = self.told.get(&id).into_iter().flatten().filter_map(|message| match message {
+        let published = self.to_shards.get(&id).into_iter().flatten().filter_map(|message| match message {
             ToShard::Published(published) => Some(published),
             _ => None,
         });
-        let replies = published.flat_map(|published| &published.segments).flat_map(|segment| &segment.replies[0]);
+        let replies =
+            published.flat_map(|published| &published.sub_batches).flat_map(|sub_batch| &sub_batch.replies[0]);
         replies.filter(move |reply| reply.connection == connection).map(|reply| &reply.kind)
     }
 
-    fn hear(&mut self, id: i64, connection: ConnectionId, session: SessionId) {
-        let items = vec![ShardItem::Heard { connection, session, at: self.now().instant }];
+    fn heartbeat(&mut self, id: i64, connection: ConnectionId, session: SessionId) {
+        let items = vec![ShardItem::Heartbeat { connection, session, at: self.now().instant }];
         self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
         self.run(500);
     }
 
     /// Whether a server's shard was instructed to close this connection.
     fn is_closed(&self, id: i64, connection: ConnectionId) -> bool {
-        let is_left = |message: &ToShard| matches!(message, ToShard::Left(told) if *told == connection);
-        self.is_closed_at_once(id, connection) || self.told.get(&id).into_iter().flatten().any(is_left)
+        let is_left =
+            |message: &ToShard| matches!(message, ToShard::SessionMoved(to_shards) if *to_shards == connection);
+        self.is_closed_at_once(id, connection) || self.to_shards.get(&id).into_iter().flatten().any(is_left)
     }
 
     /// Whether a server's shard was instructed to close this connection immediately. Unlike `is_closed`, this excludes
     /// a close that waits for the client's next request or for a tick.
     fn is_closed_at_once(&self, id: i64, connection: ConnectionId) -> bool {
-        let is_displaced = |message: &ToShard| matches!(message, ToShard::Displaced(told) if *told == connection);
-        self.told.get(&id).into_iter().flatten().any(is_displaced)
+        let is_displaced =
+            |message: &ToShard| matches!(message, ToShard::Disconnect(to_shards) if *to_shards == connection);
+        self.to_shards.get(&id).into_iter().flatten().any(is_displaced)
             || self.replies_to(id, connection).any(|kind| matches!(kind, ReplyKind::Close | ReplyKind::Last(_)))
     }
 }
@@ -135,7 +138,7 @@ fn a_resumed_session_sees_the_write_of_its_old_connection() {
         for (first, second) in PAIRS.into_iter().chain([(1, 1), (2, 2), (3, 3)]) {
             let mut world = World::of_three(role);
             let session = world.open_session(first);
-            (1..=2).for_each(|id| world.room(id, 0, false));
+            (1..=2).for_each(|id| world.space(id, 0, false));
             world.send_old_write(first, session);
             world.resume_during_commit(second, session, &format!("{role}: from {first} to {second}"));
         }
@@ -148,7 +151,7 @@ fn a_resumed_local_session_sees_the_write_of_its_old_connection() {
     for (id, rejoins) in [(1, false), (1, true), (2, false), (3, false)] {
         let mut world = World::with_local_sessions("observer");
         let session = world.open_session(id);
-        world.room(2, 0, false);
+        world.space(2, 0, false);
         world.send_old_write(id, session);
         if rejoins {
             world.rejoin(id);
@@ -177,7 +180,7 @@ fn a_write_from_a_connection_of_an_earlier_term_never_succeeds() {
         let mut world = World::of_three("participant");
         let session = world.open_session(first);
         world.come(3, session);
-        world.leave_behind(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
+        world.log_without_commit(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
         world.send_old_write(first, session);
         assert!(!world.has_old_write(), "through {first}");
     }
@@ -204,10 +207,10 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
             let session = world.open_session(first);
             world.come(second, session);
             // Like Apache, the server accepts `closeSession` on the old connection of a session that has moved.
-            let close = Write::alone(CONNECTION, session, 1, OpCode::CLOSE_SESSION, &[]);
+            let close = Write::single(CONNECTION, session, 1, OpCode::CLOSE_SESSION, &[]);
             world.ask(first, ShardItem::Write(close), Vec::new());
             assert!(world.is_closed(second, SECOND), "{role}: closed by {first}, alive on {second}");
-            assert!(world.servers.values().all(|replica| replica.core().pipeline().sessions().is_empty()));
+            assert!(world.servers.values().all(|replica| replica.common().pipeline().sessions().is_empty()));
         }
     }
 }
@@ -224,7 +227,7 @@ fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
             let session = world.open_session(first);
             world.come(second, session);
             assert!(!world.is_closed_at_once(first, CONNECTION), "{role}: from {first} to {second}");
-            let close = Write::alone(SECOND, session, 1, OpCode::CLOSE_SESSION, &[]);
+            let close = Write::single(SECOND, session, 1, OpCode::CLOSE_SESSION, &[]);
             world.ask(second, ShardItem::Write(close), Vec::new());
             assert!(world.is_closed_at_once(first, CONNECTION), "{role}: closed by {second}, alive on {first}");
 
@@ -245,12 +248,12 @@ fn an_old_connection_does_not_keep_a_moved_session_alive() {
             let session = world.open_session_for(first, 4_000);
             let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 4_000) };
             world.ask(second, ShardItem::Connect(connect), Vec::new());
-            world.told.clear();
+            world.to_shards.clear();
             for _ in 0..24 {
-                world.hear(first, CONNECTION, session);
+                world.heartbeat(first, CONNECTION, session);
             }
             assert!(
-                !world.servers[&3].core().pipeline().sessions().is_live(session),
+                !world.servers[&3].common().pipeline().sessions().is_live(session),
                 "{role}: from {first} to {second}"
             );
             assert!(world.is_closed(first, CONNECTION), "{role}: still open on {first} after moving to {second}");
@@ -265,12 +268,12 @@ fn an_old_connection_does_not_keep_a_moved_session_alive() {
 fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
     let mut world = World::with_local_sessions("participant");
     let session = world.open_session(2);
-    assert!(world.servers[&3].core().pipeline().sessions().is_empty(), "the session is local");
+    assert!(world.servers[&3].common().pipeline().sessions().is_empty(), "the session is local");
     let (bodies, create) = creation(session, 1, "/a", b"data");
-    let close = ShardItem::Write(Write::alone(CONNECTION, session, 2, OpCode::CLOSE_SESSION, &[]));
-    let heard = ShardItem::Heard { connection: CONNECTION, session, at: world.now().instant };
-    world.told.clear();
-    world.events.push_back((2, Event::Shard(ShardBatch { bodies, items: vec![create, close, heard] })));
+    let close = ShardItem::Write(Write::single(CONNECTION, session, 2, OpCode::CLOSE_SESSION, &[]));
+    let heartbeat = ShardItem::Heartbeat { connection: CONNECTION, session, at: world.now().instant };
+    world.to_shards.clear();
+    world.events.push_back((2, Event::Shard(ShardBatch { bodies, items: vec![create, close, heartbeat] })));
     world.run(200);
     let kinds: Vec<_> = world.answers(2).into_iter().map(|(kind, _)| kind).collect();
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
@@ -283,9 +286,9 @@ fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();
     world.run(2_000);
-    assert_eq!(world.standings()[2], Standing::Leading);
+    assert_eq!(world.serving_states()[2], ServingState::Leading);
     let session = world.open_session_for(3, 4_000);
-    let is_live = |world: &World| world.servers[&3].core().pipeline().sessions().is_live(session);
+    let is_live = |world: &World| world.servers[&3].common().pipeline().sessions().is_live(session);
     world.paused = BTreeSet::from([1, 2]);
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
@@ -294,7 +297,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     // by the time spent without a lease, rounded down to whole ticks. So the session may now have less than 3 s left,
     // but it must survive for at least 1 s.
     world.run(1_000);
-    assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
+    assert!(world.serving_states()[2] == ServingState::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);
     assert!(!is_live(&world), "the session of a dead client still expires");
 }

@@ -42,7 +42,7 @@ pub(super) struct Digests {
 pub(super) struct Replay {
     pub(super) applied: Applied,
     pub(super) dropped: u64,
-    pub(super) doubts: Vec<String>,
+    pub(super) loss_warnings: Vec<String>,
     pub(super) warnings: Vec<String>,
     /// The number of log files from which the replay has applied at least one transaction.
     pub(super) files_read: usize,
@@ -75,7 +75,7 @@ impl Replay {
         Self {
             applied,
             dropped: 0,
-            doubts: Vec::new(),
+            loss_warnings: Vec::new(),
             warnings: Vec::new(),
             files_read: 0,
             digests: Digests::default(),
@@ -103,9 +103,9 @@ impl Replay {
                 continue;
             }
             let (before, segments_left) = (self.applied.transactions, files.len() - index - 1);
-            let mut tell = |zxid, transactions| progress(Progress::Log { zxid, transactions, segments_left });
+            let mut report = |zxid, transactions| progress(Progress::Log { zxid, transactions, segments_left });
             let mut log = TxnLog::open(disk, name)?;
-            let result = self.file(disk, &mut log, *first, &mut tell);
+            let result = self.file(disk, &mut log, *first, &mut report);
             log.close(disk);
             result?;
             self.files_read += usize::from(self.applied.transactions > before);
@@ -171,7 +171,7 @@ impl Replay {
             _ if self.is_cut => {}
             Damage::CutAt(cut) if last >= cut => {}
             Damage::Refuse | Damage::CutAt(_) => return Err(ReadError::DamagedLog { damage, last }),
-            Damage::StopBefore => self.doubts.push(damage.to_string()),
+            Damage::StopBefore => self.loss_warnings.push(damage.to_string()),
         }
         self.is_cut = true;
         Ok(())
@@ -211,7 +211,7 @@ impl Replay {
             }
         };
         if !follows {
-            self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
+            self.loss_warnings.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
                 // Stop before the gap, so that the leader sends the missing transactions. The leader sends only what
                 // follows our last zxid. If the replay continued past the gap, the gap would never be filled.

@@ -104,7 +104,7 @@ fn an_export_is_read_back() {
     assert_eq!((first.zxid, first.op), (Zxid(5), OpCode::DELETE), "Apache can truncate to the snapshot");
     let found = read_files(&files, Damage::Refuse).expect("valid").expect("data");
     assert_eq!(digest(&found), (before.tree.view().zxid(), before.tree.view().digest()));
-    assert_eq!((found.transactions, found.digest_mismatches, found.doubts.len()), (3, (0, None), 0));
+    assert_eq!((found.transactions, found.digest_mismatches, found.loss_warnings.len()), (3, (0, None), 0));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
         file.truncate(len);
         file.resize(len + [0, 1, 40][len % 3], 0);
         let found = read_files(&files, Damage::Refuse).expect("a torn tail is not corruption").expect("data");
-        assert!(found.doubts.is_empty(), "{len} of {}: {:?}", log.len(), found.doubts);
+        assert!(found.loss_warnings.is_empty(), "{len} of {}: {:?}", log.len(), found.loss_warnings);
         seen.push(found.transactions);
     }
     assert!(seen.is_sorted() && seen.first() == Some(&0) && seen.last() == Some(&3), "{seen:?}");
@@ -140,7 +140,7 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
             "{place}: {error}"
         );
         let found = read_files(&files, Damage::StopBefore).expect("peers have the rest").expect("data");
-        assert_eq!((found.transactions, found.dropped, found.doubts.len()), (0, 2, 1), "{place}");
+        assert_eq!((found.transactions, found.dropped, found.loss_warnings.len()), (0, 2, 1), "{place}");
         let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("damage is after the cut").expect("data");
         assert_eq!((digest(&found).0, found.dropped), (Zxid(5), 2), "{place}");
     }
@@ -152,7 +152,7 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
     log[at] ^= 1;
     assert!(matches!(read_files(&last, Damage::Refuse), Err(ReadError::DamagedLog { last: Zxid(7), .. })));
     let found = read_files(&last, Damage::StopBefore).expect("peers have the rest").expect("data");
-    assert_eq!((found.transactions, found.doubts.len()), (2, 1));
+    assert_eq!((found.transactions, found.loss_warnings.len()), (2, 1));
     assert_eq!(read_files(&last, Damage::CutAt(Zxid(7))).expect("accepted").expect("data").transactions, 2);
 }
 
@@ -188,5 +188,5 @@ fn a_gap_in_the_log_is_reported() {
     let len = i32::from_be_bytes(*log[24..].first_chunk().expect("a length")) as usize;
     log.drain(16..16 + 13 + len);
     let found = read_files(&gap, Damage::Refuse).expect("Apache also accepts a gap").expect("data");
-    assert_eq!((found.transactions, found.doubts.len()), (2, 1), "{:?}", found.doubts);
+    assert_eq!((found.transactions, found.loss_warnings.len()), (2, 1), "{:?}", found.loss_warnings);
 }

@@ -59,7 +59,7 @@ fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
         while purged == 0 || rig.core.is_purging() {
             assert!(now < Instant(2_000_000), "{what}: {} pieces in two seconds", pieces.len());
             rig.append(records);
-            rig.core.tell_time(now);
+            rig.core.set_time(now);
             // Like the log thread, do not wait while there is more work.
             for _ in 0..100 {
                 let again = rig.core.step(&mut rig.disk);
@@ -86,8 +86,8 @@ fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
             now = now + Duration::from_micros(frame_micros);
         }
         assert!(purged >= 16 << 20, "{what}: {purged} bytes");
-        let rest = pieces.windows(2).map(|pair| pair[1].since(pair[0])).min();
-        assert!(rest >= Some(Duration::from_millis(10)), "{what}: {rest:?}");
+        let pause = pieces.windows(2).map(|pair| pair[1].since(pair[0])).min();
+        assert!(pause >= Some(Duration::from_millis(10)), "{what}: {pause:?}");
         let grown = rig.cost - cost_before.expect("something was purged");
         assert!(grown <= purged, "{what}: the log grew by {grown} bytes while {purged} were purged");
     }
@@ -165,7 +165,7 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
         }
         rig.append(1);
         rig.settle();
-        assert_eq!(rig.room().1, is_full);
+        assert_eq!(rig.space().1, is_full);
         rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -200_000 })));
         let (mut now, mut seen, mut done) = (Instant(1), rig.disk.history().len(), Vec::new());
         let mut slices = Vec::new();
@@ -174,7 +174,7 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
             if records > 0 {
                 rig.append(records);
             }
-            rig.core.tell_time(now);
+            rig.core.set_time(now);
             for _ in 0..10 {
                 let again = rig.core.step(&mut rig.disk);
                 rig.disk.wait(!again, &mut done).expect("no fault");
@@ -186,11 +186,11 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
             seen = history.len();
             now = now + Duration::from_micros(300);
         }
-        let rest = slices.windows(2).map(|pair| pair[1].since(pair[0])).min().expect("several slices");
+        let pause = slices.windows(2).map(|pair| pair[1].since(pair[0])).min().expect("several slices");
         assert_eq!(
-            rest >= Duration::from_millis(4),
+            pause >= Duration::from_millis(4),
             has_rest,
-            "{records} records a frame, full disk {is_full}: {rest:?} between two slices"
+            "{records} records a frame, full disk {is_full}: {pause:?} between two slices"
         );
         // Verifying the snapshot is faster than writing it: verification reads larger pieces, and checking a piece
         // needs no further I/O.
@@ -205,11 +205,11 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
 /// long as writing the file, so holding the version would keep that data much longer.
 #[test]
 fn a_snapshot_releases_its_tree_version_before_verification() {
-    struct Held {
+    struct Paused {
         numbers: Numbers,
         _version: Arc<()>,
     }
-    impl SnapshotSource for Held {
+    impl SnapshotSource for Paused {
         fn info(&self) -> SnapshotInfo {
             self.numbers.info()
         }
@@ -222,7 +222,7 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
     rig.settle();
     let version = Arc::new(());
     let numbers = Numbers { zxid: Zxid(1), given: -20_000 };
-    rig.core.handle(Command::Snapshot(Box::new(Held { numbers, _version: version.clone() })));
+    rig.core.handle(Command::Snapshot(Box::new(Paused { numbers, _version: version.clone() })));
     let (mut done, mut checked) = (Vec::new(), 0);
     while rig.core.is_snapshotting() {
         let before = rig.disk.history().len();
@@ -312,7 +312,7 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     while rig.core.frames.end.sequence < 3 {
         now = now + Duration::from_micros(300);
         rig.append(300);
-        rig.core.tell_time(now);
+        rig.core.set_time(now);
         for _ in 0..6 {
             let again = rig.core.step(&mut rig.disk);
             rig.disk.wait(!again, &mut done).expect("no fault");
@@ -326,7 +326,7 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     }
     // Once the writes have stopped, no client waits for the device, so zero-filling runs to the end.
     assert!(zeros_in(&rig, 4) < LEN / 2);
-    rig.core.tell_time(now + Duration::from_millis(101));
+    rig.core.set_time(now + Duration::from_millis(101));
     rig.settle();
     assert_eq!(zeros_in(&rig, 4), LEN);
 }
@@ -348,14 +348,14 @@ fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
             rig.next += 1;
         }
         rig.core.handle(Command::Append(builder.finish().expect("some records")));
-        let mut turns = 0;
+        let mut iterations = 0;
         while !rig.core.is_quiet() {
-            rig.core.tell_time(now);
+            rig.core.set_time(now);
             let again = rig.core.step(&mut rig.disk);
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
-            (now, turns) = (now + Duration::from_micros(100), turns + 1);
-            assert!(turns < 10_000, "the log is stalled");
+            (now, iterations) = (now + Duration::from_micros(100), iterations + 1);
+            assert!(iterations < 10_000, "the log is stalled");
         }
     }
 }

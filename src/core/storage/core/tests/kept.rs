@@ -63,7 +63,7 @@ fn segments_needed_by_another_server_are_retained_until_released_or_the_disk_is_
         read(&rig.disk, 0, 600).expect_err("segments that the other server already has are purged");
         if is_full {
             rig.disk.set_capacity(Some(0));
-            while !rig.room().1 {
+            while !rig.space().1 {
                 rig.append(1);
                 rig.settle();
             }
@@ -106,8 +106,8 @@ fn a_state_replaced_by_an_unrelated_history_is_kept_instead_of_an_earlier_state(
         rig.settle();
         let snapshot = format!("{}{KEPT_SUFFIX}", snapshot_name(Zxid(50)));
         assert_eq!(rig.disk.files().contains_key(&snapshot), is_foreign);
-        let told = rig.reports.iter().filter(|report| matches!(report, Report::Kept { .. })).count();
-        assert_eq!(told, 1 + usize::from(is_foreign), "each kept state is reported");
+        let reported = rig.reports.iter().filter(|report| matches!(report, Report::Kept { .. })).count();
+        assert_eq!(reported, 1 + usize::from(is_foreign), "each kept state is reported");
         assert_eq!(rig.core.log_id(), 6);
     }
 }

@@ -15,7 +15,7 @@ enum Harm {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Moment {
+enum Timing {
     Idle,
     BeforeWrite,
     DuringWrite,
@@ -38,10 +38,10 @@ impl Harm {
 fn member(force_sync: bool) -> Rig {
     let mut rig = Rig::new(Options { force_sync, snapshots_retained: 0, ..options() });
     rig.core.handle(Command::SaveEpochs(EPOCHS.into()));
-    for round in 1..=70 {
+    for iteration in 1..=70 {
         rig.append(1);
-        if [10, 35].contains(&round) {
-            rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(round), given: 0 })));
+        if [10, 35].contains(&iteration) {
+            rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(iteration), given: 0 })));
         }
         rig.settle();
     }
@@ -116,21 +116,21 @@ fn events(rig: &Rig) -> Vec<&FileEvent> {
     rig.reports.iter().filter_map(|report| if let Report::Files(event) = report { Some(event) } else { None }).collect()
 }
 
-fn survives(force_sync: bool, victims: &[String], harm: Harm, moment: Moment) {
-    let case = format!("{harm:?} {victims:?} {moment:?}, forceSync={force_sync}");
+fn survives(force_sync: bool, victims: &[String], harm: Harm, timing: Timing) {
+    let case = format!("{harm:?} {victims:?} {timing:?}, forceSync={force_sync}");
     let mut rig = member(force_sync);
-    if moment == Moment::DuringWrite {
+    if timing == Timing::DuringWrite {
         rig.append(2);
         rig.core.step(&mut rig.disk);
     }
     victims.iter().for_each(|name| harm.apply(&rig.disk, name));
-    match moment {
-        Moment::Idle => rig.core.handle(Command::Tick),
-        Moment::BeforeWrite | Moment::DuringWrite => rig.append(2),
-        Moment::BeforeEpochs => {
+    match timing {
+        Timing::Idle => rig.core.handle(Command::Tick),
+        Timing::BeforeWrite | Timing::DuringWrite => rig.append(2),
+        Timing::BeforeEpochs => {
             rig.core.handle(Command::SaveEpochs(EpochChange { current: Some(Epoch(5)), ..EpochChange::default() }));
         }
-        Moment::BeforeClose => {
+        Timing::BeforeClose => {
             offer(&mut rig);
             rig.core.handle(Command::Close);
         }
@@ -141,10 +141,10 @@ fn survives(force_sync: bool, victims: &[String], harm: Harm, moment: Moment) {
         panic!("{case}: {:?}", rig.reports)
     };
     assert!(victims.iter().all(|name| files.iter().any(|(lost, _)| lost == name)), "{case}: {files:?}");
-    if moment == Moment::BeforeClose {
+    if timing == Timing::BeforeClose {
         return assert_eq!(rig.reports.last(), Some(&Report::Closed), "{case}");
     }
-    assert_eq!(rig.reports.contains(&Report::EpochsSaved), moment == Moment::BeforeEpochs, "{case}");
+    assert_eq!(rig.reports.contains(&Report::EpochsSaved), timing == Timing::BeforeEpochs, "{case}");
     // The log must go on, also into the next segment.
     for _ in 0..16 {
         rig.append(1);
@@ -165,13 +165,13 @@ fn victim_sets() -> Vec<Vec<String>> {
 #[test]
 fn no_promise_depends_on_a_deleted_or_replaced_file() {
     for victims in victim_sets() {
-        for moment in
-            [Moment::Idle, Moment::BeforeWrite, Moment::DuringWrite, Moment::BeforeEpochs, Moment::BeforeClose]
+        for timing in
+            [Timing::Idle, Timing::BeforeWrite, Timing::DuringWrite, Timing::BeforeEpochs, Timing::BeforeClose]
         {
-            survives(true, &victims, Harm::Delete, moment);
-            survives(true, &victims, Harm::Replace, moment);
+            survives(true, &victims, Harm::Delete, timing);
+            survives(true, &victims, Harm::Replace, timing);
         }
-        survives(false, &victims, Harm::Delete, Moment::DuringWrite);
+        survives(false, &victims, Harm::Delete, Timing::DuringWrite);
     }
 }
 
@@ -179,19 +179,19 @@ fn no_promise_depends_on_a_deleted_or_replaced_file() {
 fn overwritten_files_are_replaced_from_memory() {
     for victims in victim_sets() {
         for harm in [Harm::Truncate, Harm::Overwrite] {
-            for moment in [Moment::Idle, Moment::BeforeEpochs, Moment::BeforeClose] {
-                survives(true, &victims, harm, moment);
+            for timing in [Timing::Idle, Timing::BeforeEpochs, Timing::BeforeClose] {
+                survives(true, &victims, harm, timing);
             }
         }
-        survives(false, &victims, Harm::Truncate, Moment::Idle);
+        survives(false, &victims, Harm::Truncate, Timing::Idle);
     }
 }
 
 #[test]
 fn no_write_is_acknowledged_into_an_overwritten_segment() {
     for force_sync in [true, false] {
-        survives(force_sync, &[segment_name(5)], Harm::Overwrite, Moment::BeforeWrite);
-        survives(force_sync, &[segment_name(5)], Harm::Truncate, Moment::DuringWrite);
+        survives(force_sync, &[segment_name(5)], Harm::Overwrite, Timing::BeforeWrite);
+        survives(force_sync, &[segment_name(5)], Harm::Truncate, Timing::DuringWrite);
     }
 }
 

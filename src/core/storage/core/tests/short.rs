@@ -42,8 +42,8 @@ fn fill(rig: &mut Rig) -> u32 {
         tick(rig);
         // Stop when the next batch might not fit into the space that the log core has granted. A batch of 3 records
         // needs less than 8 KiB.
-        if rig.cost + (8 << 10) > rig.room().0 {
-            assert!(rig.room().1, "space is available but was not granted");
+        if rig.cost + (8 << 10) > rig.space().0 {
+            assert!(rig.space().1, "space is available but was not granted");
             return batches;
         }
         rig.append(3);
@@ -88,7 +88,7 @@ fn space_for_a_typical_record_is_granted_however_short_the_segments_are() {
         let mut rig = on_disk_of(capacity << 10);
         loop {
             tick(&mut rig);
-            let (admit_through, is_full) = rig.room();
+            let (admit_through, is_full) = rig.space();
             let wanted = batch_cost(1000 + RECORD_HEADER_LEN) + (8 << 10);
             if rig.cost + wanted > admit_through {
                 assert!(is_full, "{capacity} KiB: a write would wait for ever");

@@ -9,20 +9,20 @@ use crate::storage::log::{segment_name, segment_sequence};
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// The tests copy the data directory whenever the number of writes reaches one of these values.
-const MOMENTS: [i64; 13] = [0, 1, 2, 49, 50, 51, 99, 120, 149, 150, 199, 200, 240];
+const WRITE_COUNTS: [i64; 13] = [0, 1, 2, 49, 50, 51, 99, 120, 149, 150, 199, 200, 240];
 
 fn how() -> core::Options {
     core::Options { segment_len: 64 << 10, record_len_max: 6000, snapshots_retained: 0, ..core::Options::default() }
 }
 
-/// Maps each count in `MOMENTS` to the files and the tree's contents after that many writes. A snapshot is taken every
-/// 50 writes.
+/// Maps each count in `WRITE_COUNTS` to the files and the tree's contents after that many writes. A snapshot is taken
+/// every 50 writes.
 fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
     let mut disk = SimDisk::new(3);
     let Recovered { mut tree, log, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("empty");
     let mut core = LogCore::open(&mut disk, how(), &log, 9).expect("no fault");
     let mut states = BTreeMap::from([(0, (disk.files(), contents(tree.view())))]);
-    for number in 1..=MOMENTS[MOMENTS.len() - 1] {
+    for number in 1..=WRITE_COUNTS[WRITE_COUNTS.len() - 1] {
         let (zxid, record) = create(&mut tree, &format!("/n{number}"));
         let mut builder = BatchBuilder::new();
         builder.push(zxid, &record);
@@ -31,7 +31,7 @@ fn history() -> BTreeMap<i64, (Files, Vec<String>)> {
             core.handle(Command::Snapshot(Box::new(ImageSource::new(tree.create_version(), Vec::new()))));
         }
         settle(&mut core, &mut disk);
-        if MOMENTS.contains(&number) {
+        if WRITE_COUNTS.contains(&number) {
             states.insert(number, (disk.files(), contents(tree.view())));
         }
     }
@@ -68,11 +68,11 @@ fn go_on(disk: &mut SimDisk, expected: &[String]) {
 #[test]
 fn a_log_that_ends_before_the_newest_snapshot_continues_after_the_snapshot() {
     let states = history();
-    // `moment` is the number of writes in the log. The cases cover a log that ends inside the first segment, at a
+    // `count` is the number of writes in the log. The cases cover a log that ends inside the first segment, at a
     // segment boundary, or between two snapshots.
-    for moment in [1, 2, 49, 50, 51, 99, 120, 149, 199] {
-        for newest in [50, 200].into_iter().filter(|newest| *newest > moment) {
-            let mut disk = mixed(&states[&moment].0, &states[&newest].0);
+    for count in [1, 2, 49, 50, 51, 99, 120, 149, 199] {
+        for newest in [50, 200].into_iter().filter(|newest| *newest > count) {
+            let mut disk = mixed(&states[&count].0, &states[&newest].0);
             go_on(&mut disk, &states[&newest].1);
         }
     }
@@ -149,8 +149,8 @@ fn stays_in_doubt(old: &SimDisk) {
 #[test]
 fn a_member_with_its_whole_log_keeps_its_epochs() {
     let states = history();
-    for moment in [1, 49, 200] {
-        let mut disk = after_joining(SimDisk::with_files(states[&moment].0.clone()));
+    for count in [1, 49, 200] {
+        let mut disk = after_joining(SimDisk::with_files(states[&count].0.clone()));
         assert_eq!(recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
     }
 }

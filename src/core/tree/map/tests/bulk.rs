@@ -129,7 +129,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
                 world.edit(2 * keys + 1);
             }
             world.freeze();
-            if world.held.len() > 3 {
+            if world.kept.len() > 3 {
                 world.drop_one();
             }
         }

@@ -14,9 +14,9 @@ struct Walk<const HASH: u8> {
 }
 
 impl<const HASH: u8> Walk<HASH> {
-    fn of(held: Held<HASH>) -> Self {
-        let cursor = held.map.iter().cursor();
-        Self { map: held.map, pin: held.pin, model: held.model, cursor }
+    fn of(kept: KeptVersion<HASH>) -> Self {
+        let cursor = kept.map.iter().cursor();
+        Self { map: kept.map, pin: kept.pin, model: kept.model, cursor }
     }
 
     /// Continues the walk for up to `entries` steps, and checks each visited entry against the model. Returns true when
@@ -38,25 +38,25 @@ impl<const HASH: u8> Walk<HASH> {
     }
 }
 
-fn walk_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
+fn walk_test<const HASH: u8>(seed: u64, iterations: usize, keys: u64) {
     let mut world = World::<HASH>::new(seed);
     let mut walks: Vec<Walk<HASH>> = Vec::new();
-    for _ in 0..rounds {
+    for _ in 0..iterations {
         for _ in 0..world.random.below(40) {
             world.edit(keys);
         }
         if world.random.below(2) == 0 {
             world.freeze();
         }
-        if world.random.below(6) == 0 && !world.held.is_empty() && walks.len() < 3 {
-            let index = world.random.below(world.held.len() as u64) as usize;
-            walks.push(Walk::of(world.held.remove(index)));
+        if world.random.below(6) == 0 && !world.kept.is_empty() && walks.len() < 3 {
+            let index = world.random.below(world.kept.len() as u64) as usize;
+            walks.push(Walk::of(world.kept.remove(index)));
         }
         let (step, heap_seed) = (1 + world.random.below(keys / 4), world.heap.seed());
         walks.retain_mut(|walk| !walk.go_on(heap_seed, step));
         match world.random.below(12) {
-            0 if !world.held.is_empty() => {
-                let to = world.random.below(world.held.len() as u64) as usize;
+            0 if !world.kept.is_empty() => {
+                let to = world.random.below(world.kept.len() as u64) as usize;
                 world.rewind(to, false);
             }
             1..3 => world.drop_one(),
@@ -67,7 +67,7 @@ fn walk_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
         }
         let mut nodes = BTreeSet::new();
         check_map(&world.map, heap_seed, &world.model, &mut nodes);
-        world.held.iter().for_each(|held| check_map(&held.map, heap_seed, &held.model, &mut nodes));
+        world.kept.iter().for_each(|kept| check_map(&kept.map, heap_seed, &kept.model, &mut nodes));
     }
     drop(walks);
     world.check();
@@ -98,7 +98,7 @@ fn replaced_nodes_are_freed_once_the_walk_has_passed_them() {
     };
     replace_all(&mut world);
     world.freeze();
-    let mut walk = world.held.pop().expect("a version was just frozen");
+    let mut walk = world.kept.pop().expect("a version was just frozen");
     walk.model.clear();
     replace_all(&mut world);
     let all = world.heap.stats().retired_nodes;

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::zab::INSTALLING;
-use crate::zab::leader::catch_up::UNTAKEN_BYTES_MAX;
+use crate::zab::leader::catch_up::UNRECEIVED_BYTES_MAX;
 
 /// Creates a history that keeps only three records in memory, and that is sent to a learner one record at a time.
 fn short_history() -> History {
@@ -29,7 +29,7 @@ fn sending_snapshot() -> (Leader, History) {
     leader.packet(NOW, B, follower_info(3, 3), &history);
     leader.packet(NOW, B, ack_epoch(3, zxid(3, 1)), &history);
     let caused = actions(&mut leader);
-    let expected = [LeaderAction::SendSnapshot { link: B, zxid: zxid(4, 7) }, LeaderAction::TellWhenSent { link: B }];
+    let expected = [LeaderAction::SendSnapshot { link: B, zxid: zxid(4, 7) }, LeaderAction::ReportWhenSent { link: B }];
     assert_eq!(caused[caused.len() - 2..], expected);
     (leader, history)
 }
@@ -39,21 +39,21 @@ fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
     let (mut leader, mut history) = sending_snapshot();
     assert_eq!(leader.log_needed(), Some(zxid(4, 7)));
     (1..=5).for_each(|counter| commit(&mut leader, &mut history, counter));
-    leader.sent(NOW, B, &history);
+    leader.on_sent(NOW, B, &history);
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxid(5, 5) };
-    assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);
+    assert_eq!(actions(&mut leader), [log, LeaderAction::ReportWhenSent { link: B }]);
     assert_eq!(leader.log_needed(), Some(zxid(4, 7)), "the log is still needed after this zxid");
 
     (6..=7).for_each(|counter| commit(&mut leader, &mut history, counter));
-    leader.sent(NOW, B, &history);
+    leader.on_sent(NOW, B, &history);
     let caused = actions(&mut leader);
     assert_eq!(kinds(&caused, B), [PacketType::PROPOSAL, PacketType::COMMIT], "a piece");
     assert_eq!(leader.log_needed(), Some(zxid(5, 5)));
-    assert_eq!(caused.last(), Some(&LeaderAction::TellWhenSent { link: B }));
+    assert_eq!(caused.last(), Some(&LeaderAction::ReportWhenSent { link: B }));
 
     let proposed = propose(&mut leader, 8);
     assert_eq!(kinds(&actions(&mut leader), B), []);
-    leader.sent(NOW, B, &history);
+    leader.on_sent(NOW, B, &history);
     let caused = actions(&mut leader);
     let rest = [PacketType::PROPOSAL, PacketType::COMMIT, PacketType::NEWLEADER, PacketType::PROPOSAL];
     assert_eq!(kinds(&caused, B), rest, "the last piece, then uncommitted proposals");
@@ -77,18 +77,18 @@ fn only_durable_records_are_read_from_the_log() {
     leader.committed = zxids[4];
     leader.outstanding.clear();
     actions(&mut leader);
-    leader.sent(NOW, B, &history);
+    leader.on_sent(NOW, B, &history);
     assert_eq!(actions(&mut leader), [], "no record is durable on the leader yet");
-    leader.look_into_log(&history);
+    leader.resume_catch_ups(&history);
     assert_eq!(actions(&mut leader), []);
     leader.durable(zxids[1]);
-    leader.look_into_log(&history);
+    leader.resume_catch_ups(&history);
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxids[1] };
-    assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);
+    assert_eq!(actions(&mut leader), [log, LeaderAction::ReportWhenSent { link: B }]);
 }
 
 /// Sends a progress ping from the learner on link B, and returns the resulting actions.
-fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec<LeaderAction> {
+fn keepalive(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec<LeaderAction> {
     leader.packet(now, B, packet(PacketType::PING, zxid), history);
     actions(leader)
 }
@@ -99,23 +99,23 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();
-    assert_eq!(sign(&mut leader, NOW, INSTALLING, &history), []);
-    leader.sent(NOW, B, &history);
+    assert_eq!(keepalive(&mut leader, NOW, INSTALLING, &history), []);
+    leader.on_sent(NOW, B, &history);
     (1..=5).for_each(|counter| commit(&mut leader, &mut history, counter));
-    leader.look_into_log(&history);
-    assert_eq!(sign(&mut leader, NOW, INSTALLING, &history), []);
+    leader.resume_catch_ups(&history);
+    assert_eq!(keepalive(&mut leader, NOW, INSTALLING, &history), []);
     assert_eq!(leader.log_needed(), Some(zxid(4, 7)));
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxid(5, 5) };
-    assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), [log, LeaderAction::TellWhenSent { link: B }]);
-    assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), [], "the log is already being sent");
+    assert_eq!(keepalive(&mut leader, NOW, zxid(4, 7), &history), [log, LeaderAction::ReportWhenSent { link: B }]);
+    assert_eq!(keepalive(&mut leader, NOW, zxid(4, 7), &history), [], "the log is already being sent");
 }
 
 #[test]
 fn a_small_snapshot_may_be_installed_before_it_is_reported_as_sent() {
     let (mut leader, history) = sending_snapshot();
-    assert_eq!(sign(&mut leader, NOW, INSTALLING, &history), []);
-    assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), []);
-    leader.sent(NOW, B, &history);
+    assert_eq!(keepalive(&mut leader, NOW, INSTALLING, &history), []);
+    assert_eq!(keepalive(&mut leader, NOW, zxid(4, 7), &history), []);
+    leader.on_sent(NOW, B, &history);
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::NEWLEADER]);
 }
 
@@ -123,21 +123,21 @@ fn a_small_snapshot_may_be_installed_before_it_is_reported_as_sent() {
 fn a_learner_does_not_time_out_while_it_installs_a_snapshot() {
     let (mut leader, history) = sending_snapshot();
     leader.next_half_tick = None;
-    sign(&mut leader, NOW, INSTALLING, &history);
-    leader.sent(NOW, B, &history);
+    keepalive(&mut leader, NOW, INSTALLING, &history);
+    leader.on_sent(NOW, B, &history);
     let step = Duration::from_secs(15);
     for number in 1..5 {
-        sign(&mut leader, NOW + step * number, INSTALLING, &history);
+        keepalive(&mut leader, NOW + step * number, INSTALLING, &history);
         leader.tick(NOW + step * number + Duration::from_secs(14));
         assert!(!is_closed(&actions(&mut leader), B, ""));
     }
-    assert_eq!(kinds(&sign(&mut leader, NOW + step * 5, zxid(4, 7), &history), B), [PacketType::NEWLEADER]);
-    sign(&mut leader, NOW + step * 6, zxid(4, 7), &history);
+    assert_eq!(kinds(&keepalive(&mut leader, NOW + step * 5, zxid(4, 7), &history), B), [PacketType::NEWLEADER]);
+    keepalive(&mut leader, NOW + step * 6, zxid(4, 7), &history);
     leader.tick(NOW + step * 7);
     assert!(!is_closed(&actions(&mut leader), B, ""), "also after NEWLEADER");
     // Pings stop extending the deadline once too much traffic is queued for the learner.
-    leader.proposed_bytes += UNTAKEN_BYTES_MAX;
-    sign(&mut leader, NOW + step * 7, zxid(4, 7), &history);
+    leader.proposed_bytes += UNRECEIVED_BYTES_MAX;
+    keepalive(&mut leader, NOW + step * 7, zxid(4, 7), &history);
     leader.tick(NOW + step * 8);
     assert!(is_closed(&actions(&mut leader), B, "AwaitNewLeaderAck"));
 }
@@ -149,7 +149,7 @@ fn a_learner_that_reads_nothing_times_out_despite_its_pings() {
     let (mut leader, history) = sending_snapshot();
     leader.next_half_tick = None;
     for second in 1..20 {
-        assert_eq!(sign(&mut leader, NOW + Duration::from_secs(second), INSTALLING, &history), []);
+        assert_eq!(keepalive(&mut leader, NOW + Duration::from_secs(second), INSTALLING, &history), []);
     }
     leader.tick(NOW + Duration::from_secs(20));
     assert!(is_closed(&actions(&mut leader), B, "CatchingUp"));

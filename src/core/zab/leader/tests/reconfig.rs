@@ -238,7 +238,7 @@ fn a_learner_joining_mid_reconfiguration_gets_the_active_configuration_then_the_
     };
     let (order, text) = new_leader(&mut leader, LinkId(4), follower_info(5, 4));
     let proposal = PacketType::PROPOSAL;
-    assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER, proposal, proposal], "the third one is withheld");
+    assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER, proposal, proposal], "the third one is deferred");
     assert_eq!(text, leader.membership().to_text());
     let (order, text) = new_leader(&mut leader, LinkId(5), info(PacketType::OBSERVERINFO, 6, 4));
     assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER]);
@@ -262,7 +262,7 @@ fn after_a_reconfiguration_the_new_quorum_is_enough() {
 fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     let mut leader = leading();
     let pong = |leader: &mut Leader, link: LinkId| feed(leader, link, packet(PacketType::PING, START));
-    // This tick starts a ping round before the new configuration is activated. An answer to that round must not count
+    // This tick sends a ping before the new configuration is activated. An answer to that ping must not count
     // as proof that the configuration is saved.
     leader.tick(leader.timer().unwrap());
     reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", 1);
@@ -285,7 +285,7 @@ fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_
     leader.set_saving(true);
     leader.sync_request(Some(A), zxid(5, 1));
     let caused = feed(&mut leader, A, packet(PacketType::PING, START));
-    assert_eq!(kinds(&caused, A), [PacketType::PING], "a round for the sync");
+    assert_eq!(kinds(&caused, A), [PacketType::PING], "a ping for the sync");
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), [], "only 2 has saved it");
     leader.set_saving(false);
     assert_eq!(actions(&mut leader), [sent(A, packet(PacketType::SYNC, Zxid::ZERO))]);
@@ -317,19 +317,19 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
 
 #[test]
 fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
-    let question = packet(PacketType::SYNC, zxid(5, 1));
+    let report = packet(PacketType::SYNC, zxid(5, 1));
     let mut leader = leading();
     for link in [A, C] {
         leader.links.get_mut(&link).unwrap().reports_saved = true;
     }
-    assert_eq!(feed(&mut leader, A, question.clone()), [], "there is no handover");
+    assert_eq!(feed(&mut leader, A, report.clone()), [], "there is no handover");
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
     all_acknowledge(&mut leader, &[A, B], 1);
-    assert_eq!(feed(&mut leader, A, question.clone()), [], "only server 2 has saved the configuration");
+    assert_eq!(feed(&mut leader, A, report.clone()), [], "only server 2 has saved the configuration");
     leader.link_closed(B);
     // The observer gets the confirmation although it has not asked yet.
-    assert_eq!(actions(&mut leader), [sent(A, question.clone()), sent(C, question.clone()), LeaderAction::Saved]);
-    assert_eq!(feed(&mut leader, C, question.clone()), [sent(C, question)]);
+    assert_eq!(actions(&mut leader), [sent(A, report.clone()), sent(C, report.clone()), LeaderAction::Saved]);
+    assert_eq!(feed(&mut leader, C, report.clone()), [sent(C, report)]);
 }
 
 /// An Apache follower disconnects as soon as it has saved a configuration that gives the leader a new address.
@@ -522,7 +522,7 @@ fn a_new_voter_is_synchronized_only_after_a_quorum_of_the_old_voters() {
     let mut leader = synchronizing_the_old_voter();
     assert_eq!(feed(&mut leader, A, ack(START)), [], "the leader has not saved the epoch yet");
     leader.epochs_saved(NOW, EPOCH, EPOCH);
-    leader.look_into_log(&history());
+    leader.resume_catch_ups(&history());
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::DIFF, PacketType::NEWLEADER]);
     feed(&mut leader, B, ack(START));
     assert_eq!(leader.phase(), LeaderPhase::Established);
@@ -533,7 +533,7 @@ fn a_new_voter_gets_a_whole_init_limit_after_the_old_voters() {
     let (mut leader, almost) = (synchronizing_the_old_voter(), Settings::default().ticks(9));
     leader.epochs_saved(NOW, EPOCH, EPOCH);
     leader.packet(NOW + almost, A, ack(START), &history());
-    leader.look_into_log(&history());
+    leader.resume_catch_ups(&history());
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::DIFF, PacketType::NEWLEADER]);
     leader.tick(NOW + almost * 2);
     assert_eq!(actions(&mut leader), []);

@@ -56,7 +56,7 @@ impl Race {
             self.leader.sync_progress(self.now, B);
             self.queued = self.queued.saturating_sub(RECORD_BYTES * percent / 100);
             if self.queued == 0 && !self.has_joined {
-                self.leader.sent(self.now, B, &self.history);
+                self.leader.on_sent(self.now, B, &self.history);
                 self.perform();
             }
         }
@@ -114,7 +114,7 @@ impl Race {
     fn throttled(piece_bytes: usize) -> Self {
         let mut race = Self::new(VOTER, piece_bytes);
         race.run(1010, 100);
-        assert!(race.is_throttled, "the second round was as large as the first");
+        assert!(race.is_throttled, "the second pass was as large as the first");
         race
     }
 }
@@ -174,14 +174,14 @@ fn a_voter_that_stops_reading_slows_the_leader_only_for_a_while() {
     assert_eq!(race.run(100, 0), 100);
 }
 
-/// The voter makes one round last so long that 16 such rounds would exceed ten minutes.
+/// The voter makes one pass last so long that 16 such passes would exceed ten minutes.
 #[test]
 fn a_slowdown_lasts_at_most_ten_minutes() {
     let mut race = Race::new(VOTER, 10_000);
     race.run(60_000, 0);
     race.queued = 0;
     race.run(60_010, 100);
-    assert_eq!(race.rates.len(), 1, "the second round took a minute, and gained nothing");
+    assert_eq!(race.rates.len(), 1, "the second pass took a minute, and gained nothing");
     // The clients stop writing, so the voter falls no further behind.
     race.window = 0;
     race.run(599_000, 0);

@@ -76,10 +76,10 @@ fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
     let (record, text) = reconfiguration(zxid(5, 2));
     let proposal = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, 2), record);
     let first = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, 1), reconfiguration(zxid(5, 1)).0);
-    let holds = |caused: &[LearnerAction]| {
+    let contains = |caused: &[LearnerAction]| {
         caused
             .iter()
-            .any(|action| matches!(action, LearnerAction::ConfigurationActivated { text: held, .. } if *held == text))
+            .any(|action| matches!(action, LearnerAction::ConfigurationActivated { text: activated, .. } if *activated == text))
     };
     for is_committed in [false, true] {
         let mut learner = in_diff(false);
@@ -93,10 +93,10 @@ fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
         learner.configuration_saved(NOW);
         learner.epochs_saved(NOW, EPOCH, EPOCH);
         actions(&mut learner);
-        assert_eq!(holds(&feed(&mut learner, [up_to_date()])), is_committed);
+        assert_eq!(contains(&feed(&mut learner, [up_to_date()])), is_committed);
         if !is_committed {
             let activate = QuorumPacket::with_data(PacketType::COMMITANDACTIVATE, zxid(5, 2), to_lead(1));
-            assert!(holds(&feed(&mut learner, [activate])));
+            assert!(contains(&feed(&mut learner, [activate])));
         }
     }
 }

@@ -94,13 +94,13 @@
   function stagesTable() {
     const table = document.getElementById("stages-table");
     runs.forEach((run, i) => {
-      for (const [server, told] of Object.entries(run.server_stages || {})) {
-        for (const [stage, after] of Object.entries(told.after || {})) {
+      for (const [server, stages] of Object.entries(run.server_stages || {})) {
+        for (const [stage, after] of Object.entries(stages.after || {})) {
           if (typeof after !== "object") continue;
           if (!table.hasChildNodes()) {
             table.append(row("th", "run", "server", "stage", "in the run", "mean", "p50", "p99", "p99.9", "max"));
           }
-          const before = (told.before && told.before[stage]) || { cnt: 0, avg: 0 };
+          const before = (stages.before && stages.before[stage]) || { cnt: 0, avg: 0 };
           const count = (after.cnt || 0) - (before.cnt || 0);
           const sum = (after.avg || 0) * (after.cnt || 0) - (before.avg || 0) * (before.cnt || 0);
           table.append(row("td", el("td", { class: "name" }, swatch(i), run.name), server, stage, grouped(count),

@@ -23,17 +23,17 @@ function pagedList({ label, load, render, nothing, showError = (error) => empty(
   });
 
   function pagerOf({ total, step, rows }) {
-    const turn = (name, glyph, target) => {
+    const pageButton = (name, glyph, target) => {
       const isPossible = target >= 0 && target < total && target !== offset;
       // Use `aria-disabled`: with `disabled`, the button would lose the keyboard focus on reaching the last page.
       return h("button.icon", { type: "button", "aria-label": name, title: name, "aria-disabled": String(!isPossible), onclick: () => isPossible && go(target) }, glyph);
     };
     const range = total > step ? `${count(offset + 1)}–${count(offset + rows.length)} of ${count(total)}` : `${count(total)} in total`;
     return [h("span", null, range), total > step && [
-      turn("First page", [icon("previous"), icon("previous")], 0),
-      turn("Previous page", icon("previous"), offset - step),
-      turn("Next page", icon("next"), offset + step),
-      turn("Last page", [icon("next"), icon("next")], Math.floor((total - 1) / step) * step)]];
+      pageButton("First page", [icon("previous"), icon("previous")], 0),
+      pageButton("Previous page", icon("previous"), offset - step),
+      pageButton("Next page", icon("next"), offset + step),
+      pageButton("Last page", [icon("next"), icon("next")], Math.floor((total - 1) / step) * step)]];
   }
 
   function go(target) {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::storage::apache::export::{Imported, write_snapshot};
 use crate::storage::apache::import::{Import, install};
-use crate::storage::apache::origin::Standing;
+use crate::storage::apache::origin::FolderSummary;
 use crate::storage::epochs::Epochs;
 use crate::tree::ephemeral_type::owner_of_ttl;
 use crate::wire::acl::AclList;
@@ -79,7 +79,7 @@ impl History {
     /// may vote if no transaction seems to be missing.
     fn as_member(&self) -> (Zxid, bool) {
         let found = self.found(Damage::StopBefore);
-        (found.tree.view().zxid(), found.doubts.is_empty() && found.dropped == 0)
+        (found.tree.view().zxid(), found.loss_warnings.is_empty() && found.dropped == 0)
     }
 }
 
@@ -109,7 +109,7 @@ fn a_member_that_matches_no_digest_needs_consent() {
     let last = zxid(1, 3);
     assert_eq!(read_files(&history.log(1, 1..=3).files, Damage::StopBefore).err(), Some(ReadError::Diverged { last }));
     let found = history.found(Damage::CutAt(last));
-    assert_eq!((found.transactions, found.dropped, found.doubts.len()), (3, 0, 0));
+    assert_eq!((found.transactions, found.dropped, found.loss_warnings.len()), (3, 0, 0));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_wrong_length_does_not_hide_later_records() {
     let mut history = History::new();
     history.log(1, 1..=3).files.get_mut("log.100000001").expect("a log")[16 + 9] = 1;
     let found = history.found(Damage::StopBefore);
-    assert_eq!((found.transactions, found.dropped, found.doubts.len()), (0, 2, 1));
+    assert_eq!((found.transactions, found.dropped, found.loss_warnings.len()), (0, 2, 1));
 }
 
 #[test]
@@ -164,9 +164,9 @@ fn a_cut_prefers_a_snapshot_without_later_changes() {
     let cut = zxid(1, 4);
     let expected = (cut, history.log(1, 1..=4).tree.view().digest());
     let found = history.log(1, 5..=6).snapshot(zxid(1, 3)).found(Damage::CutAt(cut));
-    assert_eq!((digest(&found), found.dropped, found.doubts.len()), (expected, 2, 0));
+    assert_eq!((digest(&found), found.dropped, found.loss_warnings.len()), (expected, 2, 0));
     history.files.remove("snapshot.0");
-    assert_eq!(history.found(Damage::CutAt(cut)).doubts.len(), 1, "only the fuzzy snapshot is left");
+    assert_eq!(history.found(Damage::CutAt(cut)).loss_warnings.len(), 1, "only the fuzzy snapshot is left");
     let (cut, oldest) = (zxid(1, 2), zxid(1, 3));
     assert_eq!(read_files(&history.files, Damage::CutAt(cut)).err(), Some(ReadError::CutTooEarly { cut, oldest }));
 }
@@ -176,7 +176,7 @@ fn an_export_after_an_import_leaves_records_to_truncate() {
     let mut history = History::new();
     history.log(1, 1..=2).snapshot(zxid(1, 2)).log(1, 3..=4);
     let mut source = SimDisk::with_files(history.files.clone());
-    let apache = Standing::of(&mut source.clone(), &mut source).expect("valid").expect("data");
+    let apache = FolderSummary::of(&mut source.clone(), &mut source).expect("valid").expect("data");
     let epochs = Some(Epochs { accepted: Epoch(1), ..Epochs::default() });
     let import = Import { found: history.found(Damage::StopBefore), epochs, apache };
     let mut disk = SimDisk::new(1);
@@ -197,6 +197,6 @@ fn an_export_after_an_import_leaves_records_to_truncate() {
         assert!(files.contains_key(log), "{:?}", files.keys());
         assert_eq!(files["currentEpoch"], b"1", "Apache refuses an epoch before that of the last zxid");
         let found = read_files(&files, Damage::StopBefore).expect("valid").expect("data");
-        assert_eq!((digest(&found), found.doubts.len()), ((zxid(1, 4), history.tree.view().digest()), 0));
+        assert_eq!((digest(&found), found.loss_warnings.len()), ((zxid(1, 4), history.tree.view().digest()), 0));
     }
 }

@@ -1,0 +1,82 @@
+//! Keeps track of log space. The log guarantees space in advance, so an append never fails for lack of space.
+
+/// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
+pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
+
+/// The space in bytes that the log must guarantee in addition to the longest allowed record, whatever the segment size.
+/// It equals `SESSION_RESERVE_BYTES`, because ordinary writes cannot use that reserve. Without this extra space, the
+/// longest record might never fit, and would block all later records.
+pub const LOG_SPACE_EXTRA_BYTES: u64 = SESSION_RESERVE_BYTES;
+
+/// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.
+/// `admit_through` is the space that the log has guaranteed so far. `consumed` is the sum of the *costs* of all batches
+/// submitted so far. A batch's cost is an upper bound for the log space that it needs.
+#[derive(Debug, Default)]
+pub(crate) struct LogSpace {
+    admit_through: u64,
+    consumed: u64,
+    is_disk_full: bool,
+    is_exhausted: bool,
+}
+
+impl LogSpace {
+    /// Whether the log guarantees space for `cost` more bytes.
+    pub(crate) const fn fits(&self, cost: u64) -> bool {
+        self.consumed + cost <= self.admit_through
+    }
+
+    /// An upper bound for the log space, in bytes, of all batches that have been submitted to the log.
+    pub(crate) const fn consumed(&self) -> u64 {
+        self.consumed
+    }
+
+    /// Whether the disk is full, so that the log cannot grow beyond the space that it has already guaranteed.
+    pub(crate) const fn is_disk_full(&self) -> bool {
+        self.is_disk_full
+    }
+
+    /// Whether writes are being refused for lack of space. This lasts until the log can grow again.
+    pub(crate) const fn is_exhausted(&self) -> bool {
+        self.is_exhausted
+    }
+
+    pub(super) const fn consume(&mut self, cost: u64) {
+        self.consumed += cost;
+    }
+
+    /// Applies the log core's report of how much space the log has.
+    pub(crate) fn update(&mut self, admit_through: u64, is_disk_full: bool) {
+        if is_disk_full && !self.is_disk_full {
+            let bytes_left = admit_through.saturating_sub(self.consumed);
+            tracing::warn!(
+                target: "storage",
+                bytes_left,
+                "no disk space for another log segment; writes will be refused when the preallocated log space is used \
+                 up"
+            );
+        }
+        self.admit_through = admit_through;
+        self.is_disk_full = is_disk_full;
+        if !is_disk_full && std::mem::take(&mut self.is_exhausted) {
+            tracing::warn!(target: "storage", "disk space is available again: writes are accepted");
+        }
+    }
+
+    /// Marks the log as exhausted, so that writes are refused. Call this when the disk is full and the preallocated log
+    /// space is too small for another write.
+    pub(crate) fn mark_exhausted(&mut self) {
+        if !std::mem::replace(&mut self.is_exhausted, true) {
+            tracing::error!(
+                target: "storage",
+                "the disk is full: writes are refused until space is freed, reads continue"
+            );
+        }
+    }
+
+    /// Resets the totals of used and granted log space. The log core resets its own totals after a truncation or a
+    /// snapshot installation, and both sides must agree.
+    pub(crate) const fn restart(&mut self) {
+        self.consumed = 0;
+        self.admit_through = 0;
+    }
+}

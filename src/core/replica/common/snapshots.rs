@@ -1,0 +1,105 @@
+//! Tracks a snapshot from the time it is due until it is written. Once a snapshot is due, the next batch that goes to
+//! the log *claims* it. The snapshot saves the tree as it is after that batch.
+//!
+//! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
+
+use super::snapshot_trigger::SnapshotTrigger;
+use crate::ids::{SessionId, Zxid};
+use crate::replica::event::Options;
+use crate::tree::Version;
+
+/// Sessions with their timeouts, in the form that a snapshot stores.
+pub(super) type SessionList = Vec<(SessionId, i32)>;
+
+/// Decides when to write a snapshot, and tracks it until it is written.
+pub(crate) struct Snapshots {
+    trigger: SnapshotTrigger,
+    /// Whether a snapshot is in progress. The flag is set as soon as the replica decides to take a snapshot after some
+    /// batch. It is cleared when the storage has written the snapshot, or when the snapshot is canceled.
+    is_running: bool,
+    /// A snapshot that is delayed until the log is durable up to the snapshot's zxid.
+    waiting: Option<(Version, SessionList)>,
+}
+
+impl Snapshots {
+    pub(super) fn new(options: &Options) -> Self {
+        let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
+        Self { trigger, is_running: false, waiting: None }
+    }
+
+    pub(super) fn count_logged(&mut self, records: u64, bytes: u64) {
+        self.trigger.logged(records, bytes);
+    }
+
+    /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
+    /// later.
+    pub(super) fn claim_if_due(&mut self) -> bool {
+        let is_due = self.trigger.is_due() && !self.is_running;
+        if is_due {
+            self.is_running = true;
+            self.trigger.reset();
+        }
+        is_due
+    }
+
+    /// Holds the snapshot until the local log is durable up to `version`. Call this when `version` has been committed.
+    pub(super) fn await_log(&mut self, version: Version, sessions: SessionList) {
+        self.waiting = Some((version, sessions));
+    }
+
+    /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
+    pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<(Version, SessionList)> {
+        self.waiting.take_if(|(version, _)| version.zxid() <= durable)
+    }
+
+    pub(super) const fn finish(&mut self) {
+        self.is_running = false;
+    }
+
+    /// Records the size of the last snapshot in bytes.
+    pub(crate) fn note_len(&mut self, len: u64) {
+        self.trigger.written(len);
+    }
+
+    /// Cancels a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
+    /// Also clears `is_running`, which the request has set and which would otherwise block all later snapshots.
+    ///
+    /// An unstarted snapshot waits first for its batch to commit, and then for the log to become durable. This struct
+    /// sees only the second stage, in `waiting`. So the caller must set `is_uncommitted` if a snapshot is still in the
+    /// first stage.
+    pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
+        if self.waiting.take().is_some() || is_uncommitted {
+            self.is_running = false;
+            self.trigger.fire();
+        }
+    }
+
+    /// Forgets the running snapshot. This is needed after a log truncation or the installation of the leader's
+    /// snapshot, because the storage then cancels the running snapshot without reporting it.
+    pub(crate) fn cancel(&mut self) {
+        self.waiting = None;
+        self.is_running = false;
+    }
+
+    /// Cancels the running snapshot, and resets the counters that trigger the next one. Call it after the server's
+    /// state was replaced.
+    pub(super) fn restart(&mut self) {
+        self.trigger.reset();
+        self.cancel();
+    }
+}
+
+#[cfg(test)]
+impl Snapshots {
+    pub(crate) const fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.trigger.is_due()
+    }
+}

@@ -1,0 +1,55 @@
+//! Replaces the in-memory state with the leader's snapshot, or with the state reloaded from a truncated log.
+
+use std::hash::BuildHasher;
+
+use super::context::Context;
+use super::reconfig_common::{self, DataSource};
+use crate::ids::Zxid;
+use crate::replica::event::Reloaded;
+use crate::storage::image::ImageSource;
+use crate::tree::Version;
+
+/// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
+/// background. If the server stops before the save completes, it restarts with its old state.
+///
+/// `is_foreign` is true if this server's old tree seems unrelated to the leader's tree. It seems so when the snapshot
+/// contains none of the persistent znodes that clients created in the old tree.
+pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
+    let version = replace_state(cx, zxid, state, DataSource::Leader);
+    cx.common.pipeline_mut().begin_fuzzy();
+    cx.common.publish_head();
+    cx.history.reset(zxid);
+    tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
+    let sessions = cx.common.pipeline().sessions().iter().collect();
+    let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
+    // The new log needs a unique id, so hash the zxid and the current time with this process's random seed. Other
+    // processes have other seeds, and this process never starts two snapshot installations at the same instant.
+    let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed()).hash_one((zxid.0, cx.now().0));
+    cx.disk.install(cx.common, zxid, source, log_id);
+}
+
+/// Replaces the in-memory state with `state`, which the storage reloaded after truncating the log to `zxid`.
+pub(super) fn apply_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) {
+    replace_state(cx, zxid, state, DataSource::Disk);
+    cx.common.space_mut().restart();
+    cx.history.truncate(zxid);
+    if cx.history.last_record() != zxid {
+        // After a failed snapshot installation, the in-memory history may not end where the log ends. Reset it in that
+        // case.
+        cx.history.reset(zxid);
+    }
+}
+
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot.
+///
+/// This function creates the tree version before it overwrites `/zookeeper/config` with the active configuration. The
+/// znode in `state` may hold a newer configuration, which the snapshot must keep. A server that cannot save its
+/// configuration files recovers the configuration from the snapshot on restart.
+fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
+    let now = cx.now();
+    cx.common.pipeline_mut().install(state.tree, state.sessions, zxid, now);
+    let received = cx.common.pipeline_mut().create_version();
+    reconfig_common::reconcile_with_data(cx, source);
+    cx.common.restart_log_at(zxid);
+    received
+}

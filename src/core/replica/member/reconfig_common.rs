@@ -1,0 +1,112 @@
+//! Reconfiguration steps that leaders and learners share. These steps also keep `/zookeeper/config` up to date.
+
+use std::sync::Arc;
+
+use super::context::{Context, Step, StepDown};
+use crate::ids::ServerId;
+use crate::pipeline::CONFIG_PATH;
+use crate::quorum::{self, Membership};
+
+/// The source from which the in-memory state was just loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataSource {
+    Disk,
+    Leader,
+}
+
+pub(super) fn parse(text: &[u8]) -> Option<Membership> {
+    Membership::parse_text(std::str::from_utf8(text).ok()?).ok()
+}
+
+/// Whether `leader` is a voter in `after` and its quorum addresses are unchanged.
+pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Membership) -> bool {
+    let Some(new) = after.members.get(&leader).filter(|member| member.is_participant()) else { return false };
+    let quorum =
+        |member: &quorum::Member| -> Vec<_> { member.addresses.iter().map(|address| address.quorum.clone()).collect() };
+    before.members.get(&leader).is_none_or(|old| quorum(old) == quorum(new))
+}
+
+/// Answers the client that asked for a reconfiguration. Call this only after the new configuration is saved on this
+/// server and on a quorum of the new members. The client may shut down the removed members as soon as it has the
+/// answer. By then, the remaining members must be able to restart without them.
+///
+/// This function also carries out a pending step-down, but never in the same call in which it answers a client.
+/// Stepping down closes all connections, so the response would be lost.
+///
+/// A call that answers a client keeps `pending_step_down` for a later turn. Any other call takes the step-down and
+/// returns it as an `Err`.
+pub(super) fn answer_or_step_down(cx: &mut Context<'_>, pending_step_down: &mut Option<StepDown>) -> Step {
+    let is_answered = cx.common.release_configuration();
+    cx.publish_ready();
+    pending_step_down.take_if(|_| !is_answered).map_or(Ok(()), Err)
+}
+
+/// Writes the active configuration to `/zookeeper/config`, as Apache does (`initConfigInZKDatabase`). Leaves the znode
+/// unchanged if a transaction has already written the same text.
+pub(super) fn write_config_znode(cx: &mut Context<'_>) {
+    let active = cx.configurations.active();
+    let (text, now) = (active.to_text(), cx.common.now().wall);
+    let shown = cx.common.pipeline().view().znode(CONFIG_PATH);
+    if shown.and_then(|znode| znode.data()) != Some(text.as_bytes()) {
+        cx.common.pipeline_mut().set_config(now, &text, active.version, &mut Vec::new());
+    }
+}
+
+/// Reconciles the znode `/zookeeper/config` with this server's configuration files. Call this after the tree has been
+/// loaded or replaced.
+///
+/// If the znode holds a newer configuration than the files, this function records it as proposed ("last seen") but does
+/// not activate it. In all cases, the function sets the znode to the active configuration, for clients to read.
+pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
+    let newer = newer_in_data(cx, source);
+    write_config_znode(cx);
+    if let Some(newer) = newer {
+        cx.configurations.set_last_seen(cx.common, cx.election, newer);
+    }
+}
+
+/// Returns the configuration in the znode `/zookeeper/config` if it is newer than this server's configuration files.
+/// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
+/// configuration was committed, so the caller treats it as only proposed.
+///
+/// If `source` is the disk, the data may have been copied from another ensemble. The znode would then list that
+/// ensemble's servers, and this server must not connect to them. To detect such a copy, the function compares the
+/// server addresses in the znode with those in the configuration files. If the differences suggest a copy, it returns
+/// `None`.
+///
+/// If `source` is the leader, the function does not compare the addresses.
+fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
+    let newest = cx.configurations.newest();
+    let recovered = parse(cx.common.pipeline().view().znode(CONFIG_PATH)?.data()?)?;
+    if recovered.version <= newest.version || !Membership::is_reconfiguration(recovered.version) {
+        return None;
+    }
+    let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
+    if source == DataSource::Disk && newest.has_moved(cx.options.my_id(), &recovered) {
+        tracing::warn!(
+            target: "ensemble",
+            znode_members = %members,
+            "ignoring the configuration in /zookeeper/config, because its server addresses differ from those in \
+             zoo.cfg; the data may have been copied from another ensemble"
+        );
+        return None;
+    }
+    if !cx.is_reconfig_enabled() {
+        tracing::warn!(
+            target: "ensemble",
+            znode_members = %members,
+            "ignoring the newer configuration in /zookeeper/config, because reconfigEnabled is false"
+        );
+        return None;
+    }
+    if !recovered.agrees_with(newest) {
+        tracing::warn!(
+            target: "ensemble",
+            znode_members = %members,
+            "the znode /zookeeper/config has a newer member list than the configuration files, so an election now \
+             needs a quorum in both lists. To use only the list in the files, add the line `version={version:x}` to \
+             zoo.cfg and restart"
+        );
+    }
+    Some(cx.configurations.with_known_hosts(recovered))
+}

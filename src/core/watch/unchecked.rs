@@ -1,0 +1,84 @@
+//! Restored watches that are not yet checked for missed events, because their client may not read the znode.
+//!
+//! A reconnecting client may restore its watches before its login is complete. For example, the Rust crate
+//! `zookeeper-client` does not wait for the end of a SASL exchange. Such a client gets its missed events after the
+//! login.
+
+use std::collections::BTreeMap;
+
+use super::{Watcher, WatcherType};
+use crate::ids::Zxid;
+
+/// Maximum memory of one watcher's unchecked watches. Each login checks them all again, so this also bounds its time.
+const WATCHER_BYTES_MAX: usize = 128 << 10;
+
+/// The list of a `setWatches` request that names a one-shot watch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OneShot {
+    /// The client has seen the znode's data.
+    Data,
+    /// The client has seen that the znode does not exist.
+    Exist,
+    /// The client has seen the znode's children.
+    Child,
+}
+
+impl OneShot {
+    /// The type that removes such a watch.
+    pub const fn watcher_type(self) -> WatcherType {
+        match self {
+            Self::Data | Self::Exist => WatcherType::Data,
+            Self::Child => WatcherType::Children,
+        }
+    }
+}
+
+/// A one-shot watch that may have missed an event.
+#[derive(Clone, Debug)]
+pub struct UncheckedWatch {
+    /// The watched path.
+    pub path: Box<str>,
+    /// What the client has seen.
+    pub list: OneShot,
+    /// The last transaction that the client has seen.
+    pub seen: Zxid,
+}
+
+/// The unchecked watches of all watchers of a table.
+#[derive(Clone, Debug, Default)]
+pub struct UncheckedWatches {
+    /// Each watcher's watches and their memory.
+    by_watcher: BTreeMap<Watcher, (Vec<UncheckedWatch>, usize)>,
+    bytes: usize,
+}
+
+impl UncheckedWatches {
+    /// Remembers a watch, unless `watcher` has too many.
+    pub fn add(&mut self, watcher: Watcher, path: &str, list: OneShot, seen: Zxid) {
+        let (watches, bytes_used) = self.by_watcher.entry(watcher).or_default();
+        let bytes = size_of::<UncheckedWatch>() + path.len();
+        if *bytes_used + bytes <= WATCHER_BYTES_MAX {
+            watches.push(UncheckedWatch { path: path.into(), list, seen });
+            *bytes_used += bytes;
+            self.bytes += bytes;
+        }
+    }
+
+    /// Forgets the watches of type `kind` at `path`. Their memory stays counted until the next [`Self::take`].
+    pub(super) fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) {
+        if let Some((watches, _)) = self.by_watcher.get_mut(&watcher) {
+            watches.retain(|watch| &*watch.path != path || watch.list.watcher_type().modes() & kind.modes() == 0);
+        }
+    }
+
+    /// Removes and returns the watches of `watcher`.
+    pub fn take(&mut self, watcher: Watcher) -> Vec<UncheckedWatch> {
+        let (watches, bytes_used) = self.by_watcher.remove(&watcher).unwrap_or_default();
+        self.bytes -= bytes_used;
+        watches
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

@@ -1,0 +1,313 @@
+//! The event loop of the [`Replica`]: it passes incoming messages to the replica and performs the resulting actions. It
+//! is the replica's only source of time.
+
+mod output;
+mod stopwatch;
+
+use std::future::poll_fn;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use self::output::{ClientPorts, Output};
+pub(super) use self::stopwatch::Recovery;
+use zoo_core::replica::message::{ServingState, ToShard};
+use zoo_core::replica::{Event, Now, Replica};
+use zoo_core::storage::core::{Command, Report};
+use zoo_core::time::Instant;
+
+use self::stopwatch::Stopwatch;
+use super::acceptor::ClientAddresses;
+use super::audit::{self, Recorder};
+use super::disk_monitor::{DiskActivity, HangDetector};
+use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
+use super::meters::Meters;
+use super::options::PeerOptions;
+use super::peers::Peers;
+use super::shard::{SharedState, ToShardInbox};
+use crate::rt::clock;
+use crate::rt::executor::{RunBudget, timeout, yield_now};
+use crate::rt::inbox::{Receiver, Sender};
+use crate::rt::listener::Listener;
+use crate::rt::memory::Memory;
+
+/// Maximum number of messages taken from the inbox at a time. They all join one group commit.
+const INBOX_BATCH_MAX: usize = 1024;
+
+/// The channels and settings of the replica's event loop.
+pub(super) struct Wiring {
+    pub(super) shards: Vec<Sender<ToShardInbox>>,
+    pub(super) log: Sender<LogCommand>,
+    /// Maximum time between two ticks of the replica.
+    pub(super) tick: Duration,
+    pub(super) drain_timeout: Duration,
+    /// How long recovery took, for the operator.
+    pub(super) recovery: Recovery,
+    /// The other servers; `None` for a standalone server.
+    pub(super) ensemble: Option<EnsembleWiring>,
+    /// State shared with the shards and their four-letter commands.
+    pub(super) shared: Arc<SharedState>,
+    /// Detects log operations that hang for longer than `sync_warning`.
+    pub(super) disk_activity: Arc<DiskActivity>,
+    pub(super) sync_warning: Duration,
+    pub(super) memory: Memory,
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
+    pub(super) is_monitored: bool,
+    /// The queue of the audit log, if it is enabled.
+    pub(super) audit: Option<Arc<audit::Queue>>,
+}
+
+/// Extra options, listeners and channels for the replica's event loop. Only an ensemble member needs them.
+pub(super) struct EnsembleWiring {
+    pub(super) peers: PeerOptions,
+    pub(super) election_port: Vec<Listener>,
+    /// The directory of the transaction log. The leader reads it for a learner that needs transactions that are no
+    /// longer in memory.
+    pub(super) log_folder: PathBuf,
+    /// Sends this server's client addresses to the task that manages the client ports.
+    pub(super) port_manager: Sender<ClientAddresses>,
+}
+
+/// Maximum interval between two ticks of an ensemble member. Ticks drive the timeouts of elections and peer
+/// connections. The replica can request an earlier tick.
+const MEMBER_TICK: Duration = Duration::from_millis(50);
+
+/// Runs the replica until the server stops or the log fails.
+pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, wiring: Wiring) {
+    let mut event_loop = EventLoop::new(replica, wiring);
+    let mut messages = Vec::with_capacity(INBOX_BATCH_MAX);
+    // Perform the replica's initial actions, because a member must send its first votes without waiting for an event.
+    event_loop.output.perform(&mut event_loop.replica).await;
+    let last_command = loop {
+        if event_loop.wait(&mut inbox, &mut messages).await.is_break() {
+            break LogCommand::Core(Command::Close);
+        }
+        let now = Now { instant: clock::now(), wall: clock::wall() };
+        event_loop.woken = now.instant;
+        event_loop.output.audit(|audit| audit.begin_turn(now));
+        if messages.drain(..).try_for_each(|message| event_loop.receive(now, message)).is_break() {
+            // The log has failed, or a crash was requested. Stop at once, without acknowledging pending writes.
+            break LogCommand::Crash;
+        }
+        for event in event_loop.output.peers.as_ref().map(Peers::drain).unwrap_or_default() {
+            event_loop.replica.handle(now, event);
+        }
+        event_loop.tick_replica(now);
+        event_loop.check_resources(now);
+        event_loop.end_turn().await;
+        event_loop.publish_condition(now.instant);
+        if event_loop.stop_at.is_some_and(|stop_at| event_loop.replica.is_drained() || now.instant >= stop_at) {
+            event_loop.replica.offer_snapshot(now);
+            event_loop.output.perform(&mut event_loop.replica).await;
+            break LogCommand::Core(Command::Close);
+        }
+    };
+    let _ = event_loop.output.log.send(last_command).await;
+    for shard in &event_loop.output.shards {
+        let _ = shard.send(ToShardInbox::Replica(ToShard::Stop)).await;
+    }
+}
+
+/// The state of the event loop.
+struct EventLoop {
+    replica: Replica,
+    output: Output,
+    disk_activity: Arc<DiskActivity>,
+    hangs: HangDetector,
+    memory: Memory,
+    run_budget: RunBudget,
+    /// When the current turn began.
+    woken: Instant,
+    /// The interval between the replica's ticks, and the time of the next tick.
+    tick: Duration,
+    next_tick: Instant,
+    /// `log_tick` is the interval between the timer ticks sent to the log core. `next_log_tick` is when the next one is
+    /// due.
+    log_tick: Duration,
+    next_log_tick: Instant,
+    /// The role that was last published for health checks, and the time at which the next update is due.
+    published: (ServingState, Instant),
+    /// The replica gets no tick before this instant. Ticks are suspended briefly when the machine resumes from a pause,
+    /// because heartbeats may still be unread in the sockets. A tick at that point would make the replica time out
+    /// healthy peers.
+    quiet_until: Instant,
+    drain_timeout: Duration,
+    /// The deadline of the shutdown, if one is in progress. The replica stops at this time even if requests are
+    /// unfinished.
+    stop_at: Option<Instant>,
+}
+
+impl EventLoop {
+    fn new(replica: Replica, wiring: Wiring) -> Self {
+        let tick = if wiring.ensemble.is_some() { wiring.tick.min(MEMBER_TICK) } else { wiring.tick };
+        let (client_ports, peers) = wiring
+            .ensemble
+            .map(|ensemble| {
+                let client_ports = ClientPorts::new(&ensemble.peers, ensemble.port_manager);
+                (client_ports, Peers::start(ensemble.peers, ensemble.election_port, ensemble.log_folder))
+            })
+            .unzip();
+        let started = clock::now();
+        let output = Output {
+            shards: wiring.shards,
+            to_wake: Vec::new(),
+            log: wiring.log,
+            stopwatch: Stopwatch::new(&wiring.recovery, replica.published_version().zxid(), started),
+            meters: wiring.is_monitored.then(Meters::default),
+            recorder: wiring.audit.map(|queue| Recorder::new(queue, Now { instant: started, wall: clock::wall() })),
+            peers,
+            client_ports,
+            shared: wiring.shared,
+            lease: Instant(0),
+        };
+        Self {
+            published: (replica.serving_state(), started),
+            replica,
+            output,
+            disk_activity: wiring.disk_activity,
+            hangs: HangDetector::new(wiring.sync_warning),
+            memory: wiring.memory,
+            run_budget: RunBudget::default(),
+            woken: started,
+            tick,
+            next_tick: started + tick,
+            log_tick: wiring.tick,
+            next_log_tick: started + wiring.tick,
+            quiet_until: started,
+            drain_timeout: wiring.drain_timeout,
+            stop_at: None,
+        }
+    }
+
+    /// Waits for messages, an event from another server or the next timer. Returns `Break` if the inbox is closed.
+    async fn wait(
+        &mut self,
+        inbox: &mut Receiver<ToReplicaInbox>,
+        messages: &mut Vec<ToReplicaInbox>,
+    ) -> ControlFlow<()> {
+        let peers = self.output.peers.as_ref();
+        // An ensemble member handles its timers only when it gets a tick. It gets no ticks during a shutdown or before
+        // `quiet_until`. Ignore the timers in these periods, because an overdue timer would make this loop spin.
+        let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
+        let timer = self.replica.next_timer().filter(|_| has_timers);
+        let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
+        let done = clock::now();
+        if let Some(meters) = &mut self.output.meters {
+            meters.end_turn(&self.replica, peers, self.woken, done);
+        }
+        // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
+        // tasks.
+        let has_yielded = self.run_budget.charge(done.since(self.woken)).await;
+        let mut has_waited = false;
+        let arrived = poll_fn(|cx| {
+            let has_events = peers.is_some_and(|peers| peers.poll_ready(cx).is_ready());
+            match inbox.poll_recv_many(cx, messages, INBOX_BATCH_MAX) {
+                Poll::Pending if has_events => Poll::Ready(Ok(0)),
+                arrived => {
+                    has_waited |= arrived.is_pending();
+                    arrived
+                }
+            }
+        });
+        if matches!(timeout(due.since(done), arrived).await, Some(Err(_))) {
+            return ControlFlow::Break(());
+        }
+        if !has_waited && !has_yielded && peers.is_some() {
+            // The executor polls peer sockets only when this task waits or yields. The task has done neither in this
+            // turn, so yield now.
+            yield_now().await;
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Passes a message to the replica. Returns `ControlFlow::Break` if the server must stop at once.
+    fn receive(&mut self, now: Now, message: ToReplicaInbox) -> ControlFlow<()> {
+        match message {
+            ToReplicaInbox::Shard(batch) => {
+                self.output.audit(|audit| audit.received(&batch));
+                self.replica.handle(now, Event::Shard(batch));
+            }
+            ToReplicaInbox::Log(LogMessage::Report(report)) => {
+                self.output.stopwatch.on_report(&report, now.instant);
+                if let Report::Durable { through, took } = report {
+                    self.output.measure(|meters| meters.durable(through, took, now.instant));
+                }
+                self.replica.handle(now, Event::Log(report));
+            }
+            ToReplicaInbox::Log(LogMessage::Reloaded(state)) => self.replica.handle(now, Event::Reloaded(state)),
+            ToReplicaInbox::Log(LogMessage::Configured) => self.replica.handle(now, Event::Configured),
+            ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
+            ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {
+                if self.hangs.note_slow(span) {
+                    self.output.stopwatch.count_slow_operation();
+                }
+            }
+            ToReplicaInbox::Stop => self.stop_at = Some(now.instant + self.drain_timeout),
+            ToReplicaInbox::Log(LogMessage::Failed) | ToReplicaInbox::Crash => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Sends the replica a tick if one is due.
+    fn tick_replica(&mut self, now: Now) {
+        if now.instant.since(self.next_tick) > self.log_tick {
+            // A very late tick means that the machine was paused. Heartbeats may be waiting unread in the sockets, so
+            // suppress ticks for a while. Otherwise the replica would time out healthy peers.
+            self.quiet_until = now.instant + self.log_tick;
+        }
+        if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
+            self.next_tick = now.instant + self.tick;
+            if self.stop_at.is_none() && now.instant >= self.quiet_until {
+                self.replica.handle(now, Event::Tick);
+            }
+        }
+    }
+
+    /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.
+    fn check_resources(&mut self, now: Now) {
+        let is_due = now.instant >= self.next_log_tick;
+        if is_due || self.replica.is_memory_check_due() {
+            let usage = self.memory.usage();
+            self.output.shared.listings.fit_into(usage);
+            self.replica.report_memory(now, usage.used, usage.limit);
+        }
+        if !is_due {
+            return;
+        }
+        self.next_log_tick = now.instant + self.log_tick;
+        if self.hangs.check(&self.disk_activity, now.instant) {
+            self.output.stopwatch.count_slow_operation();
+        }
+        // The log core needs ticks so that it can check for free space while the disk is full. But ticks must never
+        // fill the log thread's inbox, so send one only if the inbox is empty.
+        if self.output.log.is_empty() {
+            let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
+        }
+    }
+
+    /// Publishes the replica's condition for health checks: at once if its role has changed, and otherwise
+    /// periodically.
+    fn publish_condition(&mut self, now: Instant) {
+        let (serving_state, (published, due)) = (self.replica.serving_state(), self.published);
+        if (serving_state != published || now >= due)
+            && self.output.shared.health_monitor.try_publish(self.replica.condition(), now)
+        {
+            self.published = (serving_state, now + self.tick / 2);
+        }
+    }
+
+    /// Lets the replica start its next batch, and performs the actions of this turn.
+    async fn end_turn(&mut self) {
+        let handled = clock::now();
+        self.output.measure(|meters| meters.handled(handled));
+        self.replica.end_turn(Now { instant: handled, wall: clock::wall() });
+        if let Some(peers) = &self.output.peers {
+            peers.pause_between_reads(self.replica.read_pause());
+        }
+        self.output.perform(&mut self.replica).await;
+        self.output.grant_lease(self.replica.serves_until()).await;
+        self.output.audit(Recorder::end_turn);
+    }
+}

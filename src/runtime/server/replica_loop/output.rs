@@ -1,0 +1,243 @@
+//! Performs the replica's actions: passes them to the shards, the log thread and the other servers.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use zoo_core::ids::ServerId;
+use zoo_core::pipeline::CONFIG_PATH;
+use zoo_core::quorum::{HostPort, Membership};
+use zoo_core::replica::message::{Part, QueryKind, QueryResult, ToShard};
+use zoo_core::replica::{Action, Replica};
+use zoo_core::storage::apache::SnapWriter;
+use zoo_core::storage::core::Command;
+use zoo_core::time::Instant;
+use zoo_core::tree::Version;
+
+use super::stopwatch::Stopwatch;
+use crate::rt::clock;
+use crate::rt::inbox::Sender;
+use crate::server::acceptor::ClientAddresses;
+use crate::server::audit::Recorder;
+use crate::server::messages::LogCommand;
+use crate::server::meters::Meters;
+use crate::server::options::PeerOptions;
+use crate::server::peers::Peers;
+use crate::server::shard::{SharedState, ToShardInbox, recorded};
+
+/// The receivers of the replica's actions. Send errors are ignored: a send fails only if the receiving thread has
+/// exited, and that exit already stops the server.
+pub(super) struct Output {
+    pub(super) shards: Vec<Sender<ToShardInbox>>,
+    /// Shards that were sent a message but not woken yet, because none of their clients is waiting for that message.
+    pub(super) to_wake: Vec<usize>,
+    pub(super) log: Sender<LogCommand>,
+    pub(super) stopwatch: Stopwatch,
+    pub(super) meters: Option<Meters>,
+    pub(super) recorder: Option<Recorder>,
+    pub(super) peers: Option<Peers>,
+    pub(super) client_ports: Option<ClientPorts>,
+    pub(super) shared: Arc<SharedState>,
+    /// The end of the lease last granted to the shards. They may answer reads and pings until this time.
+    pub(super) lease: Instant,
+}
+
+/// This server's client addresses in the committed configuration.
+pub(super) struct ClientPorts {
+    my_id: ServerId,
+    addresses: (Option<HostPort>, Option<HostPort>),
+    port_manager: Sender<ClientAddresses>,
+}
+
+impl ClientPorts {
+    pub(super) fn new(options: &PeerOptions, port_manager: Sender<ClientAddresses>) -> Self {
+        let own = options.own.as_ref();
+        let addresses = (own.and_then(|own| own.client.clone()), own.and_then(|own| own.secure_client.clone()));
+        Self { my_id: options.my_id, addresses, port_manager }
+    }
+
+    /// Updates this server's client addresses in `self.addresses` from its entry in `membership`. Returns only the
+    /// addresses that changed, or `None` if none changed.
+    fn configured(&mut self, membership: &Membership) -> Option<ClientAddresses> {
+        let own = membership.members.get(&self.my_id)?;
+        let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
+            let is_new = now.is_some() && before != now;
+            is_new.then(|| before.clone_from(now))?;
+            now.clone()
+        };
+        let client = new(&mut self.addresses.0, &own.client);
+        let secure_client = new(&mut self.addresses.1, &own.secure_client);
+        (client.is_some() || secure_client.is_some()).then_some(ClientAddresses { client, secure_client })
+    }
+}
+
+impl Output {
+    /// Performs all pending actions. If a receiver's inbox is full, the replica waits, which provides back-pressure.
+    ///
+    /// This wait cannot deadlock, even if the receiver is itself blocked sending to the replica. A blocked shard keeps
+    /// draining its inbox, so the replica soon gets space. A blocked log thread stops draining its inbox, but that
+    /// inbox is so large that it never fills up (`LOG_INBOX_MAX`).
+    pub(super) async fn perform(&mut self, replica: &mut Replica) {
+        while let Some(action) = replica.poll_action() {
+            match action {
+                Action::Log(command) => {
+                    self.stopwatch.on_command(&command);
+                    match &command {
+                        Command::Append(batch) => self.measure(|meters| meters.appended(batch)),
+                        Command::Truncate { .. } | Command::Install { .. } => self.measure(Meters::log_replaced),
+                        _ => {}
+                    }
+                    let _ = self.log.send(LogCommand::Core(command)).await;
+                }
+                Action::ToShard(shard, mut message) => {
+                    self.prepare_for_shard(shard, &mut message);
+                    if matches!(&message, ToShard::Published(published) if !published.answers(shard)) {
+                        let _ = self.shards[shard].send_without_waking(ToShardInbox::Replica(message)).await;
+                        self.to_wake.push(shard);
+                    } else {
+                        let _ = self.shards[shard].send(ToShardInbox::Replica(message)).await;
+                    }
+                }
+                Action::Configure { committed, last_seen } => self.configure(committed, last_seen).await,
+                action => self.perform_for_peers(replica, action),
+            }
+        }
+        if let Some(peers) = &self.peers {
+            peers.flush();
+            peers.limit_queues(|link| replica.learner_rank(link));
+        }
+        // The shards in `to_wake` got a batch that contains no response for their clients. No client is waiting for
+        // these shards, so wake them last.
+        self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
+    }
+
+    /// Does the work that is needed before a message is sent to a shard. For an answer to a four-letter command, it
+    /// adds this event loop's metrics to the message. For a new version of the tree, it announces the version's zxid to
+    /// all shards.
+    fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
+        match message {
+            ToShard::QueryResult(query, query_result) => {
+                let query_result = Arc::make_mut(query_result);
+                self.stopwatch.add_to(query.kind, query_result);
+                if let (Some(ensemble), Some(peers)) = (&mut query_result.replica.ensemble, &self.peers) {
+                    ensemble.contacts = peers.contacts();
+                }
+                self.add_send_queues(query_result);
+                match query.kind {
+                    QueryKind::ResetStats => self.measure(|meters| {
+                        query_result.parts.extend(meters.parts());
+                        meters.reset(recorded(query_result));
+                    }),
+                    QueryKind::Stats => {
+                        self.measure(|meters| query_result.parts.extend(meters.parts()));
+                        self.audit(|audit| query_result.parts.push(Part(Arc::new(audit.metrics()))));
+                    }
+                    _ => {}
+                }
+            }
+            ToShard::Published(published) => {
+                if let Some(sub_batch) = published.sub_batches.last() {
+                    self.announce(&sub_batch.version);
+                }
+                if shard + 1 == self.shards.len() {
+                    self.measure(|meters| meters.published(published));
+                    self.audit(|audit| audit.published(published));
+                }
+            }
+            ToShard::ServingState(serving_state, version) => {
+                if shard == 0 {
+                    self.stopwatch.role_changed(*serving_state, clock::now());
+                    self.audit(Recorder::role_ended);
+                }
+                self.announce(version);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_send_queues(&self, query_result: &mut QueryResult) {
+        let learners = query_result.replica.ensemble.iter_mut().flat_map(|ensemble| &mut ensemble.learners);
+        for link in learners.filter_map(|learner| learner.link.as_mut()) {
+            if let Some(queue) = self.peers.as_ref().and_then(|peers| peers.send_queue(link.id)) {
+                (link.queued, link.queued_bytes) = (queue.len as u64, queue.pushed_bytes - queue.sent_bytes);
+            }
+        }
+    }
+
+    async fn configure(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
+        if let Some(peers) = &self.peers {
+            peers.configure(committed.clone(), last_seen.clone());
+        }
+        if let Some(client_ports) = &mut self.client_ports
+            && let Some(addresses) = client_ports.configured(&committed)
+        {
+            let _ = client_ports.port_manager.send(addresses).await;
+        }
+        *self.shared.configuration.lock().unwrap_or_else(PoisonError::into_inner) = Some(committed.clone());
+        let _ = self.log.send(LogCommand::Configure { committed, last_seen }).await;
+    }
+
+    pub(super) fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
+        if let Some(meters) = &mut self.meters {
+            record(meters);
+        }
+    }
+
+    pub(super) fn audit(&mut self, record: impl FnOnce(&mut Recorder)) {
+        if let Some(recorder) = &mut self.recorder {
+            record(recorder);
+        }
+    }
+
+    /// Lets the shards answer clients until `until`. A shard processes all earlier messages from the replica before it
+    /// uses the new lease.
+    pub(super) async fn grant_lease(&mut self, until: Instant) {
+        if std::mem::replace(&mut self.lease, until) != until && self.shared.lease.grant(until) {
+            for shard in &self.shards {
+                let _ = shard.send(ToShardInbox::LeaseRenewed).await;
+            }
+        }
+    }
+
+    /// Stores the zxid of `version` in `shared.newest`, where all shards can read it. Call this before any shard can
+    /// show that version to a client.
+    fn announce(&self, version: &Version) {
+        self.shared.newest.store(version.zxid().0, Ordering::SeqCst);
+    }
+
+    /// Performs an action that involves another server.
+    fn perform_for_peers(&mut self, replica: &Replica, action: Action) {
+        let Some(peers) = &self.peers else {
+            panic!("peer action on a standalone server");
+        };
+        match action {
+            Action::Notify { to, bytes } => peers.notify(to, bytes),
+            Action::Listen(open) => {
+                if open {
+                    self.stopwatch.elected(clock::now());
+                }
+                peers.listen(open);
+            }
+            Action::ToLink(link, bytes) => peers.to_link(link, bytes),
+            Action::SnapshotToLink { link, version, sessions, configuration } => {
+                let mut state = SnapWriter::new(version, sessions);
+                if let Some(configuration) = configuration {
+                    state = state.replacing(CONFIG_PATH, configuration.to_text().into_bytes());
+                }
+                peers.state_to_link(link, replica.learner_rank(link), state);
+            }
+            Action::LogToLink { link, after, through } => {
+                peers.log_to_link(link, replica.learner_rank(link), after, through);
+            }
+            Action::ReportWhenSent(link) => peers.report_when_sent(link),
+            Action::CloseLink(link) => peers.close_link(link),
+            Action::LookUpMember(server) => peers.look_up(server),
+            Action::Dial(dial, leader) => {
+                self.stopwatch.elected(clock::now());
+                peers.dial(dial, leader);
+            }
+            Action::ToLeader(dial, bytes) => peers.to_leader(dial, bytes),
+            Action::HangUp(dial) => peers.hang_up(dial),
+            Action::Log(_) | Action::ToShard(..) | Action::Configure { .. } => panic!("not a peer action"),
+        }
+    }
+}
