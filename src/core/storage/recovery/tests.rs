@@ -1,6 +1,7 @@
 //! Tests of recovery from snapshots and the log.
 
 mod behind;
+mod samples;
 
 use super::*;
 use crate::ids::Epoch;
