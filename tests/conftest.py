@@ -21,6 +21,7 @@ _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in P
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
 from tests.lib import servers
+from tests.lib.commands import zoo_server
 from tests.lib.disks import mounted, temporary_folder
 from tests.lib.ensemble import Ensemble, namespaces_permitted
 from tests.lib.servers import Server, zoo_binary
@@ -86,7 +87,8 @@ NEEDS = {
     "btrfs_progs": Need(programs("mkfs.btrfs"), "install btrfs-progs"),
     "systemd_analyze": Need(programs("systemd-analyze"), "install systemd"),
     "seccomp": Need(python("import ctypes; ctypes.CDLL('libseccomp.so.2')"), "install libseccomp2"),
-    "fault_injection": Need(lambda: True, "build the server with `--features fault-injection`"),
+    "fault_injection": Need(lambda: "fault-injection" in zoo_server("--version").stdout,
+                            "build the server with `--features fault-injection`"),
     "root": Need(lambda: os.geteuid() == 0, "run as root", False),
     "apt": Need(programs("apt-get"), "use Debian, because the test installs its tools", False, ("root",)),
     "mounts": Need(mounts("tmpfs"), "allow mounts", False, ("root",)),
