@@ -317,7 +317,7 @@ def test_no_files_left(start_server):
     inside = sessions_of_flood(server, 300)
     assert 75 <= len(inside) <= 150, f"{len(inside)} were accepted with a limit of 200 open files"
     before = files()
-    wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(1000)).err == OK and all(
+    wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(10_000)).err == OK and all(
         now > then for now, then in zip(files(), before)), every=0)
     said = server.log()
     assert said.count("too many open files") == 1 and "limit=200" in said and "ulimit -n" in said

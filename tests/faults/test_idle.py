@@ -98,5 +98,6 @@ def test_a_server_that_stood_still(start_server):
             assert client.take().err == OK
     for client in clients:
         assert client.ask(Op.PING).err == OK
+    for client in clients:
         client.end()
     server.check_healthy()
