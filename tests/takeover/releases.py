@@ -45,11 +45,11 @@ def only_zookeeper(release, jars):
 
 
 def fetch(release):
-    """Returns the `Release` for "debian" or a key of SOURCES. Downloads it if it is missing, one release at a time."""
+    """Returns the `Release` for "debian" or a key of SOURCES. Downloads it if it is missing."""
     if release == "debian":
         return releases()[debian_version()]
     os.makedirs(RELEASES_FOLDER, exist_ok=True)
-    with open(f"{RELEASES_FOLDER}.lock", "w") as lock:
+    with open(f"{RELEASES_FOLDER}-{release}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if release not in releases():
             download(release)
