@@ -147,7 +147,9 @@ fn nondeterminism_stays_in_listed_modules() {
     for (module, file, text) in source_files() {
         for (number, line) in product_lines(&text) {
             for (word, modules) in CONFINED {
-                if line.contains(word) && !modules.contains(&module.as_str()) {
+                // Unit tests may create their folders themselves.
+                let is_exempt = *word == "tempfile::" && file.contains("/tests/");
+                if line.contains(word) && !is_exempt && !modules.contains(&module.as_str()) {
                     violations.push(format!("{file}:{number}: `{word}` in {module}; it may appear in {modules:?}"));
                 }
             }
