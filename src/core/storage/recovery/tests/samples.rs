@@ -7,9 +7,7 @@
 //! 3. In one `multi`, create `/app/multi` and delete `/app/gone`.
 //! 4. Set `/app` to `last`.
 
-use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
 
 use flate2::read::GzDecoder;
 
@@ -19,7 +17,7 @@ use crate::session::Passwords;
 
 /// What the client and the server of a sample saw.
 struct Sample {
-    commit: &'static str,
+    files: &'static [(&'static str, &'static [u8])],
     snapshot: Zxid,
     last: Zxid,
     history: HistoryId,
@@ -27,12 +25,22 @@ struct Sample {
     password: u128,
 }
 
-fn disk_of(commit: &str) -> SimDisk {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("storage/recovery/tests/samples").join(commit);
-    SimDisk::with_files(fs::read_dir(folder).expect("the sample exists").map(|entry| {
-        let (path, mut bytes) = (entry.expect("a readable folder").path(), Vec::new());
-        GzDecoder::new(File::open(&path).expect("a readable file")).read_to_end(&mut bytes).expect("valid gzip");
-        (path.file_stem().expect("a file name").to_string_lossy().into_owned(), bytes)
+/// The names and gzipped contents of a sample's files: those that all samples have, and the given ones.
+macro_rules! files {
+    ($commit:literal, $($name:literal),+) => {
+        files!(@all $commit, "epochs.1", "epochs.2", "has-log", "log.marker", "log.0000000000000001",
+            "log.0000000000000002", $($name),+)
+    };
+    (@all $commit:literal, $($name:literal),+) => {
+        &[$(($name, include_bytes!(concat!("samples/", $commit, "/", $name, ".gz")))),+]
+    };
+}
+
+fn disk_of(sample: &Sample) -> SimDisk {
+    SimDisk::with_files(sample.files.iter().map(|&(name, gzipped)| {
+        let mut bytes = Vec::new();
+        GzDecoder::new(gzipped).read_to_end(&mut bytes).expect("valid gzip");
+        (name.to_owned(), bytes)
     }))
 }
 
@@ -50,7 +58,7 @@ fn assert_has_the_clients_writes(view: &View, sample: &Sample) {
 }
 
 fn assert_loads(sample: &Sample) {
-    let mut disk = disk_of(sample.commit);
+    let mut disk = disk_of(sample);
     let options = Options { is_member: true, ..Options::default() };
     let recovered = recover(&mut disk, &options, &mut |_| {}).expect("the sample loads");
     let view = recovered.tree.view();
@@ -79,7 +87,7 @@ fn assert_loads(sample: &Sample) {
 #[test]
 fn a_data_folder_of_a7ad53a_loads() {
     assert_loads(&Sample {
-        commit: "a7ad53a",
+        files: files!("a7ad53a", "snapshot.0000000100000016"),
         snapshot: Zxid(0x1_0000_0016),
         last: Zxid(0x1_0000_002b),
         history: HistoryId::UNKNOWN,
@@ -91,7 +99,7 @@ fn a_data_folder_of_a7ad53a_loads() {
 #[test]
 fn a_data_folder_of_5a1030ce_loads() {
     assert_loads(&Sample {
-        commit: "5a1030ce",
+        files: files!("5a1030ce", "snapshot.0000000100000017", "epochs.history"),
         snapshot: Zxid(0x1_0000_0017),
         last: Zxid(0x1_0000_002c),
         history: HistoryId(0xe568_ad77_dc2a_31b9),
