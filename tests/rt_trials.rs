@@ -623,7 +623,7 @@ fn churn_leaks_neither_descriptors_nor_memory() {
 /// Runs in its own mount namespace, on a file system of 4 MiB. It needs no root, but the kernel must let users create
 /// namespaces.
 #[test]
-fn a_full_disk_is_told_and_room_is_found_again() {
+fn a_full_disk_is_reported_and_space_is_found_again() {
     use zoo_core::storage::disk::{BlockBuf, Completion, Disk, DiskError, FileId, Operation};
     use zoo_runtime::rt::ring::{self, Ring};
 
@@ -636,7 +636,7 @@ fn a_full_disk_is_told_and_room_is_found_again() {
             .args(["--user", "--map-root-user", "--mount", "sh", "-c"])
             .arg(format!("mount -t tmpfs -o size=4m none \"${CHILD}\" || exit 77; exec \"$0\" \"$@\""))
             .arg(std::env::current_exe().expect("known"))
-            .args(["--exact", "a_full_disk_is_told_and_room_is_found_again", "--nocapture"])
+            .args(["--exact", "a_full_disk_is_reported_and_space_is_found_again", "--nocapture"])
             .env(CHILD, folder.path())
             .output();
         let Ok(child) = child else { return skip("the program unshare") };

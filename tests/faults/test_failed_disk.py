@@ -99,7 +99,7 @@ def test_fault_variable_is_checked(new_server):
     assert code == 2 and "ZOO_FAULT" in said
 
 
-def test_reserved_blocks_have_no_room(start_server):
+def test_reserved_blocks_have_no_space(start_server):
     """A write to a preallocated segment finds no space, as with copy-on-write. Writes wait or fail, reads continue."""
     server = start_server({"preAllocSize": 16 << 10}, environment={"ZOO_FAULT": "full:300"})
     reader, late, writer, acknowledged = Client(server), Client(server), Client(server), 0

@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Encrypts `plain` into TLS records of up to [`RECORD_MAX`] bytes each. Data from separate calls never shares a
-    /// record. [`Session::unsent`] returns the records. No records are produced after [`Session::take`] has failed.
+    /// record. [`Session::unsent`] returns the records. No records are produced after [`Session::decrypt`] has failed.
     pub fn encrypt(&mut self, plain: &[u8]) {
         // Ignore errors: without a buffer limit, rustls rejects plaintext only if the connection has already failed.
         let _ = self.tls.writer().write_all(plain);

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_rarely_held_if_clients_do_not_write_again() {
+    fn batches_are_rarely_delayed_if_clients_do_not_write_again() {
         // Simulate clients that do not write again in time. Each batch waits for another write, which never arrives.
         let mut commit_delay = CommitDelay::default();
         let (mut now, mut delayed) = (Instant(0), Duration::ZERO);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_not_held_under_high_load_or_after_the_deadline() {
+    fn batches_are_not_delayed_under_high_load_or_after_the_deadline() {
         let mut commit_delay = CommitDelay::default();
         commit_delay.record_commit(RECORDS_MAX, SYNC);
         assert!(!commit_delay.should_delay(1, Instant(0)));

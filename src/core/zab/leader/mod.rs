@@ -131,7 +131,7 @@ pub enum LeaderAction {
         through: Zxid,
     },
     /// Asks the caller to wait until the data that is now queued on this link has been sent. The caller must then call
-    /// [`Leader::sent`].
+    /// [`Leader::on_sent`].
     ReportWhenSent {
         /// The learner's connection.
         link: LinkId,

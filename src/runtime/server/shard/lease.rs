@@ -165,7 +165,7 @@ mod tests {
     use crate::server::shard::identities::Identities;
 
     #[test]
-    fn withheld_responses_are_bounded_across_connections() {
+    fn unsent_responses_are_bounded_across_connections() {
         const SIZES: [usize; 3] = [1000, 3000, 2000];
         let folder = tempfile::tempdir().expect("a folder");
         let options = ShardOptions { buffered_bytes_max: 4000, ..Options::in_folder(folder.path()).shard };

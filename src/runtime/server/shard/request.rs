@@ -97,9 +97,7 @@ impl Shard {
             let is_auth = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             has_long |= is_long;
             untimed += if is_long || is_auth { UNTIMED_MAX } else { 1 };
-            if let Some(flow) =
-                delay_large_read(connection, &mut state.scheduler, &state.version, (slot, frame), is_long)
-            {
+            if let Some(flow) = pace_read(connection, &mut state.scheduler, &state.version, (slot, frame), is_long) {
                 break flow;
             }
             if state.memory.queued.get() > self.options.queued_bytes_max && adds_to_queue(connection, frame) {
@@ -174,7 +172,7 @@ fn interruption(connection: &mut Connection) -> Option<Flow> {
 /// Returns how the request in `frame` must wait, or `None` if it can run now. Only large reads have to wait. A large
 /// read first waits until the connection's earlier requests have completed. If the shard is busy with large responses,
 /// the read is then queued with the large reads of other connections.
-fn delay_large_read(
+fn pace_read(
     connection: &mut Connection,
     scheduler: &mut ResponseScheduler,
     version: &Version,
