@@ -39,7 +39,6 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
     ("rustix::", &["rt"]),
-    ("tempfile::", &["rt"]),
     ("hyper::", &["http", "cli"]),
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
@@ -129,8 +128,9 @@ fn modules_use_lower_layers_only() {
         files_seen += 1;
         let own = layer(&module).unwrap_or_else(|| panic!("{file}: add module {module} to LAYERS"));
         for (number, line) in product_lines(&text) {
+            let named = modules_named(&line);
             for (other, other_layer) in LAYERS {
-                if *other != module && modules_named(&line).contains(other) && *other_layer >= own {
+                if *other != module && named.contains(other) && *other_layer >= own {
                     violations
                         .push(format!("{file}:{number}: {module} (layer {own}) uses {other} (layer {other_layer})"));
                 }

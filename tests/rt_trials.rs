@@ -1,7 +1,7 @@
 //! Stress tests of the runtime. They exercise the suspected bugs of glommio 0.9.0 with our workarounds in place.
 //!
 //! Each stress test (trial) prints its measurements (`cargo test --test rt_trials -- --nocapture`). The trials run one
-//! at a time. A release build takes about half a minute per backend, and a debug build a fifth of that. To change the
+//! at a time. A release build takes about half a minute per backend, and a debug build a few seconds. To change the
 //! duration of each long trial, set `ZOO_TRIAL_SECONDS`, for example to 3600.
 //!
 //! A lost wake-up shows as a stall. Each executor has a periodic timer, the ticker, which would end the stall and hide
@@ -42,14 +42,10 @@ fn alone() -> MutexGuard<'static, ()> {
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Shortens a duration in a debug build.
-fn scaled(seconds: u64) -> Duration {
-    Duration::from_secs(seconds) / if cfg!(debug_assertions) { 5 } else { 1 }
-}
-
 fn trial_length(default_seconds: u64) -> Duration {
     let asked = std::env::var("ZOO_TRIAL_SECONDS").ok().and_then(|text| text.parse().ok());
-    asked.map_or_else(|| scaled(default_seconds), Duration::from_secs)
+    let default = Duration::from_secs(default_seconds) / if cfg!(debug_assertions) { 20 } else { 1 };
+    asked.map_or(default, Duration::from_secs)
 }
 
 /// Executor options with a tick of one hour, because a frequent tick would hide a lost wake-up.
@@ -443,7 +439,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     }
 
     let names = ["shard-0", "shard-1", "acceptor"];
-    let (before, window) = (cpu_time(&names), scaled(3));
+    let (before, window) = (cpu_time(&names), Duration::from_secs(if cfg!(debug_assertions) { 1 } else { 3 }));
     thread::sleep(window);
     let idle_share = (cpu_time(&names) - before).as_secs_f64() / window.as_secs_f64();
     let grown = resident_bytes().saturating_sub(resident);

@@ -88,6 +88,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn a_znode_takes_at_most_300_bytes_beside_path_and_data() {
     // Run the cases one after another in a single test. Separate tests would run in parallel, and each would also count
     // the memory of the others.

@@ -27,7 +27,9 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// The number of random disk images that are tested for each power cut.
-const IMAGES: u64 = if cfg!(debug_assertions) { 6 } else { 40 };
+const IMAGES: u64 = if cfg!(debug_assertions) { 2 } else { 40 };
+/// A debug build tests only every n-th operation.
+const STEP: usize = if cfg!(debug_assertions) { 7 } else { 1 };
 const LOG_ID: u64 = 0x0123_4567_89ab_cdef;
 
 fn options(force_sync: bool) -> Options {
@@ -287,7 +289,7 @@ fn recovery_succeeds_after_a_power_cut_at_every_operation() {
         kinds
     });
     let (mut images, mut torn) = (0, 0);
-    for operations in 0..=history.len() {
+    for operations in (0..=history.len()).step_by(STEP) {
         let disk = SimDisk::new(11);
         disk.cut_power_after(operations as u64);
         let (promised, appended, _) = play(&script, &disk, true);
@@ -314,7 +316,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
     let whole = SimDisk::new(23);
     play(&script, &whole, false);
     let (mut recovered, mut refused) = (0, BTreeMap::<String, u32>::new());
-    for operations in 0..=whole.operations() {
+    for operations in (0..=whole.operations()).step_by(STEP) {
         let disk = SimDisk::new(23);
         disk.cut_power_after(operations);
         let (_, appended, _) = play(&script, &disk, false);
@@ -341,7 +343,7 @@ fn acknowledged_writes_survive_a_killed_process() {
     for force_sync in [true, false] {
         let whole = SimDisk::new(5);
         play(&script, &whole, force_sync);
-        for operations in (0..whole.operations()).step_by(3) {
+        for operations in (0..whole.operations()).step_by(3 * STEP) {
             let disk = SimDisk::new(5);
             disk.cut_power_after(operations);
             let (promised, appended, _) = play(&script, &disk, force_sync);

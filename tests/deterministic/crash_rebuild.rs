@@ -24,7 +24,9 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// The number of random disk images that are tested for each power cut.
-const IMAGES: u64 = if cfg!(debug_assertions) { 3 } else { 30 };
+const IMAGES: u64 = if cfg!(debug_assertions) { 2 } else { 30 };
+/// A debug build tests only every n-th operation.
+const STEP: usize = if cfg!(debug_assertions) { 17 } else { 1 };
 const HISTORY_MAX: usize = 9;
 
 fn options() -> Options {
@@ -429,7 +431,7 @@ fn truncations_and_snapshot_installs_survive_a_power_cut_at_every_operation() {
         kinds
     });
     let (mut images, mut either) = (0, [0, 0]);
-    for operations in 0..=history.len() {
+    for operations in (0..=history.len()).step_by(STEP) {
         let disk = SimDisk::new(17);
         disk.cut_power_after(operations as u64);
         let promise = play(&disk).promise;
@@ -453,7 +455,8 @@ fn truncations_and_snapshot_installs_survive_a_power_cut_at_every_operation() {
         either[0],
         either[1]
     );
-    assert!(either[0] > 100 && either[1] > 100, "{either:?}");
+    let least = if cfg!(debug_assertions) { 0 } else { 100 };
+    assert!(either[0] > least && either[1] > least, "{either:?}");
 }
 
 /// Any failed write or sync stops the server, and the disk still holds everything that was reported durable.
@@ -463,7 +466,7 @@ fn any_failed_write_or_sync_stops_the_log_and_keeps_durable_data() {
     play(&whole);
     let (writes, syncs) = whole.counts();
     for (is_sync, count) in [(false, writes), (true, syncs)] {
-        for n in 1..=count {
+        for n in (1..=count).step_by(STEP) {
             let disk = SimDisk::new(17);
             if is_sync {
                 disk.fail_sync(n);

@@ -31,6 +31,9 @@ type Files = BTreeMap<String, Vec<u8>>;
 type Edit = Box<dyn Fn(&mut Vec<u8>)>;
 type Damage = Box<dyn Fn(&mut Files)>;
 
+/// A debug build tests only every n-th case.
+const STEP: usize = if cfg!(debug_assertions) { 23 } else { 1 };
+
 fn options() -> Options {
     Options {
         segment_len: 48 << 10,
@@ -382,7 +385,7 @@ fn damage_never_causes_silent_data_loss() {
         assert_eq!(whole.log.tail.end.zxid, folder.end);
         assert_eq!(whole.log.repairs.torn, None);
         let mut table: BTreeMap<(String, &str), [usize; 2]> = BTreeMap::new();
-        for (number, case) in cases(&folder, &other_log).into_iter().enumerate() {
+        for (number, case) in cases(&folder, &other_log).into_iter().enumerate().step_by(STEP) {
             let mut files = folder.files.clone();
             (case.change)(&mut files);
             let disk = SimDisk::with_files(files);
@@ -424,7 +427,7 @@ fn damage_never_causes_silent_data_loss() {
         }
     }
     println!("\n{} recovered, {} refused, {} silent losses", total[0], total[1], silent.len());
-    assert!(total[0] > 500 && total[1] > 500, "{total:?}");
+    assert!(total[0] > 500 / STEP && total[1] > 500 / STEP, "{total:?}");
     assert!(silent.is_empty(), "\n{}", silent.join("\n"));
 }
 

@@ -17,7 +17,7 @@ mod requests;
 use clients::{Tally, run};
 use zoo_core::random::{Random, spread};
 
-const EXECUTIONS: u64 = if cfg!(debug_assertions) { 5_000 } else { 60_000 };
+const EXECUTIONS: u64 = if cfg!(debug_assertions) { 1_500 } else { 60_000 };
 
 /// The offset of each step of a script, followed by the script's end.
 fn steps(script: &[u8]) -> Vec<usize> {

@@ -18,7 +18,7 @@
 //! [`apache`] stands in for Apache's servers.
 //!
 //! ```text
-//! cargo test --release --test sim                                     2,000 seeds
+//! cargo test --release --test sim                                     2,000 seeds (a debug build: 20)
 //! ZOO_SIM_SEEDS=50000 cargo test --release --test sim seeds           any number (ZOO_SIM_FROM: the first seed)
 //! ZOO_SIM_SEED=7 cargo test --release --test sim seeds -- --nocapture one of them, with a trace
 //! ```
@@ -61,7 +61,7 @@ use plan::{Plan, Sabotage};
 use runner::{env_number, run_seeds};
 
 /// The default number of seeds.
-const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
+const SEEDS: u64 = if cfg!(debug_assertions) { 20 } else { 2_000 };
 
 /// How many seeds the test tries, at most, until the checkers detect a sabotage (a deliberate bug).
 const SABOTAGE_SEEDS: u64 = 2_000;
@@ -87,7 +87,7 @@ fn seeds() {
     let from = env_number("ZOO_SIM_FROM").unwrap_or(0);
     let count = env_number("ZOO_SIM_SEEDS").unwrap_or(SEEDS);
     let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
-    print_line(&tally.stats());
+    println!("{}", tally.stats());
     if count >= 500 {
         // Every situation that the simulator is meant to test must have occurred. The linearizability check must also
         // have reached a verdict in nearly all cases.
@@ -104,7 +104,7 @@ fn seeds() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 0..12 {
+    for seed in 0..if cfg!(debug_assertions) { 2 } else { 12 } {
         let [one, two] = [(); 2].map(|()| std::thread::spawn(move || run::run(Plan::of(seed, None))));
         let (one, two) = (one.join().expect("a run"), two.join().expect("a run"));
         assert_eq!((one.hash, one.stats.events), (two.hash, two.stats.events), "seed {seed}");

@@ -44,7 +44,7 @@ impl Tally {
         let minutes = self.begun.elapsed().as_secs_f64() / 60.0;
         let hours = self.total.simulated as f64 / 3.6e9;
         format!(
-            "FIGURE simulator: {} seeds, {:.0} seeds a minute, {:.1} simulated hours a minute\nFIGURE simulator: {:?}",
+            "simulator: {} seeds, {:.0} seeds a minute, {:.1} simulated hours a minute\nsimulator: {:?}",
             self.runs,
             self.runs as f64 / minutes,
             hours / minutes,

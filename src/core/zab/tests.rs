@@ -33,7 +33,7 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
 #[test]
 fn nothing_committed_is_lost_or_reordered_whatever_fails() {
     let mut sum = Marks::default();
-    let seeds = seeds(1000);
+    let seeds = seeds(if cfg!(debug_assertions) { 100 } else { 1000 });
     let count = seeds.end - seeds.start;
     for seed in seeds {
         let marks = catch_unwind(AssertUnwindSafe(|| run(seed, Fault::None)))

@@ -125,7 +125,8 @@ mod tests {
         let run = || {
             refuse(libc::SYS_io_uring_setup);
             let tests = std::env::current_exe().expect("known");
-            std::process::Command::new(tests).args(["rt::", "server::", "--skip", "rt::backend::"]).output()
+            let server = if cfg!(debug_assertions) { "server::embedded::" } else { "server::" };
+            std::process::Command::new(tests).args(["rt::", server, "--skip", "rt::backend::"]).output()
         };
         let output = std::thread::spawn(run).join().expect("no panic").expect("the tests start");
         let text = String::from_utf8_lossy(&output.stdout);

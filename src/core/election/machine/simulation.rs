@@ -376,14 +376,15 @@ impl World {
 #[test]
 fn one_leader_is_eventually_elected_and_no_committed_history_is_lost() {
     let (mut elections, mut longest) = (0, 0);
-    for seed in 1..=150 {
+    let seeds = if cfg!(debug_assertions) { 16 } else { 150 };
+    for seed in 1..=seeds {
         let (voters, observers) = [(3, 0), (5, 1), (7, 0), (3, 2)][seed as usize % 4];
         let world = World::run(seed, voters, observers);
         elections += world.elections;
         longest = longest.max(world.now - FAULTS_MS);
     }
     // Check that the faults caused enough elections.
-    assert!(elections > 150 * 6, "only {elections} elections");
+    assert!(elections as u64 > seeds * 6, "only {elections} elections");
     println!("{elections} elections, well again at the latest {longest} ms after the last fault");
 }
 

@@ -356,6 +356,7 @@ fn every_operation_is_either_a_read_or_not() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn a_request_whose_long_watch_is_refused_fails() {
     let long = |number: usize| format!("/{number:09}{}", "x".repeat((1 << 19) - 9));
     let mut bench = bench_with(&["/a", &long(100)]);

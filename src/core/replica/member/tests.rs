@@ -670,6 +670,7 @@ fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhausti
 /// An observer sends no acknowledgments, so the leader does not notice when the observer's disk is full. The observer
 /// must therefore limit its own backlog.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
@@ -751,6 +752,7 @@ fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
 /// once, and the backlog can exceed the log space that is currently available. Regression test: the member used to
 /// mistake this shortage for a full disk. It then kept requesting snapshots for as long as the writes continued.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.up.remove(&1);

@@ -153,7 +153,7 @@ fn a_snapshot_is_identical_for_any_slice_length_and_round_trips() {
 
 #[test]
 fn a_truncated_snapshot_is_rejected() {
-    for len in 0..BODY.len() {
+    for len in (0..BODY.len()).step_by(if cfg!(debug_assertions) { 53 } else { 1 }) {
         let mut reader = reader(ZXID);
         assert_eq!(reader.push(&BODY[..len]), Ok(Pushed::More));
         assert_eq!(reader.finish().err(), Some(SnapError::Incomplete(len as u64)));
@@ -210,7 +210,7 @@ fn hostile_bytes_are_errors() {
 #[test]
 fn any_flipped_byte_ends_in_a_tree_or_an_error() {
     let (mut trees, mut errors, mut waits) = (0, 0, 0);
-    for at in (0..BODY.len()).step_by(if at_leisure() { 7 } else { 83 }) {
+    for at in (0..BODY.len()).step_by(if cfg!(debug_assertions) { 83 } else { 7 }) {
         for value in [0, 1, 0x2f, 0x7f, 0x80, 0xff] {
             let mut body = BODY.to_vec();
             body[at] = value;
@@ -226,10 +226,6 @@ fn any_flipped_byte_ends_in_a_tree_or_an_error() {
         }
     }
     assert!(trees > 100 && errors > 50 && waits > 0, "{trees} trees, {errors} errors, {waits} wait for more");
-}
-
-fn at_leisure() -> bool {
-    !cfg!(debug_assertions)
 }
 
 /// Apache's leader keeps applying transactions while it writes a snapshot. The snapshot may therefore contain changes

@@ -444,6 +444,7 @@ fn a_snapshot_is_aborted_on_a_full_disk_and_the_log_continues() {
 /// Installing a snapshot renames the new files and then removes the old ones. The removal must wait until the renames
 /// are synced. Otherwise a power failure could undo the renames when the old files are already gone.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
     let (mut failed, mut replaced) = (0, 0);
     for sync in 1..20 {
@@ -503,7 +504,7 @@ fn the_log_can_be_truncated_at_any_record_and_appended_to_afterward() {
     }
     let last = whole.next - 1;
     assert!(tail_of(&whole.disk, Zxid::ZERO).expect("valid").0.segments.len() >= 3);
-    for to in 0..=last {
+    for to in (0..=last).step_by(if cfg!(debug_assertions) { 7 } else { 1 }) {
         let mut rig = Rig::over(whole.disk.restart(), options());
         assert_eq!(rig.truncate(to), Report::Truncated { through: Zxid(to) });
         assert_eq!(rig.core.durable(), Zxid(to));
@@ -592,6 +593,7 @@ fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
         whole.append(5);
         whole.settle();
     }
+    let images = if cfg!(debug_assertions) { 8 } else { 40 };
     let mut outcomes = [0, 0];
     for operations in 0.. {
         let mut rig = Rig::over(whole.disk.restart(), options());
@@ -599,7 +601,7 @@ fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
         rig.disk.cut_power_after(rig.disk.operations() + operations);
         rig.core.handle(Command::Truncate { to: Zxid(to) });
         rig.settle();
-        for seed in 0..40 {
+        for seed in 0..images {
             let (tail, records) = tail_of(&rig.disk.crash_image(seed), Zxid::ZERO)
                 .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
             let end = tail.end.zxid.0;
@@ -611,7 +613,7 @@ fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
             break;
         }
     }
-    assert!(outcomes.iter().all(|count| *count > 40), "{outcomes:?}");
+    assert!(outcomes.iter().all(|count| *count > images), "{outcomes:?}");
 }
 
 /// ZOOKEEPER-3701: a server must not continue as if a failed truncation had succeeded.

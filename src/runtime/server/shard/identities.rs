@@ -90,6 +90,7 @@ mod tests {
     /// cannot recover from a rejected credential: it reconnects, sends all its credentials again, and is rejected again
     /// (python-zk/kazoo#172).
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);
         for number in (0..1000).chain(0..1000) {

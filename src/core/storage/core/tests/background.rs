@@ -42,6 +42,7 @@ fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
 /// A purge must use the clock to time the pauses between its stages. Counting calls to `step` would not work, because
 /// the log thread calls it nonstop while a frame is being written.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
         [(false, 1, 50), (true, 1, 50), (false, 300, 1000), (true, 300, 1000)]

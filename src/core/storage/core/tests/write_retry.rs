@@ -37,6 +37,7 @@ fn check_images(rig: &Rig) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: needs --release")]
 fn admitted_records_use_the_space_of_the_next_segment_on_a_full_disk() {
     let mut rig = full();
     let mut refused = 0;
