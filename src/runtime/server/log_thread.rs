@@ -3,7 +3,9 @@
 //! The thread takes commands from its inbox, lets the log core run one step, and sleeps until a disk operation
 //! completes or a command arrives. The log core makes all decisions.
 
+use std::fs::File;
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use zoo_core::quorum::Membership;
@@ -44,11 +46,9 @@ pub(super) fn run(
     recovery_options: &recovery::Options,
     config_store: Option<&dyn ConfigStore>,
     mut inbox: Receiver<LogCommand>,
-    to_replica: &Sender<ToReplicaInbox>,
-    monitoring: (&DiskActivity, Duration),
+    mut reporter: Reporter<'_>,
+    activity: &DiskActivity,
 ) -> Ended {
-    let (activity, warning_threshold) = monitoring;
-    let mut reporter = Reporter { to_replica, slow: SlowOperations::new(warning_threshold) };
     let mut commands = Vec::with_capacity(INBOX_BATCH_MAX);
     let mut completions = Vec::new();
     loop {
@@ -133,9 +133,11 @@ fn save_configurations(
 }
 
 /// Passes the results of the log thread to the replica.
-struct Reporter<'a> {
-    to_replica: &'a Sender<ToReplicaInbox>,
-    slow: SlowOperations,
+pub(super) struct Reporter<'a> {
+    pub(super) to_replica: &'a Sender<ToReplicaInbox>,
+    pub(super) slow: SlowOperations,
+    /// [`Options::has_log_file`](super::options::Options::has_log_file), until the first write is durable.
+    pub(super) has_log_file: Option<PathBuf>,
 }
 
 /// A report that the log thread must handle itself.
@@ -162,6 +164,9 @@ impl Reporter<'_> {
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
                 Report::Durable { through, took } => {
+                    if let Some(file) = self.has_log_file.take() {
+                        create_has_log_file(&file);
+                    }
                     if let Some(span) = self.slow.written(took, through, clock::now) {
                         self.send(LogMessage::SlowDisk(span));
                     }
@@ -185,6 +190,20 @@ impl Reporter<'_> {
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)
+    }
+}
+
+fn create_has_log_file(file: &Path) {
+    let folder = file.parent().expect("the file is in the snapshot folder");
+    if !file.exists()
+        && let Err(error) = File::create(file).and_then(|_| File::open(folder)?.sync_all())
+    {
+        tracing::warn!(
+            target: "storage",
+            file = %file.display(), %error,
+            "cannot create a marker file in dataDir; if dataLogDir is ever lost or unmounted, this server may start \
+             without its transaction log and not notice. Fix the error before the next restart"
+        );
     }
 }
 

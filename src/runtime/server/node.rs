@@ -33,10 +33,10 @@ use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
-use super::disk_monitor::DiskActivity;
+use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
-use super::log_thread::{self, Ended};
+use super::log_thread::{self, Ended, Reporter};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
@@ -306,18 +306,12 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
+    let has_log_file = options.has_log_file.clone();
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
-        let ended = log_thread::run(
-            disk,
-            core,
-            &settings,
-            config_store.as_deref(),
-            inbox,
-            &reports,
-            (&disk_activity, sync_warning),
-        );
+        let reporter = Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), has_log_file };
+        let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter, &disk_activity);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
             let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));

@@ -35,6 +35,9 @@ pub struct Options {
     pub snapshot_folder: PathBuf,
     /// The folder for the log. It may be the same as the snapshot folder.
     pub log_folder: PathBuf,
+    /// An empty file that is created after the first write reaches the log, and before that write is acknowledged. It
+    /// tells later starts that a log must exist.
+    pub has_log_file: Option<PathBuf>,
     /// A random number that becomes the log's id if the folder is empty and a new log is created.
     pub log_id: u64,
     /// Threads that help to decode a snapshot.
@@ -94,6 +97,7 @@ impl Options {
             listen_backlog: 1024,
             snapshot_folder: folder.to_owned(),
             log_folder: folder.to_owned(),
+            has_log_file: None,
             log_id: process::random(),
             recovery_threads: 1,
             server_id: ServerId(0),

@@ -122,7 +122,6 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     options.audit = audit.as_ref().map(AuditLog::queue);
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     audit.iter().for_each(AuditLog::record_start);
-    config::expect_log(&storage.data_dir, &storage.data_log_dir);
     restore::discard_upload(&staging);
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(

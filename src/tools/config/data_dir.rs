@@ -21,9 +21,6 @@ pub const APACHE_FOLDER: &str = "version-2";
 /// Marker file that the operator creates to confirm that the server may start although its data is missing.
 const INITIALIZE: &str = "initialize";
 
-/// Marker file next to the snapshots. It records that a log exists, possibly in another folder.
-const LOG_EXPECTED: &str = "has-log";
-
 /// What to do if the server must write to a folder that is read-only. systemd's sandbox has that effect on some folders.
 pub const READ_ONLY_ADVICE: &str =
     "remount the file system read-write; under systemd, add the folder to ReadWritePaths (`systemctl edit zoo-server`)";
@@ -168,7 +165,6 @@ pub fn check_voter(
 /// caller must then not treat the server as a new member, although that file normally marks it as one. The missing log
 /// may have contained writes.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
-    let expected = folder(data_dir).join(LOG_EXPECTED);
     // A segment that is in `dataDir` by mistake also passes this check. The server reports that mistake with a more
     // helpful error when it opens the storage.
     if has_segment(data_log_dir) || has_segment(data_dir) {
@@ -182,7 +178,7 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
         return Ok(false);
     }
     let has_snapshot = names(data_dir).iter().any(|name| snapshot_zxid(name).is_some());
-    if !has_snapshot && !expected.exists() {
+    if !has_snapshot && !has_log_file(data_dir).exists() {
         return Ok(false);
     }
     if is_marked {
@@ -200,22 +196,9 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     .at(Some(Location::File(folder(data_log_dir)))))
 }
 
-/// Creates the marker file `has-log` next to the snapshots. At later starts, the marker tells [`check_log`] that a log
-/// must exist. So call this function only after the log has been created. If the marker cannot be written, the function
-/// only logs a warning.
-pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
-    let expected = folder(data_dir).join(LOG_EXPECTED);
-    if has_segment(data_log_dir)
-        && !expected.exists()
-        && let Err(error) = fs::write(&expected, "")
-    {
-        tracing::warn!(
-            target: "storage",
-            file = %expected.display(), %error,
-            "cannot create a marker file in dataDir; if dataLogDir is ever lost or unmounted, this server may start \
-             without its transaction log and not notice. Fix the error before the next restart"
-        );
-    }
+/// The marker file that tells [`check_log`] that a log must exist, possibly in another folder.
+pub(super) fn has_log_file(data_dir: &Path) -> PathBuf {
+    folder(data_dir).join("has-log")
 }
 
 /// The names of the files in this server's folder inside `dir`.
@@ -251,12 +234,11 @@ mod tests {
         let check = |is_marked| check_log(data.path(), log.path(), is_marked);
         prepare(data.path(), log.path(), true).unwrap();
         assert_eq!(check(true), Ok(false), "a new server");
-        expect_log(data.path(), log.path());
         check(false).expect("the server failed before it created a log");
         let segment = log.path().join("zoo-1/log.0000000000000001");
         fs::write(&segment, "").unwrap();
         check(false).expect("its log is there");
-        expect_log(data.path(), log.path());
+        fs::write(has_log_file(data.path()), "").unwrap();
         fs::rename(&segment, log.path().join("elsewhere")).unwrap();
         for _ in 0..2 {
             let error = check(false).unwrap_err();

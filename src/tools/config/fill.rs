@@ -12,6 +12,7 @@ use zoo_core::{pipeline, replica, storage, tree};
 use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
 use zoo_runtime::server;
 
+use super::data_dir::has_log_file;
 use super::dynamic::DynamicFiles;
 use super::{Config, Listen, PurgeWhen, QuorumConfig, folder};
 use crate::http;
@@ -86,6 +87,7 @@ impl Config {
             listen_backlog: self.client.listen_backlog.unwrap_or(LISTEN_BACKLOG_DEFAULT),
             snapshot_folder: folder(&self.storage.data_dir),
             log_folder: folder(&self.storage.data_log_dir),
+            has_log_file: Some(has_log_file(&self.storage.data_dir)),
             log_id,
             recovery_threads: self.cores.shards.len().clamp(1, 8),
             server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),
