@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use crate::ids::Zxid;
 use crate::replica::common::Common;
 use crate::replica::event::Action;
-use crate::storage::core::Command;
+use crate::storage::core::{Command, FileEvent};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::storage::image::ImageSource;
 
@@ -21,6 +21,8 @@ pub(crate) struct Disk {
     role_number: u64,
     /// Learners still need the log records that follow this zxid. The log core has been asked to keep those records.
     log_kept: Option<Zxid>,
+    /// The log is restoring files that another program has removed or changed.
+    has_lost_files: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +43,7 @@ pub(super) enum RequestedBy {
 
 impl Disk {
     pub(super) const fn new(epochs: Epochs) -> Self {
-        Self { epochs, pending: VecDeque::new(), role_number: 0, log_kept: None }
+        Self { epochs, pending: VecDeque::new(), role_number: 0, log_kept: None, has_lost_files: false }
     }
 
     /// The durable epochs.
@@ -60,6 +62,15 @@ impl Disk {
 
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    pub(super) const fn handle_file_event(&mut self, event: &FileEvent) {
+        self.has_lost_files = !matches!(event, FileEvent::Restored);
+    }
+
+    /// Whether the tree in memory may be the only copy of some data. It must then not be truncated or replaced.
+    pub(super) const fn has_lost_files(&self) -> bool {
+        self.has_lost_files
     }
 
     /// Whether a truncation or an installation is pending. The tree may then not belong to the log.

@@ -34,9 +34,9 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 
 /// Handles a report from the log core.
 ///
-/// Five reports need no action from a member. After `Truncated`, the caller reloads the state and sends
-/// `Event::Reloaded`, and the member acts on that event instead. `Purged` only lists old files that were removed, and
-/// `Files` only serves the operator. After `Failed` or `Closed`, the caller stops the replica.
+/// Four reports need no action from a member. After `Truncated`, the caller reloads the state and sends
+/// `Event::Reloaded`, and the member acts on that event instead. `Purged` only lists old files that were removed.
+/// After `Failed` or `Closed`, the caller stops the replica.
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
@@ -44,13 +44,14 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::EpochsSaved => handle_epochs_saved(role, cx),
         Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
         Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
+        Report::Files(ref event) => cx.disk.handle_file_event(event),
         Report::Kept { .. } => advice::log_kept_files(cx.options.data_folders()),
         Report::Installed { zxid } => handle_installed(role, cx, zxid),
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded => {}
         // These reports need no action from a member (see this function's doc comment).
-        Report::Truncated { .. } | Report::Purged { .. } | Report::Files(_) | Report::Failed(_) | Report::Closed => {}
+        Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
 }

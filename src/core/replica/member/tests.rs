@@ -1010,6 +1010,7 @@ mod doubt;
 mod foreign_history;
 mod full_disk;
 mod keys;
+mod lost_files;
 mod reconfig;
 mod session_close;
 mod sessions;

@@ -18,7 +18,7 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
     if !matches!(role, Role::Settling) {
         return false;
     }
-    let is_settled = cx.disk.is_idle() && cx.common.log_durable() >= cx.common.log_end();
+    let is_settled = cx.disk.is_idle() && !cx.disk.has_lost_files() && cx.common.log_durable() >= cx.common.log_end();
     if !is_settled || cx.full_disk.abstains_until().is_some() || cx.rejoin_backoff.waits_until().is_some() {
         return false;
     }

@@ -372,6 +372,9 @@ impl Following {
                 reconfig::handle_proposed(&mut self.zab, cx, &text, is_awaited)?;
             }
             LearnerAction::ConfigurationActivated { text, designated } => self.activate(cx, &text, designated)?,
+            LearnerAction::Truncate { .. } | LearnerAction::InstallSnapshot { .. } if cx.disk.has_lost_files() => {
+                return Err(StepDown::because("lost data files must be restored before the log can change"));
+            }
             LearnerAction::Truncate { to } => {
                 self.note_synchronization("TRUNC");
                 cx.disk.truncate(cx.common, to);
