@@ -39,6 +39,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
     ("rustix::", &["rt"]),
+    ("tempfile::", &["rt"]),
     ("hyper::", &["http", "cli"]),
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),

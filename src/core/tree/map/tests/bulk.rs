@@ -145,7 +145,7 @@ fn a_bulk_build_matches_individual_inserts() {
     }
     if !cfg!(miri) {
         bulk_test::<GOOD>(5, 400);
-        bulk_test::<GOOD>(6, 20_000);
+        bulk_test::<GOOD>(6, if cfg!(debug_assertions) { 2_000 } else { 20_000 });
     }
 }
 

@@ -76,7 +76,7 @@ fn walk_test<const HASH: u8>(seed: u64, iterations: usize, keys: u64) {
 
 #[test]
 fn a_walk_sees_its_whole_version_while_visited_parts_are_freed() {
-    for seed in 0..20 {
+    for seed in 0..if cfg!(debug_assertions) { 2 } else { 20 } {
         println!("seed {seed}");
         walk_test::<GOOD>(seed, 200, 20);
         walk_test::<GOOD>(seed + 100, 100, 1500);
