@@ -735,8 +735,7 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
 #[test]
 fn readers_on_other_threads() {
     const READERS: usize = 3;
-    let versions =
-        if cfg!(miri) || std::env::var_os("MAP_TEST_SHORT").is_some() { 60 } else { 3_000 };
+    let versions = if cfg!(miri) || std::env::var_os("MAP_TEST_SHORT").is_some() { 60 } else { 3_000 };
     let count = Arc::new(AtomicU64::new(0));
     let mut heap = Heap::new(11);
     let seed = heap.seed();
