@@ -117,8 +117,11 @@ impl Target {
             all.retain(|one| name(one) == *file);
         }
         if all.is_empty() {
-            let file = self.file.as_ref().map(|file| format!("/{file}")).unwrap_or_default();
-            return Err(format!("{}{file}: no {what}", self.folder.display()));
+            let folder = self.folder.display();
+            return Err(match &self.file {
+                Some(file) => format!("{folder}/{file}: no {what}; the name must be `snapshot.HEX` or `log.HEX`"),
+                None => format!("{folder}: no {what}"),
+            });
         }
         Ok(all)
     }
@@ -162,6 +165,8 @@ mod tests {
         let target = Target { folder: inner.clone(), file: None };
         assert_eq!(target.logs(&mut disk), Ok(vec![LogFile::Own(1)]));
         assert!(target.snapshots(&mut disk).unwrap_err().ends_with("zoo-1: no snapshot"));
+        let renamed = Target { folder: inner.clone(), file: Some("backup.bin".to_owned()) };
+        assert!(renamed.snapshots(&mut disk).unwrap_err().contains("`snapshot.HEX`"));
         assert!(Target::new(&dir.path().join("nothing")).is_err());
     }
 }

@@ -186,7 +186,10 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     }
     Err(ConfigError::new(
         ErrorKind::DataFolder,
-        format!("the transaction log is missing, although {} shows that there was one", folder(data_dir).display()),
+        format!(
+            "the transaction log is missing, although other files in {} show that there was one",
+            folder(data_dir).display()
+        ),
         format!(
             "check that dataLogDir is correct and mounted; if the log is permanently lost or you copied a \
              snapshot here, create the file {} and start again",
