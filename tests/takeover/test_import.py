@@ -166,7 +166,8 @@ def test_never_written(takeover):
     takeover.check()
 
 
-@pytest.mark.parametrize("method, separate_log", [pytest.param("gz", False, id="gzip"), pytest.param("snappy", True, id="snappy")])
+@pytest.mark.parametrize("method, separate_log", [pytest.param("gz", False, id="gzip", marks=pytest.mark.full),
+                                                  pytest.param("snappy", True, id="snappy")])
 def test_compressed_snapshots(takeover, method, separate_log):
     """Killed under load. One case also has a dataLogDir, so that the default suite covers it."""
     if version_of(takeover.release) < (3, 6):
