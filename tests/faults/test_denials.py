@@ -79,6 +79,11 @@ def test_optimizations_denied(error, backend, keys):
         assert server.log().count("cannot pin threads") == 1
 
 
+def test_cpu_clock_denied():
+    with serving(["--refuse", f"clock_gettime:{time.CLOCK_PROCESS_CPUTIME_ID}", "EPERM"], BEST):
+        pass
+
+
 def systemd_calls(group):
     """The system calls of a group such as `@system-service`."""
     listing = subprocess.run(["systemd-analyze", "syscall-filter", group], capture_output=True, text=True, check=True)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{env, fs, io};
 
 use rustix::rand::{GetRandomFlags, getrandom};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::{ClockId, DynamicClockId, clock_gettime_dynamic};
 use socket2::{Domain, Socket, Type};
 
 use super::memory::{self, Memory};
@@ -30,9 +30,10 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// The processor time that this process has used so far, all its threads together.
+/// The processor time that this process has used so far, all its threads together. Zero if the clock is denied.
 pub fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+    let time = clock_gettime_dynamic(DynamicClockId::Known(ClockId::ProcessCPUTime));
+    time.ok().and_then(|time| time.try_into().ok()).unwrap_or_default()
 }
 
 /// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
