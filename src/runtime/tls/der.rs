@@ -62,18 +62,19 @@ pub fn oid(reader: &mut Reader<'_>) -> Decoded<String> {
 
 /// Formats an object identifier in dotted decimal notation. bcder cannot format components of 26 bits or more.
 pub(super) fn oid_text(body: &[u8]) -> String {
-    let mut numbers: Vec<u64> = Vec::new();
+    let mut words = Vec::new();
     for component in body.split_inclusive(|byte| byte & 0x80 == 0) {
-        // No known identifier has a component beyond 64 bits, so overflow is harmless.
-        let number = component.iter().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
-        if numbers.is_empty() {
-            let root = (number / 40).min(2);
-            numbers.extend([root, number - 40 * root]);
-        } else {
-            numbers.push(number);
-        }
+        let append = |number: u128, byte: &u8| Some(number.checked_mul(128)? | u128::from(byte & 0x7f));
+        words.push(match component.iter().try_fold(0, append) {
+            Some(number) if words.is_empty() => {
+                let root = (number / 40).min(2);
+                format!("{root}.{}", number - 40 * root)
+            }
+            Some(number) => number.to_string(),
+            // The longest components in use are UUIDs. Longer ones must still differ, because subjects become ids.
+            None => format!("{component:02x?}"),
+        });
     }
-    let words: Vec<_> = numbers.iter().map(u64::to_string).collect();
     words.join(".")
 }
 
@@ -133,5 +134,8 @@ mod tests {
         assert_eq!(oid_text(&[0x88, 0x37]), "2.999");
         assert_eq!(oid_text(&[0x2a, 0xff, 0xff, 0xff, 0x7f]), "1.2.268435455");
         assert_eq!(oid_text(&[]), "");
+        let long = |first| oid_text(&[&[0x69, first][..], &[0xff; 17], &[0x7f]].concat());
+        assert_eq!(long(0x83), format!("2.25.{}", u128::MAX));
+        assert_ne!(long(0x87), long(0x8b));
     }
 }
