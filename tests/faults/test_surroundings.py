@@ -132,6 +132,8 @@ def test_log_folder_that_is_not_mounted(start_server, temp_folder):
 
         if writes == 1:
             assert not has_snapshot()
+            os.remove(f"{ours}/has-log")  # it looks old to a cleanup job
+            wait_for("the marker is back", lambda: "has-log" in os.listdir(ours))
         else:
             wait_for("a snapshot", has_snapshot)
         server.kill()

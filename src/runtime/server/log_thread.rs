@@ -3,9 +3,7 @@
 //! The thread takes commands from its inbox, lets the log core run one step, and sleeps until a disk operation
 //! completes or a command arrives. The log core makes all decisions.
 
-use std::fs::File;
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use zoo_core::quorum::Membership;
@@ -18,6 +16,7 @@ use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
 use super::disk_monitor::{DiskActivity, SlowOperations};
+use super::has_log_file::HasLogFile;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 
@@ -57,7 +56,10 @@ pub(super) fn run(
         let Ok(received) = inbox.try_recv_many(&mut commands, INBOX_BATCH_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
-                LogCommand::Core(Command::Tick) => tick(&mut core),
+                LogCommand::Core(Command::Tick) => {
+                    tick(&mut core);
+                    reporter.has_log_file.iter_mut().for_each(HasLogFile::on_tick);
+                }
                 LogCommand::Core(command) => core.handle(command),
                 LogCommand::Configure { committed, last_seen } => {
                     reporter.send(save_configurations(config_store, &committed, last_seen.as_deref()));
@@ -136,8 +138,7 @@ fn save_configurations(
 pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
-    /// [`Options::has_log_file`](super::options::Options::has_log_file), until the first write is durable.
-    pub(super) has_log_file: Option<PathBuf>,
+    pub(super) has_log_file: Option<HasLogFile>,
 }
 
 /// A report that the log thread must handle itself.
@@ -164,9 +165,7 @@ impl Reporter<'_> {
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
                 Report::Durable { through, took } => {
-                    if let Some(file) = self.has_log_file.take() {
-                        create_has_log_file(&file);
-                    }
+                    self.has_log_file.iter_mut().for_each(HasLogFile::on_durable);
                     if let Some(span) = self.slow.written(took, through, clock::now) {
                         self.send(LogMessage::SlowDisk(span));
                     }
@@ -190,20 +189,6 @@ impl Reporter<'_> {
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)
-    }
-}
-
-fn create_has_log_file(file: &Path) {
-    let folder = file.parent().expect("the file is in the snapshot folder");
-    if !file.exists()
-        && let Err(error) = File::create(file).and_then(|_| File::open(folder)?.sync_all())
-    {
-        tracing::warn!(
-            target: "storage",
-            file = %file.display(), %error,
-            "cannot create a marker file in dataDir; if dataLogDir is ever lost or unmounted, this server may start \
-             without its transaction log and not notice. Fix the error before the next restart"
-        );
     }
 }
 

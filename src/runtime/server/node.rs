@@ -34,6 +34,7 @@ use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
 use super::disk_monitor::{DiskActivity, SlowOperations};
+use super::has_log_file::HasLogFile;
 use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
 use super::log_thread::{self, Ended, Reporter};
@@ -306,7 +307,7 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
-    let has_log_file = options.has_log_file.clone();
+    let has_log_file = options.has_log_file.clone().map(HasLogFile::new);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);

@@ -1,0 +1,58 @@
+//! Keeps the file that tells later starts that a log must exist ([`Options::has_log_file`](super::options::Options)).
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+/// The file is created at the first durable write, and again whenever another program removes it.
+pub(super) struct HasLogFile {
+    path: PathBuf,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// Nothing was written since the start, so the log may not exist yet.
+    Unneeded,
+    Created,
+    /// The last attempt failed. Further failures are not logged.
+    Failed,
+}
+
+impl HasLogFile {
+    pub(super) fn new(path: PathBuf) -> Self {
+        let state = if path.exists() { State::Created } else { State::Unneeded };
+        Self { path, state }
+    }
+
+    /// Call this before a write is reported as durable.
+    pub(super) fn on_durable(&mut self) {
+        if self.state == State::Unneeded {
+            self.create();
+        }
+    }
+
+    pub(super) fn on_tick(&mut self) {
+        if self.state != State::Unneeded && !self.path.exists() {
+            self.create();
+        }
+    }
+
+    fn create(&mut self) {
+        let folder = self.path.parent().expect("the file is in the snapshot folder");
+        let result = File::create(&self.path).and_then(|_| File::open(folder)?.sync_all());
+        // If the whole folder is gone, the log core reports that and recreates it.
+        if let Err(error) = &result
+            && error.kind() != ErrorKind::NotFound
+            && self.state != State::Failed
+        {
+            tracing::warn!(
+                target: "storage",
+                file = %self.path.display(), %error,
+                "cannot create a marker file in dataDir; if dataLogDir is ever lost or unmounted, this server may \
+                 start without its transaction log and not notice. Fix the error before the next restart"
+            );
+        }
+        self.state = if result.is_ok() { State::Created } else { State::Failed };
+    }
+}
