@@ -161,7 +161,7 @@ def test_largest(ensemble, load):
 
 # --- leadership ------------------------------------------------------------------------------------------
 
-@scenario("AZZ", full="ZAA AAZ ZZA", start=(2, 3), config=MIXED)
+@scenario(full="AZZ ZAA AAZ ZZA", start=(2, 3), config=MIXED)
 def test_lead(ensemble, load):
     """Server 3 leads by its id, then server 1 by its zxid; all kinds of transactions through each member"""
     leads(ensemble, 3)

@@ -212,6 +212,7 @@ def test_oversized_requests(start_server):
     server.check_healthy()
 
 
+@pytest.mark.full
 def test_mutated_requests(start_server):
     """Thousands of seeded mutations of valid requests, with bytes changed, removed, duplicated or added."""
     chance = random.Random(SEED)

@@ -72,6 +72,7 @@ def test_memory_limit_with_hidden_proc(start_server, cgroup, hidden):
     assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB) + hidden)) > 200
 
 
+@pytest.mark.full
 @pytest.mark.mounts
 def test_address_space_with_hidden_proc(start_server):
     refuses_and_resumes(start_server(CONFIG, launch=NO_PROC + limit("AS", 768 * MIB)))

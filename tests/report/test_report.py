@@ -39,7 +39,7 @@ def apache():
 
 @pytest.mark.apache
 @pytest.mark.xdist_group("bench")
-@pytest.mark.parametrize("workload", [pytest.param(name, marks=() if name in ("mix", "watch") else pytest.mark.full) for name in WORKLOADS])
+@pytest.mark.parametrize("workload", [pytest.param(name, marks=() if name == "mix" else pytest.mark.full) for name in WORKLOADS])
 def test_bench_against_apache(apache, workload):
     """Runs the workload in a closed loop and at a fixed rate. The load generator checks every response."""
     few = ["--hosts", apache.address, "--duration", "500ms", "--warm-up", "200ms", "--keys", "300", "--watchers", "20",
