@@ -384,7 +384,7 @@ fn one_leader_is_eventually_elected_and_no_committed_history_is_lost() {
         longest = longest.max(world.now - FAULTS_MS);
     }
     // Check that the faults caused enough elections.
-    assert!(elections as u64 > seeds * 6, "only {elections} elections");
+    assert!(elections > seeds * 6, "only {elections} elections");
     println!("{elections} elections, well again at the latest {longest} ms after the last fault");
 }
 
