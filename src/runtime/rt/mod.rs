@@ -38,6 +38,7 @@ pub mod exchange;
 pub mod executor;
 pub mod faulty;
 pub mod files;
+pub(crate) mod has_log_file;
 pub mod inbox;
 pub mod interrupts;
 pub mod limits;

@@ -12,11 +12,11 @@ use zoo_core::storage::core::{Command, FileEvent, LogCore, Report};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
 
+use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
 use super::disk_monitor::{DiskActivity, SlowOperations};
-use super::has_log_file::HasLogFile;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 

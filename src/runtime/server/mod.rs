@@ -19,7 +19,6 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
-//! | `has_log_file` | the file that shows that a log must exist |
 //! | [`disk_monitor`] | warnings about a slow or hanging disk |
 //! | `health_monitor` | the progress of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
@@ -33,7 +32,6 @@ pub mod back_pressure;
 pub mod backup;
 pub mod disk_monitor;
 pub mod embedded;
-mod has_log_file;
 mod health_monitor;
 pub mod inspector;
 mod learner_stream;

@@ -26,6 +26,7 @@ use zoo_core::zab::{History, HistoryOptions};
 
 use crate::rt::backend::BackendError;
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
+use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, Listener};
 use crate::rt::memory::Memory;
@@ -34,7 +35,6 @@ use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
 use super::disk_monitor::{DiskActivity, SlowOperations};
-use super::has_log_file::HasLogFile;
 use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
 use super::log_thread::{self, Ended, Reporter};

@@ -1,11 +1,11 @@
-//! Keeps the file that tells later starts that a log must exist ([`Options::has_log_file`](super::options::Options)).
+//! Keeps the file that tells later starts that a log must exist, possibly in another folder.
 
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
 /// The file is created at the first durable write, and again whenever another program removes it.
-pub(super) struct HasLogFile {
+pub(crate) struct HasLogFile {
     path: PathBuf,
     state: State,
 }
@@ -20,19 +20,19 @@ enum State {
 }
 
 impl HasLogFile {
-    pub(super) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         let state = if path.exists() { State::Created } else { State::Unneeded };
         Self { path, state }
     }
 
     /// Call this before a write is reported as durable.
-    pub(super) fn on_durable(&mut self) {
+    pub(crate) fn on_durable(&mut self) {
         if self.state == State::Unneeded {
             self.create();
         }
     }
 
-    pub(super) fn on_tick(&mut self) {
+    pub(crate) fn on_tick(&mut self) {
         if self.state != State::Unneeded && !self.path.exists() {
             self.create();
         }
