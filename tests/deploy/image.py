@@ -46,7 +46,7 @@ def given_binary(folder):
     """The options of a build that takes the binary from ZOO_SERVER."""
     run("strip", "--strip-debug", "-o", folder / "zoo-server", zoo_binary())
     # The build must not need the compiler's image, so that name does not exist.
-    return [f"--build-arg=BINARY_IMAGE={import_image('localhost/binary:1', folder)}", "--build-arg=BUILD_IMAGE=localhost/none:1"]
+    return [f"--build-context=build={folder}", "--build-arg=BUILD_IMAGE=localhost/none:1"]
 
 
 def compiler(folder):
@@ -63,7 +63,7 @@ def compiler(folder):
 
 def remove_old_images():
     """Removes earlier builds. Layers that the newest build shares with them stay."""
-    # buildah leaves a container for the stage `binary`, which would keep its image.
+    # A container that buildah has left would keep its image.
     buildah("rm", "--all")
     buildah("rmi", "--prune")
 

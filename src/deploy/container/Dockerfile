@@ -5,15 +5,12 @@
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE is Debian or Ubuntu, with a glibc that is at least as new.
 ARG BUILD_IMAGE=rust:1.95-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
-# To skip the compilation, name an image that contains /zoo-server. BuildKit and buildah then omit the stage `build`.
-ARG BINARY_IMAGE=build
 
+# To skip this stage, add `--build-context build=DIRECTORY`, with a directory that contains zoo-server.
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --bin zoo-server && cp target/release/zoo-server /zoo-server && rm -r target
-
-FROM ${BINARY_IMAGE} AS binary
 
 FROM ${RUNTIME_IMAGE}
 
@@ -49,7 +46,7 @@ ENV ZOO_CONF_DIR=/conf \
 COPY src/LICENSE /usr/share/zoo-server/
 COPY src/deploy/bin/ /usr/share/zoo-server/bin/
 COPY src/deploy/container/docker-entrypoint.sh /
-COPY --from=binary /zoo-server /usr/bin/zoo-server
+COPY --from=build /zoo-server /usr/bin/zoo-server
 
 LABEL org.opencontainers.image.title="zoo-server" org.opencontainers.image.licenses="Apache-2.0"
 WORKDIR /usr/share/zoo-server
