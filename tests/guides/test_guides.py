@@ -26,7 +26,7 @@ from tests.lib.servers import zoo_binary
 
 PAGES = ("README.md", "src/guide/operating.md")
 # These commands compile the project or would run this test again.
-SKIPPED = ("cargo install ", "cargo test ", "cargo doc ", "cargo test", "tests/run")
+SKIPPED = ("cargo install ", "cargo doc ", "cargo test", "tests/run")
 CLIENT_PORTS = range(2181, 2185)
 PAGE_SECONDS_MAX = 180
 
