@@ -187,7 +187,10 @@ def test_tls_identities(tls_server):
 def test_tls_stores_and_versions(kind, tls_server, keys, trust):
     """Every store type and both TLS versions, checked with openssl's client."""
     # Java 17 cannot decrypt PEM keys from openssl 3, and Debian's server does not support TLS 1.3.
-    server = tls_server(keys=keys.replace("_encrypted", "") if kind == "apache" else keys, trust=trust)
+    if kind == "apache" and keys.endswith(".pem"):
+        server = tls_server({"ssl.keyStore.password": ""}, keys="server.pem", trust=trust)
+    else:
+        server = tls_server(keys=keys, trust=trust)
     for version in ["-tls1_2"] if kind == "apache" else ["-tls1_2", "-tls1_3"]:
         said = s_client(server.secure_port, version)
         assert "Zookeeper version: " in said and "Verify return code: 0 (ok)" in said, (version, said[-2000:])
@@ -382,7 +385,7 @@ def test_tls_load_rust(put_load):
     put_load([f"{target}/debug/load"], store("ca.pem"), store("client.pem"))
 
 
-def test_tls_shell(tls_server, tmp_path):
+def test_tls_shell(kind, tls_server, tmp_path):
     """Our shell and load generator with PEM files and zkCli's properties, and their error for an untrusted server."""
     def ours(*words):
         done = zoo_server(*words, stdin=subprocess.DEVNULL)
@@ -396,7 +399,8 @@ def test_tls_shell(tls_server, tmp_path):
     said = ours("shell", "-q", "-client-configuration", properties, "-server", address, "get", "/shell")
     assert said == (0, "x" * 100_000 + "\n", ""), (said[0], said[1][:100], said[2])
     for words, complaint in [
-        (["--cacert", store("ca.pem"), "-server", address], "the server requires a client certificate"),
+        (["--cacert", store("ca.pem"), "-server", address],
+         "BadCertificate" if kind == "apache" else "the server requires a client certificate"),
         (["--cacert", store("untrusted.pem"), "-server", address], "the server's certificate is not trusted"),
         (["-server", address], "or expect TLS on this port"),
         ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
