@@ -18,6 +18,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("watch", 2),
     ("quorum", 2),
     ("latency", 2),
+    ("lineage", 2),
     ("storage", 3),
     ("pipeline", 3),
     ("election", 3),

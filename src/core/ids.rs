@@ -111,6 +111,11 @@ impl HistoryId {
         Self(Self::BEGINNING_TAG << 56 | time << Self::RANDOM_BITS | random & ((1 << Self::RANDOM_BITS) - 1))
     }
 
+    /// The id of a history that begins with an empty tree. It is never `UNKNOWN`, and never counts as restored.
+    pub const fn random(random: u64) -> Self {
+        Self(random >> 1 | 1)
+    }
+
     /// Creates an id from `random`, for a history that already has data but no id yet.
     pub const fn of_existing_data(random: u64) -> Self {
         // Set the lowest bit, so the id is never `UNKNOWN`. Clear the highest, so it never starts with `BEGINNING_TAG`.

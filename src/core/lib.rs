@@ -8,6 +8,7 @@
 pub mod election;
 pub mod ids;
 pub mod latency;
+pub mod lineage;
 pub mod pipeline;
 pub mod quorum;
 pub mod random;

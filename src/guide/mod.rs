@@ -46,6 +46,10 @@ pub mod monitoring {}
 pub mod operating {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("protocol.md")]
+pub mod protocol {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("security.md")]
 pub mod security {}
 

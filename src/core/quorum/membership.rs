@@ -85,6 +85,18 @@ impl Membership {
         self.quorums.contains_quorum(&voters, acks)
     }
 
+    /// Whether every quorum includes at least one of `servers`.
+    pub fn meets_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
+        !self.contains_quorum(self.participants().map(|member| member.id).filter(|id| !servers.contains(id)))
+    }
+
+    /// Whether the servers that have `answered` are a quorum that has every committed record that still exists.
+    /// `complete` are those among them that have lost nothing. See "Who counts" in the protocol guide.
+    pub fn suffices(&self, answered: &BTreeSet<ServerId>, complete: &BTreeSet<ServerId>) -> bool {
+        self.contains_quorum(answered.iter().copied())
+            && (self.meets_every_quorum(complete) || self.participants().all(|member| answered.contains(&member.id)))
+    }
+
     /// Whether both configurations have the same members, roles, addresses and quorums. Their versions may differ.
     pub fn same_members(&self, other: &Self) -> bool {
         self.members == other.members && self.quorums == other.quorums

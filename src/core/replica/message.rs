@@ -351,6 +351,24 @@ pub struct EnsembleReport {
     pub digest_mismatches: u64,
     /// The synchronizations and session revalidations that this server has performed for learners since it started.
     pub syncs: SyncCounts,
+    /// How far this member's history is trusted, and what it waits for.
+    pub history: HistoryReport,
+}
+
+/// Why a member does not serve, as far as its history is the reason. See "Trust" in the protocol guide.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HistoryReport {
+    /// The member's trust state.
+    pub trust: Trust,
+    /// During an election: the voters whose votes are missing or do not count, in ascending order.
+    pub waits_for: Vec<ServerId>,
+    /// The last leader or candidate that this member has declined, because that server lacks committed records. `None`
+    /// once the member serves.
+    pub declined: Option<ServerId>,
+    /// Whether the admin command `restore` has replaced the data, and the member has met no leader with the same data.
+    pub is_newly_restored: bool,
+    /// Whether the tree's digest has differed from a leader's, and no snapshot has replaced the tree yet.
+    pub has_wrong_tree: bool,
 }
 
 /// Counts what this server, as leader, has done for its learners.

@@ -23,5 +23,6 @@ pub mod request;
 pub mod response;
 pub mod session_key;
 pub mod stat;
+pub mod trust;
 pub mod txn;
 pub mod watch_event;

@@ -157,7 +157,7 @@ impl QuorumPacket {
 }
 
 /// A server's current epoch and last zxid, as in Apache's class of this name. The greater summary wins an election.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StateSummary {
     /// The epoch of the last leader whose history the server has adopted.
     pub current: Epoch,
@@ -166,6 +166,11 @@ pub struct StateSummary {
 }
 
 impl StateSummary {
+    /// The last zxid, or the start of the current epoch if that epoch has no records.
+    pub fn end(self) -> Zxid {
+        self.last.max(Zxid::new(self.current, 0))
+    }
+
     fn decode(reader: &mut Reader<'_>) -> Option<Self> {
         Some(Self { current: Epoch(reader.i32().ok()?.cast_unsigned()), last: Zxid(reader.i64().ok()?) })
     }

@@ -2,7 +2,7 @@
 
 use crate::ids::Epoch;
 use crate::replica::common::SyncKind;
-use crate::replica::message::{EnsembleReport, ServingState, SyncCounts};
+use crate::replica::message::{EnsembleReport, HistoryReport, ServingState, SyncCounts};
 
 /// The statistics in [`EnsembleReport`] that are kept when the member changes its role.
 #[derive(Default)]
@@ -53,12 +53,7 @@ impl Stats {
     }
 
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
-    pub(super) const fn report(
-        &self,
-        serving_state: ServingState,
-        voters: u64,
-        digest_mismatches: u64,
-    ) -> EnsembleReport {
+    pub(super) fn report(&self, serving_state: ServingState, voters: u64, digest_mismatches: u64) -> EnsembleReport {
         EnsembleReport {
             serving_state,
             voters,
@@ -73,6 +68,7 @@ impl Stats {
             pending_syncs: 0,
             digest_mismatches,
             syncs: self.syncs,
+            history: HistoryReport::default(),
         }
     }
 }
