@@ -82,17 +82,11 @@ impl Epoch {
     }
 }
 
-/// Identifies a history, that is, the sequence of transactions of one ensemble. If a leader's data has no history id
-/// yet, the leader chooses one, and the members save it with their data. Apache ZooKeeper has no such id. 0 means
-/// unknown.
+/// Identifies how a history began: the origin in a lineage. Apache ZooKeeper has no such id. 0 means unknown.
 ///
-/// There are three kinds of id. Only the first kind shows when the history began.
-///
-/// - A history that begins with an empty tree has an id made of the byte `0xe5`, the time in units of 16 ms (38 bits)
-///   and 18 random bits.
+/// - A history that begins with an empty tree has a random id.
 /// - A history that begins with the admin command `restore` has an id made of the byte `0xe6`, 48 bits of the snapshot
 ///   file's hash, and a counter for repeated restores of that file.
-/// - Any other history has a random id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -101,24 +95,10 @@ impl HistoryId {
     /// Stands for a history without a known id. Such a history comes from an Apache server or an earlier release.
     pub const UNKNOWN: Self = Self(0);
 
-    const BEGINNING_TAG: u64 = 0xe5;
     const RESTORED_TAG: u64 = 0xe6;
-    const RANDOM_BITS: u32 = 18;
-
-    /// The id of a history that begins now, with an empty tree. `unix_ms` is the wall-clock time.
-    pub const fn beginning_at(unix_ms: u64, random: u64) -> Self {
-        let time = (unix_ms >> 4) & ((1 << 38) - 1);
-        Self(Self::BEGINNING_TAG << 56 | time << Self::RANDOM_BITS | random & ((1 << Self::RANDOM_BITS) - 1))
-    }
 
     /// The id of a history that begins with an empty tree. It is never `UNKNOWN`, and never counts as restored.
     pub const fn random(random: u64) -> Self {
-        Self(random >> 1 | 1)
-    }
-
-    /// Creates an id from `random`, for a history that already has data but no id yet.
-    pub const fn of_existing_data(random: u64) -> Self {
-        // Set the lowest bit, so the id is never `UNKNOWN`. Clear the highest, so it never starts with `BEGINNING_TAG`.
         Self(random >> 1 | 1)
     }
 
@@ -142,22 +122,6 @@ impl HistoryId {
     /// Whether this history began with the admin command `restore`.
     pub const fn is_restored(self) -> bool {
         self.0 >> 56 == Self::RESTORED_TAG
-    }
-
-    const fn beginning(self) -> Option<u64> {
-        if self.0 >> 56 == Self::BEGINNING_TAG { Some(self.0 >> Self::RANDOM_BITS) } else { None }
-    }
-
-    /// Whether this history is known to have begun at or before this wall-clock time.
-    pub fn began_by(self, unix_ms: u64) -> bool {
-        self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
-    }
-
-    /// Whether this history began later than `other`, according to the start times in their ids. An id contains a start
-    /// time only if its history began with an empty tree. An id without a start time counts as older than any id with
-    /// one. If neither id has a start time, the result is false.
-    pub fn is_younger_than(self, other: Self) -> bool {
-        self.beginning() > other.beginning()
     }
 
     /// Whether the two ids identify different histories. False if either id is unknown.
@@ -218,32 +182,13 @@ mod tests {
     fn members_agree_on_the_id_of_a_restored_history() {
         let file = u64::MAX - 5;
         let first = HistoryId::UNKNOWN.after_restore(file, true);
-        for before in
-            [HistoryId::beginning_at(9, 9), HistoryId::of_existing_data(file), first.after_restore(1 << 60, true)]
-        {
+        for before in [HistoryId::random(file), first.after_restore(1 << 60, true)] {
             assert_eq!(before.after_restore(file, true), first);
         }
-        assert!(first.is_restored() && !HistoryId::of_existing_data(first.0 << 1).is_restored());
+        assert!(first.is_restored() && !HistoryId::random(first.0 << 1).is_restored());
         assert_eq!(first.after_restore(file, false), first, "the last member joins the others");
         let again: Vec<_> =
             std::iter::successors(Some(first), |id| Some(id.after_restore(file, true))).take(257).collect();
         assert!(again[1..256].iter().all(|id| id.is_restored() && *id != first) && again[256] == first);
-    }
-
-    #[test]
-    fn only_a_history_with_a_known_start_time_can_be_younger() {
-        let [first, second] = [(1_700_000_000_000, u64::MAX), (1_700_000_000_016, 0)]
-            .map(|(ms, random)| HistoryId::beginning_at(ms, random));
-        assert!(second.is_younger_than(first) && !first.is_younger_than(second) && !first.is_younger_than(first));
-        for other in [0, u64::MAX, second.0, second.0 << 1].map(HistoryId::of_existing_data) {
-            assert!(
-                other != HistoryId::UNKNOWN
-                    && first.is_younger_than(other)
-                    && !other.is_younger_than(HistoryId::UNKNOWN)
-            );
-        }
-        assert!(first.is_younger_than(HistoryId::UNKNOWN));
-        assert!(first.began_by(1_700_000_000_000) && !second.began_by(1_700_000_000_000));
-        assert!(!HistoryId::UNKNOWN.began_by(1_700_000_000_000));
     }
 }

@@ -99,7 +99,8 @@ impl Lineage {
     #[must_use]
     pub fn continued(&self, position: StateSummary, epoch: Epoch, random: u64) -> Self {
         let Self { origin, terms } = self.up_to(position);
-        let origin = if position.end() == Zxid::ZERO { HistoryId::random(random) } else { origin };
+        let is_new = position.end() == Zxid::ZERO && !origin.is_restored();
+        let origin = if is_new { HistoryId::random(random) } else { origin };
         let kept = terms.iter().copied().skip((terms.len() + 1).saturating_sub(TERMS_MAX));
         Self { origin, terms: kept.chain([Term { epoch, id: random | 1, records: 0 }]).collect() }
     }
@@ -123,7 +124,7 @@ impl Lineage {
         };
         if end.epoch() > epoch {
             if is_same(epoch) { Relation::Outdated } else { Relation::Diverged }
-        } else if last == Zxid::ZERO {
+        } else if last == Zxid::ZERO && !self.is_newly_restored() {
             Relation::Shared
         } else if has_other_origin || is_required_lacking {
             Relation::Diverged

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use zoo_core::ids::{Epoch, HistoryId, SessionId, Zxid};
+use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, LogCore, Options, Report};
 use zoo_core::storage::disk::{BLOCK_LEN, Disk};
@@ -183,7 +183,9 @@ fn folder(log_id: u64, end: End) -> Folder {
     Folder { files: writer.disk.files(), end, digest }
 }
 
-const EPOCHS: Epochs = Epochs { accepted: Epoch(14), current: Epoch(13), in_doubt: false, history: HistoryId::UNKNOWN };
+fn saved_epochs() -> Epochs {
+    Epochs { accepted: Epoch(14), current: Epoch(13), ..Epochs::default() }
+}
 
 /// How the server that wrote the folder stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -396,7 +398,7 @@ fn damage_never_causes_silent_data_loss() {
                     total[0] += 1;
                     let view = recovered.tree.view();
                     let is_whole = view.zxid() == folder.end && view.digest() == folder.digest;
-                    if !is_whole || recovered.epochs != EPOCHS {
+                    if !is_whole || recovered.epochs != saved_epochs() {
                         silent.push(format!(
                             "{}, {} (case {number}): only {} is there, and {:?}",
                             case.file,

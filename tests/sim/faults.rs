@@ -13,6 +13,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::format::snapshot_zxid;
+use zoo_core::wire::trust::Trust;
 
 use crate::ledger::Ledger;
 use crate::network::{Machine, server_id};
@@ -152,7 +153,8 @@ impl World {
     /// If a server has refused to follow its leader, checks that the refusal was justified. The simulated operator then
     /// discards that server's data.
     pub fn ask_operator(&mut self, server: usize) {
-        let has_refused = self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused());
+        let has_refused =
+            self.servers[server].process.as_ref().is_some_and(|process| process.replica.trust() == Trust::Diverged);
         if !has_refused || std::mem::replace(&mut self.servers[server].has_refused, true) {
             return;
         }
@@ -168,7 +170,7 @@ impl World {
 
     fn discard(&mut self, server: usize) {
         self.servers[server].has_refused = false;
-        if self.servers[server].process.as_ref().is_some_and(|process| process.replica.has_refused()) {
+        if self.servers[server].process.as_ref().is_some_and(|process| process.replica.trust() == Trust::Diverged) {
             self.crash(server, Crash::Kill);
             self.wipe(server);
         }
@@ -257,7 +259,7 @@ impl World {
         let own = &mut self.servers[server];
         own.has_served |= own.is_serving();
         if let Some(process) = &own.process {
-            own.is_in_doubt = process.replica.is_in_doubt();
+            own.is_in_doubt = process.replica.trust() != Trust::Complete;
         }
     }
 

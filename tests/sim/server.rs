@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use zoo_core::ids::{Epoch, HistoryId, SessionId, Zxid};
+use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::Replica;
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
@@ -475,9 +475,6 @@ impl World {
         let mut epochs = recovered.epochs;
         self.servers[server].current_epoch = epochs.current;
         self.servers[server].accepted_epoch = epochs.accepted;
-        if self.sabotages(Sabotage::ForgottenOrigin) {
-            epochs.history = HistoryId::of_existing_data(0);
-        }
         if self.sabotages(Sabotage::ForgottenOrigin) && zxid > Zxid::ZERO && epochs.current == Epoch(0) {
             (epochs.accepted, epochs.current) = (epochs.accepted.max(Epoch(1)), Epoch(1));
         }
@@ -774,7 +771,7 @@ impl World {
                 }
                 return self.command(server, Command::Append(batch));
             }
-            Command::SaveEpochs(change) => {
+            Command::SaveEpochs(ref change) => {
                 let current = change.current;
                 if let Some(accepted) = change.accepted {
                     self.servers[server].accepted_epoch = accepted;

@@ -26,6 +26,7 @@
 //!   after our vote arrived, and would otherwise wait `minNotificationInterval` (200 ms) for it.
 //! - The round number keeps growing across configuration changes (Apache restarts at 0).
 //! - When a looking server answers an observer, it sends its own current vote. It does not name the previous leader.
+//! - A server does not vote for a candidate that it has just failed to join ([`Election::avoid`]).
 //! - Only looking servers are answered. Otherwise two servers that do not know each other as voters would answer each
 //!   other forever.
 
@@ -41,6 +42,7 @@ use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::{Membership, PeerType};
 use crate::time::Instant;
 use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
+use crate::wire::trust::Trust;
 
 /// The maximum number of queued messages. The queue holds at most one message per peer, and an ensemble has far fewer
 /// members than this. So the queue can fill up only with messages to unknown peers.
@@ -133,6 +135,8 @@ pub enum ElectionAction {
     /// should step down if it has waited longer than `leader.maxTimeToWaitForEpoch` for a quorum of followers
     /// (`Leader.reportLookingSid`, ZOOKEEPER-3109).
     VoterLooking(ServerId),
+    /// Reports that the leader that this server has chosen is looking in a later round, so it has given up.
+    LeaderLooking,
 }
 
 /// One server's side of leader election, without I/O.
@@ -154,8 +158,8 @@ pub struct Election {
     round: i64,
     /// This server's vote for itself, with its last logged zxid and its current epoch.
     own: Vote,
-    /// Whether this server's history may lack writes that it has acknowledged.
-    is_in_doubt: bool,
+    /// This server's trust state, including what the votes of this election have shown.
+    trust: Trust,
     /// This server's acceptedEpoch at the time when it began to collect the other servers' votes (see `listening`).
     accepted_epoch: Epoch,
     /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
@@ -189,6 +193,8 @@ pub struct Election {
     answered_rounds: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
+    /// The candidates that this server does not vote for, each with the time at which that ends.
+    avoided: BTreeMap<ServerId, Instant>,
     actions: VecDeque<ElectionAction>,
 }
 
@@ -211,7 +217,7 @@ impl Election {
             state: None,
             round: 0,
             own: nobody,
-            is_in_doubt: false,
+            trust: Trust::Complete,
             accepted_epoch: Epoch(0),
             listening: None,
             vote_floor: None,
@@ -226,6 +232,7 @@ impl Election {
             reminded: BTreeSet::new(),
             answered_rounds: BTreeMap::new(),
             unreachable: BTreeSet::new(),
+            avoided: BTreeMap::new(),
             actions: VecDeque::new(),
             options,
         };
@@ -236,12 +243,12 @@ impl Election {
     /// Starts a new election round, like Apache's `lookForLeader`. The arguments must be up to date: `last_logged`
     /// comes from the log, and `current_epoch` from the epoch file.
     ///
-    /// `last_logged` is -1 if the server's data is missing. The server then supports no candidate, and can only join an
+    /// `last_logged` is [`LOST`] if the server has diverged. The server then supports no candidate, and can only join an
     /// existing leader.
     pub fn start(&mut self, now: Instant, last_logged: Zxid, current_epoch: Epoch) {
         self.own.zxid = last_logged;
         self.own.peer_epoch = i64::from(current_epoch.0);
-        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
+        (self.trust, self.listening, self.vote_floor) = (Trust::Complete, None, None);
         self.begin_round(now);
     }
 
@@ -250,7 +257,7 @@ impl Election {
     /// as it does after an election. If that fails, call [`Election::start`].
     pub fn designate(&mut self, leader: ServerId, last_logged: Zxid, current_epoch: Epoch) {
         (self.own.zxid, self.own.peer_epoch) = (last_logged, i64::from(current_epoch.0));
-        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
+        (self.trust, self.listening, self.vote_floor) = (Trust::Complete, None, None);
         let vote = Vote { leader, election_epoch: self.round, state: ServerState::Looking, version: 0, ..self.own };
         self.decide(vote, &BTreeSet::new());
     }
@@ -261,6 +268,12 @@ impl Election {
         self.state = None;
         (self.final_at, self.is_early) = (None, false);
         self.actions.clear();
+    }
+
+    /// Withholds this server's vote from `candidate` until the given time, so that the others can elect a leader that
+    /// this server can join. Any winner is safe, because `zab` checks its history.
+    pub fn avoid(&mut self, candidate: ServerId, until: Instant) {
+        self.avoided.entry(candidate).and_modify(|end| *end = until.max(*end)).or_insert(until);
     }
 
     /// Handles a notification received on the connection to `from`.
@@ -292,8 +305,9 @@ impl Election {
             }
             self.count(now, from, notification);
         } else if notification.state == ServerState::Looking {
-            let report = ElectionAction::VoterLooking(from);
-            if state == ServerState::Leading && !self.actions.contains(&report) {
+            let has_given_up = from == self.vote().leader && notification.election_epoch > self.round;
+            let report = if has_given_up { ElectionAction::LeaderLooking } else { ElectionAction::VoterLooking(from) };
+            if (has_given_up || state == ServerState::Leading) && !self.actions.contains(&report) {
                 self.actions.push_back(report);
             }
             self.send(from);
@@ -364,7 +378,7 @@ impl Election {
     /// The deadline for the next call to [`Self::tick`].
     pub fn timer(&self) -> Option<Instant> {
         let listens_until = self.listening.as_ref().and_then(|listening| listening.vote_at);
-        let resend_at = listens_until.map_or(self.resend_at, |at| at.min(self.resend_at));
+        let resend_at = self.avoided.values().copied().chain(listens_until).fold(self.resend_at, Instant::min);
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
@@ -377,6 +391,9 @@ impl Election {
         if self.final_at.is_some() {
             self.decide(self.proposal, &self.supporters(&self.votes, &self.proposal));
             return;
+        }
+        if self.avoided.extract_if(.., |_, until| now >= *until).count() > 0 {
+            self.begin_round(now);
         }
         if now >= self.resend_at {
             let interval_ms = (self.interval_ms.saturating_mul(2)).min(self.options.notification_interval_max_ms);
@@ -436,7 +453,7 @@ impl Election {
     /// begin again; see [`Self::restart_if_voter_changed`].
     #[must_use]
     fn adopt(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> bool {
-        let had_vote = self.is_voter();
+        let had_vote = self.membership.is_participant(self.options.my_id);
         self.last_seen = last_seen.filter(|next| next.version > committed.version);
         self.voters = committed
             .participants()
@@ -497,8 +514,9 @@ impl Election {
             return Vote { election_epoch: self.round, state: ServerState::Looking, version: 0, ..vote_floor };
         }
         let own_zxid = if is_participant { self.own.zxid } else { Zxid(i64::MIN) };
+        let is_candidate = self.membership.is_participant(self.options.my_id) && self.own.zxid != LOST;
         Vote {
-            leader: if self.membership.is_participant(self.options.my_id) { self.options.my_id } else { NOBODY },
+            leader: if is_candidate { self.options.my_id } else { NOBODY },
             zxid: if self.listening.is_some() { LOST } else { own_zxid },
             peer_epoch: if is_participant { self.own.peer_epoch } else { i64::MIN },
             election_epoch: self.round,
@@ -509,6 +527,7 @@ impl Election {
 
     fn begin_round(&mut self, now: Instant) {
         self.state = Some(ServerState::Looking);
+        self.avoided.retain(|_, until| now < *until);
         self.round = self.round.wrapping_add(1);
         self.votes.clear();
         self.established.clear();
@@ -620,7 +639,7 @@ impl Election {
     }
 
     fn count_looking(&mut self, now: Instant, from: ServerId, vote: Vote) {
-        if self.initial().zxid == LOST || vote.zxid == LOST {
+        if self.own.zxid == LOST || vote.zxid == LOST {
             return;
         }
         if self.final_at.is_some()
@@ -641,7 +660,7 @@ impl Election {
         } else if vote.election_epoch < self.round {
             // The sender is in an older round and must learn the current round from our vote. An Apache server ignores
             // a vote that names no candidate, so if we have none yet, adopt the sender's candidate.
-            if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
+            if self.is_voter() && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.candidate_for(vote));
             }
         } else {
@@ -662,7 +681,8 @@ impl Election {
     /// `proposal` names a non-voter, `candidate` wins as long as it names a server with voting weight.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
-        has_none || candidate.is_better_than(proposal, &self.membership)
+        !self.avoided.contains_key(&candidate.leader)
+            && (has_none || candidate.is_better_than(proposal, &self.membership))
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
@@ -744,7 +764,7 @@ impl Election {
     /// from this server's current round.
     fn check_leader(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
-            return vote.election_epoch == self.round;
+            return vote.election_epoch == self.round && self.initial().zxid != LOST;
         }
         votes.get(&vote.leader).is_some_and(|own| own.state == ServerState::Leading)
     }
@@ -801,7 +821,7 @@ impl Election {
         self.is_early = false;
         self.votes.clear();
         self.established.clear();
-        (self.is_in_doubt, self.listening, self.vote_floor) = (false, None, None);
+        (self.listening, self.vote_floor) = (None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
         // Send the outcome to all voters, for two reasons. First, voters that are still looking learn who leads.

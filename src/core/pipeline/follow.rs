@@ -63,12 +63,8 @@ pub struct Followed<'r> {
     pub txn: Txn<'r>,
     /// The result of applying the transaction to the local tree.
     pub applied: Applied,
-    /// The digest mismatch to report, if any. If several transactions in a row have a mismatch, only the first is
-    /// reported. Reporting starts again after a digest has matched or the state was replaced. All mismatches are
-    /// [counted](Pipeline::digest_mismatches).
+    /// The digest mismatch, if any. All mismatches are also [counted](Pipeline::digest_mismatches).
     pub mismatch: Option<DigestMismatch>,
-    /// Whether the local digest matched the leader's. Also true if no digest was compared.
-    pub digest_ok: bool,
     created: Option<Created>,
     /// Whether the transaction withdrew (deactivated) the secret key from which session passwords are derived. If so,
     /// each client whose password came from that key must reconnect to get an Apache-style password. See
@@ -133,9 +129,7 @@ impl Pipeline {
     /// its term. `record` is encoded as in the log and in proposals. Changes that may trigger watches are appended to
     /// `changes`.
     ///
-    /// As in Apache's `DataTree.compareDigest`, a digest mismatch is counted and reported but is not fatal. If it were
-    /// fatal, this server could not follow an Apache leader. Apache takes its snapshots while the tree changes. After
-    /// loading one of them, this server can have a different digest than the leader for a while.
+    /// A digest mismatch is counted and reported, and the caller decides what follows.
     ///
     /// An error transaction may have the same zxid as the transaction before it. This happens when an Apache leader
     /// cannot decode a request: it reports the error without assigning a new zxid.
@@ -192,8 +186,8 @@ impl Pipeline {
             _ => None,
         };
         self.zxid = zxid;
-        let (digest_ok, mismatch) = self.compare_digest(zxid, digest);
-        Ok(Followed { header, txn, applied, mismatch, digest_ok, created, withdraws_key, closed })
+        let mismatch = self.compare_digest(zxid, digest);
+        Ok(Followed { header, txn, applied, mismatch, created, withdraws_key, closed })
     }
 
     /// The number of transactions after which this server's tree digest differed from the leader's
@@ -215,20 +209,12 @@ impl Pipeline {
         self.is_fuzzy = false;
     }
 
-    fn compare_digest(&mut self, zxid: Zxid, digest: Option<TxnDigest>) -> (bool, Option<DigestMismatch>) {
-        let comparable = |digest: &TxnDigest| digest.version == TxnDigest::VERSION;
-        let Some(digest) = digest.filter(comparable).filter(|_| self.tree.options().digest_enabled && !self.is_fuzzy)
-        else {
-            return (true, None);
-        };
-        let (expected, actual) = (digest.tree, self.tree.view().digest());
-        if expected == actual {
-            self.is_mismatching = false;
-            return (true, None);
-        }
-        self.digest_mismatches += 1;
-        let is_first = !std::mem::replace(&mut self.is_mismatching, true);
-        (false, is_first.then_some(DigestMismatch { zxid, expected, actual }))
+    fn compare_digest(&mut self, zxid: Zxid, digest: Option<TxnDigest>) -> Option<DigestMismatch> {
+        let is_compared = self.tree.options().digest_enabled && !self.is_fuzzy;
+        let expected = digest.filter(|digest| is_compared && digest.version == TxnDigest::VERSION)?.tree;
+        let actual = self.tree.view().digest();
+        self.digest_mismatches += u64::from(expected != actual);
+        (expected != actual).then_some(DigestMismatch { zxid, expected, actual })
     }
 }
 

@@ -138,7 +138,6 @@ impl Pipeline {
     ) {
         Self::check_parts(&self.options, &tree, last);
         self.tree = tree;
-        self.is_mismatching = false;
         self.is_fuzzy = false;
         self.sessions.replace(std::iter::empty(), mono);
         self.end_term(last);

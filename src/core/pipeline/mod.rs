@@ -255,8 +255,6 @@ pub struct Pipeline {
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
-    /// Whether the last digest comparison found a mismatch.
-    is_mismatching: bool,
     /// Whether the installed state may include effects of transactions after its zxid. See [`Pipeline::begin_fuzzy`].
     is_fuzzy: bool,
     /// See [`Pipeline::refuse_growth`].
@@ -287,7 +285,6 @@ impl Pipeline {
             quorum: None,
             reconfigured: None,
             digest_mismatches: 0,
-            is_mismatching: false,
             is_fuzzy: false,
             refuses_growth: false,
             keys: KeyOptions::default(),

@@ -15,6 +15,7 @@ use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
+use crate::wire::trust::Trust;
 use crate::zab::LinkId;
 
 use super::batch::Published;
@@ -277,9 +278,6 @@ pub struct Condition {
     pub ensemble: Option<EnsembleReport>,
     /// On a leader: the number of synchronized voters, including the leader.
     pub synced_voters: Option<u64>,
-    /// Whether this member refuses to join its ensemble. It refuses if it has data that the leader lacks, because
-    /// joining would erase that data.
-    pub has_refused: bool,
     /// Whether the log cannot grow.
     pub is_disk_full: bool,
     /// Whether writes that add data are refused for lack of memory.

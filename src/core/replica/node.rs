@@ -18,6 +18,7 @@ use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
 use crate::time::Instant;
 use crate::tree::Version;
+use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
 /// The state machine of one server. See the `replica` module documentation.
@@ -90,9 +91,16 @@ impl Replica {
         }
     }
 
-    /// Gives the log the newest state, which it saves only if another program has overwritten one of its files. Call
-    /// this before closing the log, because the log cannot ask for the state afterwards.
-    pub fn offer_snapshot(&mut self, now: Now) {
+    /// Call this before closing the log, because the log cannot ask for the state afterwards.
+    pub fn prepare_to_stop(&mut self, now: Now) {
+        self.offer_snapshot(now);
+        if let Mode::Member(member) = &mut self.mode {
+            member.prepare_to_stop(&mut self.common);
+        }
+    }
+
+    /// Gives the log the newest state, which it saves only if another program has overwritten one of its files.
+    pub(super) fn offer_snapshot(&mut self, now: Now) {
         self.begin(now);
         match &mut self.mode {
             Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.common),
@@ -166,7 +174,6 @@ impl Replica {
         Condition {
             ensemble: self.member().map(|member| member.report(&self.common)),
             synced_voters: self.member().and_then(Member::synced_voters),
-            has_refused: self.has_refused(),
             is_disk_full: self.common.space().is_disk_full(),
             is_memory_low: self.memory.is_low(),
         }
@@ -174,7 +181,10 @@ impl Replica {
 
     /// Takes the next action for the caller to perform, if there is one.
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.common.poll_action()
+        match &mut self.mode {
+            Mode::Standalone(_) => self.common.poll_action(),
+            Mode::Member(member) => member.poll_action(&mut self.common),
+        }
     }
 
     /// When the replica needs an extra tick event, in addition to the periodic ones. `None` if it needs none.
@@ -261,16 +271,9 @@ impl Replica {
         self.member().map_or(LearnerRank::Unknown, |member| member.learner_rank(link))
     }
 
-    /// Whether this member is in doubt: it may have lost acknowledged writes. It must not vote until it has received a
-    /// leader's history.
-    pub fn is_in_doubt(&self) -> bool {
-        self.member().is_some_and(|member| member.is_in_doubt(&self.common))
-    }
-
-    /// Whether this member refuses to join its ensemble. It refuses if it has data that the leader lacks, because
-    /// joining would erase that data.
-    pub fn has_refused(&self) -> bool {
-        self.member().is_some_and(Member::has_refused)
+    /// How far this server's history is trusted. That of a standalone server is complete.
+    pub fn trust(&self) -> Trust {
+        self.member().map_or(Trust::Complete, |member| member.trust(&self.common))
     }
 }
 

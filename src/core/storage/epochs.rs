@@ -4,8 +4,8 @@
 //! Saving an epoch must be fast, because every election waits for it. So a save overwrites existing files in place,
 //! which needs no update of file system metadata.
 //!
-//! There are two files of one block each, and each holds a full copy of the epochs. A copy fits in one sector. A save
-//! is reported as complete when both files are durable.
+//! There are two files of one block each, and each holds a full copy of the epochs. A save writes one after the other,
+//! so a crash can tear only one of them. It is reported as complete when both files are durable.
 //!
 //! A crash during a save may leave one copy with the old value and one with the new value. Either value is safe,
 //! because the save was not reported as complete. The server uses the greater value, because epochs normally only grow.
@@ -21,31 +21,17 @@
 //! ```text
 //! epochs.1, epochs.2: offset size
 //!      0    8  magic "zooepoch"
-//!      8    4  format version: 2, or 3 if there are marks
+//!      8    4  format version: 4
 //!     12    4  accepted epoch
 //!     16    4  current epoch
-//!     20    4  only in version 3: marks, a bit for each
-//!     20    4  CRC32 of everything before it; in version 3 at offset 24
+//!     20    4  marks: bit 0 is the trust state `recovering`, and bit 1 is `diverged`
+//!     24    4  CRC32 of the rest of the block
+//!     28    8  the last zxid that is known to be committed
+//!     36       the lineage (`Lineage::encode`), and then zeros
 //! ```
 //!
-//! A *mark* is a bit in an epoch file that warns that the server's other data may be incomplete. Bit 0 means that the
-//! history is in doubt ([`Epochs::in_doubt`]). A file in which an unknown bit is set is rejected.
-//!
-//! If the two copies disagree about a mark, the mark counts as set. That is the safe choice: an unnecessary mark only
-//! causes the history to be verified again.
-//!
-//! A third file holds the history id ([`HistoryId`]). By comparing ids, this server can tell whether it has the same
-//! history as its leader. When a save changes both the id and the epochs, it writes the id file first.
-//!
-//! If the id file is damaged or missing, the id is unknown. The server then relies on other signs of an unrelated
-//! history, such as the creation times of its znodes.
-//!
-//! ```text
-//! epochs.history: offset size
-//!      0    8  magic "zoohistr"
-//!      8    8  history id
-//!     16    4  CRC32 of bytes 0..16
-//! ```
+//! Version 3 ends with the CRC. Version 2 also has no marks, so its CRC is at offset 20. A file with an unknown mark is
+//! rejected. If the two copies disagree about the trust state, the worse one counts.
 //!
 //! If the two epoch files do not exist, the epochs are read from Apache's decimal text files `acceptedEpoch` and
 //! `currentEpoch`. Those text files are removed when an epoch is first saved.
@@ -53,8 +39,11 @@
 use super::blocking::{perform_now, read_range};
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
-use super::log::format::{get_u32, get_u64, is_zero, put_u32, put_u64};
-use crate::ids::{Epoch, HistoryId, Zxid};
+use super::log::format::{get_u32, is_zero, put_u32};
+use crate::ids::{Epoch, Zxid};
+use crate::lineage::Lineage;
+use crate::wire::jute::{Put, Reader};
+use crate::wire::trust::Trust;
 
 /// Names of the two copies of the epoch file.
 pub const COPY_NAMES: [&str; 2] = ["epochs.1", "epochs.2"];
@@ -64,49 +53,52 @@ pub const ACCEPTED_NAME: &str = "acceptedEpoch";
 pub const CURRENT_NAME: &str = "currentEpoch";
 
 const MAGIC_WORD: &[u8; 8] = b"zooepoch";
-/// Name of the file with the history id.
-pub(super) const HISTORY_NAME: &str = "epochs.history";
-const HISTORY_MAGIC: &[u8; 8] = b"zoohistr";
-/// The format version of an epoch file without marks (warning flags). Earlier releases also read and write this
-/// version.
-const VERSION: u32 = 2;
+/// A file that earlier builds wrote. It is no longer read.
+const HISTORY_NAME: &str = "epochs.history";
+const VERSION_PLAIN: u32 = 2;
 const VERSION_WITH_MARKS: u32 = 3;
+const VERSION: u32 = 4;
 const ACCEPTED: usize = 12;
 const CURRENT: usize = 16;
-/// Offset of the marks, which are flag bits such as `IN_DOUBT`. In the format without marks, the CRC is at this offset.
 const MARKS: usize = 20;
-const IN_DOUBT: u32 = 1;
+const CRC: usize = 24;
+const COMMITTED: usize = 28;
+const RECOVERING: u32 = 1;
+const DIVERGED: u32 = 2;
 /// Maximum length of an Apache epoch file: 19 digits and a line ending.
 const TEXT_LEN_MAX: usize = 21;
 /// The highest epoch that a zxid can carry.
 const EPOCH_MAX: u32 = i32::MAX as u32;
 
 /// The persistent election state of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Epochs {
     /// The highest epoch that this server has accepted from a leader. By accepting it, the server promises not to
     /// follow a leader of a lower epoch.
     pub accepted: Epoch,
     /// The epoch of the local history.
     pub current: Epoch,
-    /// Whether this server may have lost acknowledged writes together with its disk. If so, elections do not count its
-    /// vote.
-    pub in_doubt: bool,
-    /// The id of the local history.
-    pub history: HistoryId,
+    /// How far the local history is trusted. `Empty` is never saved, because it follows from the data.
+    pub trust: Trust,
+    /// The last zxid that this server is known to have shown to clients.
+    pub committed: Zxid,
+    /// The identity of the local history.
+    pub lineage: Lineage,
 }
 
 /// An update of the epochs. Fields that are `None` stay unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct EpochChange {
     /// The new value of [`Epochs::accepted`].
     pub accepted: Option<Epoch>,
     /// The new value of [`Epochs::current`].
     pub current: Option<Epoch>,
-    /// See [`Epochs::in_doubt`].
-    pub in_doubt: Option<bool>,
-    /// See [`Epochs::history`].
-    pub history: Option<HistoryId>,
+    /// See [`Epochs::trust`].
+    pub trust: Option<Trust>,
+    /// See [`Epochs::committed`].
+    pub committed: Option<Zxid>,
+    /// See [`Epochs::lineage`].
+    pub lineage: Option<Lineage>,
 }
 
 impl Epochs {
@@ -115,28 +107,34 @@ impl Epochs {
         Self {
             accepted: change.accepted.unwrap_or(self.accepted),
             current: change.current.unwrap_or(self.current),
-            in_doubt: change.in_doubt.unwrap_or(self.in_doubt),
-            history: change.history.unwrap_or(self.history),
+            trust: change.trust.unwrap_or(self.trust),
+            committed: change.committed.unwrap_or(self.committed),
+            lineage: change.lineage.unwrap_or(self.lineage),
         }
     }
 
     /// Returns the epochs to use after a member may have lost the end of its log. `last` is the zxid of the last record
     /// that the member still has.
     ///
-    /// The member is marked as in doubt, and its `current` epoch is lowered to the epoch of `last`. A higher `current`
+    /// The member is marked as recovering, and its `current` epoch is lowered to the epoch of `last`. A higher `current`
     /// would claim that the member still has all records of the earlier epochs. Elections compare `current` before the
     /// zxid, so the member could then win against a server with a longer log (simulator seed 166211).
     ///
     /// The `accepted` epoch does not change. The member must still keep its promise to reject leaders of older epochs.
     pub fn after_loss(self, last: Zxid) -> Self {
-        Self { current: self.current.min(last.epoch()), in_doubt: true, ..self }
+        Self { current: self.current.min(last.epoch()), trust: self.trust.max(Trust::Recovering), ..self }
     }
 }
 
 impl From<Epochs> for EpochChange {
     fn from(epochs: Epochs) -> Self {
-        let Epochs { accepted, current, in_doubt, history } = epochs;
-        Self { accepted: Some(accepted), current: Some(current), in_doubt: Some(in_doubt), history: Some(history) }
+        Self {
+            accepted: Some(epochs.accepted),
+            current: Some(epochs.current),
+            trust: Some(epochs.trust),
+            committed: Some(epochs.committed),
+            lineage: Some(epochs.lineage),
+        }
     }
 }
 
@@ -199,15 +197,14 @@ pub(super) enum Log {
 pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<Found, StorageError> {
     let saved = Copies::read(disk)?;
     let of_history = last.epoch();
-    let (accepted, current) = match saved.newest {
+    let (accepted, current) = match &saved.newest {
         Some(epochs) => (Some(epochs.accepted), Some(epochs.current)),
         None => (read_text(disk, ACCEPTED_NAME)?, read_text(disk, CURRENT_NAME)?),
     };
     let found = Epochs {
         accepted: accepted.unwrap_or(of_history),
         current: current.unwrap_or(of_history),
-        in_doubt: saved.newest.is_some_and(|epochs| epochs.in_doubt),
-        history: read_history(disk)?,
+        ..saved.newest.clone().unwrap_or_default()
     };
     if log == Log::Own && saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
         // Raising `current` is safe: a log with a record of this epoch also holds the epoch's initial history.
@@ -216,7 +213,7 @@ pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<F
     }
     // Choose the file names for error messages: this server's epoch file if it exists, otherwise Apache's files.
     let names = if saved.newest.is_some() { [COPY_NAMES[0]; 2] } else { [ACCEPTED_NAME, CURRENT_NAME] };
-    check(found, last, names, accepted.is_some())?;
+    check(&found, last, names, accepted.is_some())?;
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound, is_outdated: false })
 }
 
@@ -225,7 +222,7 @@ pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<F
 ///
 /// A server creates its first log file at startup. It saves a current epoch only later, when it joins a leader. So a
 /// current epoch without any log file means that the log is lost.
-pub(super) fn is_log_lost(disk: &mut dyn Disk, saved: Epochs) -> Result<bool, StorageError> {
+pub(super) fn is_log_lost(disk: &mut dyn Disk, saved: &Epochs) -> Result<bool, StorageError> {
     Ok(saved.current > Epoch(0) && !disk.list()?.iter().any(|entry| entry.name.starts_with("log.")))
 }
 
@@ -241,14 +238,14 @@ pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Z
         current: current.unwrap_or(of_history),
         ..Epochs::default()
     };
-    check(found, last, [ACCEPTED_NAME, CURRENT_NAME], accepted.is_some())?;
+    check(&found, last, [ACCEPTED_NAME, CURRENT_NAME], accepted.is_some())?;
     Ok(found)
 }
 
 /// Checks that the accepted epoch, the current epoch and the last zxid are consistent with each other. The error
 /// message names a file from `names`. `names[0]` is the file of the accepted epoch, and `names[1]` is the file of the
 /// current epoch.
-fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Result<(), StorageError> {
+fn check(found: &Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Result<(), StorageError> {
     let contradiction = |file: &str, what| Err(StorageError::Foreign { file: file.to_owned(), offset: 0, what });
     if found.current < last.epoch() && found.accepted < last.epoch() {
         let what = format!("the current epoch, {}, is older than that of the last zxid, {last}", found.current.0);
@@ -267,30 +264,23 @@ fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Res
 /// # Errors
 /// If a disk operation fails. The files then hold either the old or the new epochs.
 pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), StorageError> {
-    if let Some(history) = change.history {
-        match save_history(disk, history) {
-            // If the disk is too full to save the history id, continue and save the epochs. The epoch files need no new
-            // space.
-            Ok(()) | Err(StorageError::Disk(DiskError::Full { .. })) => {}
-            Err(error) => return Err(error),
-        }
-    }
     let saved = Copies::read(disk)?;
-    let before = match saved.newest {
-        Some(epochs) => epochs,
+    let before = match &saved.newest {
+        Some(epochs) => epochs.clone(),
         None => Epochs {
             accepted: read_text(disk, ACCEPTED_NAME)?.unwrap_or_default(),
             current: read_text(disk, CURRENT_NAME)?.unwrap_or_default(),
             ..Epochs::default()
         },
     };
-    let epochs = before.changed(EpochChange { history: None, ..change });
+    let epochs = before.clone().changed(change);
     if saved.are_both_sound && epochs == before {
         return Ok(());
     }
     let mut are_new = false;
-    for index in 0..COPY_NAMES.len() {
-        are_new |= saved.write(disk, index, epochs)?;
+    // If the first copy is the only valid one, it must stay so until the second is repaired.
+    for index in if saved.valid == [true, false] { [1, 0] } else { [0, 1] } {
+        are_new |= saved.write(disk, index, &epochs)?;
     }
     if are_new {
         disk.sync_directory()?;
@@ -322,12 +312,14 @@ struct Copies {
     are_both_sound: bool,
     /// For each of the two copies, whether its file exists and has the correct length.
     whole: [bool; 2],
+    /// For each of the two copies, whether it can be read.
+    valid: [bool; 2],
 }
 
 impl Copies {
     fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
         let entries = disk.list()?;
-        let mut saved = Self { newest: None, are_both_sound: true, whole: [false; 2] };
+        let mut saved = Self { newest: None, are_both_sound: true, whole: [false; 2], valid: [false; 2] };
         let mut damaged = None;
         for (index, name) in COPY_NAMES.into_iter().enumerate() {
             let Some(entry) = entries.iter().find(|entry| entry.name == name) else {
@@ -339,11 +331,12 @@ impl Copies {
                 Some(epochs) => {
                     // A crash between the writes of the two copies leaves them different. The next save must rewrite
                     // both, because an epoch counts as saved only when it is in both copies.
-                    saved.are_both_sound &= saved.newest.is_none_or(|other| other == epochs);
-                    let newest = saved.newest.get_or_insert_default();
-                    newest.accepted = newest.accepted.max(epochs.accepted);
-                    newest.current = newest.current.max(epochs.current);
-                    newest.in_doubt |= epochs.in_doubt;
+                    saved.are_both_sound &= saved.newest.as_ref().is_none_or(|other| *other == epochs);
+                    saved.valid[index] = true;
+                    saved.newest = Some(match saved.newest.take() {
+                        Some(first) => merged(first, epochs),
+                        None => epochs,
+                    });
                 }
                 None => {
                     saved.are_both_sound = false;
@@ -360,7 +353,7 @@ impl Copies {
     }
 
     /// Writes one copy of the epoch file and syncs it. Returns whether the directory still needs a sync.
-    fn write(&self, disk: &mut dyn Disk, index: usize, epochs: Epochs) -> Result<bool, StorageError> {
+    fn write(&self, disk: &mut dyn Disk, index: usize, epochs: &Epochs) -> Result<bool, StorageError> {
         let name = COPY_NAMES[index];
         if self.whole[index] {
             let file = disk.open(name)?;
@@ -376,68 +369,70 @@ impl Copies {
     }
 }
 
-fn write_block(disk: &mut dyn Disk, file: FileId, epochs: Epochs) -> Result<(), DiskError> {
+/// Combines two copies that a crash has left different. The first one is written first, so it wins a tie.
+fn merged(first: Epochs, second: Epochs) -> Epochs {
+    let (current, trust) = (first.current.max(second.current), first.trust.max(second.trust));
+    let is_second_newer = (second.accepted, second.current) > (first.accepted, first.current);
+    Epochs { current, trust, ..if is_second_newer { second } else { first } }
+}
+
+fn write_block(disk: &mut dyn Disk, file: FileId, epochs: &Epochs) -> Result<(), DiskError> {
     let mut block = BlockBuf::zeroed(BLOCK_LEN);
     let bytes = block.bytes_mut();
     bytes[..8].copy_from_slice(MAGIC_WORD);
+    put_u32(bytes, 8, VERSION);
     put_u32(bytes, ACCEPTED, epochs.accepted.0);
     put_u32(bytes, CURRENT, epochs.current.0);
-    let (version, end) = if epochs.in_doubt { (VERSION_WITH_MARKS, MARKS + 4) } else { (VERSION, MARKS) };
-    put_u32(bytes, 8, version);
-    if epochs.in_doubt {
-        put_u32(bytes, MARKS, IN_DOUBT);
-    }
-    let crc = crc32fast::hash(&bytes[..end]);
-    put_u32(bytes, end, crc);
+    let marks = match epochs.trust {
+        Trust::Complete | Trust::Empty => 0,
+        Trust::Recovering => RECOVERING,
+        Trust::Diverged => DIVERGED,
+    };
+    put_u32(bytes, MARKS, marks);
+    let mut rest = Vec::new();
+    rest.put_i64(epochs.committed.0);
+    epochs.lineage.encode(&mut rest);
+    bytes[COMMITTED..][..rest.len()].copy_from_slice(&rest);
+    let crc = block_crc(bytes);
+    put_u32(bytes, CRC, crc);
     let written = perform_now(disk, file, Operation::Write { offset: 0, block, durable: true });
     disk.close(file);
     written
+}
+
+fn block_crc(bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&bytes[..CRC]);
+    hasher.update(&bytes[COMMITTED..]);
+    hasher.finalize()
 }
 
 fn decode(bytes: &[u8]) -> Option<Epochs> {
     if bytes.len() != BLOCK_LEN || !bytes.starts_with(MAGIC_WORD) {
         return None;
     }
-    let (end, marks) = match get_u32(bytes, 8) {
-        VERSION => (MARKS, 0),
-        VERSION_WITH_MARKS => (MARKS + 4, get_u32(bytes, MARKS)),
+    let ends_with_crc = |end| get_u32(bytes, end) == crc32fast::hash(&bytes[..end]) && is_zero(&bytes[end + 4..]);
+    let marks = match get_u32(bytes, 8) {
+        VERSION_PLAIN if ends_with_crc(MARKS) => 0,
+        VERSION_WITH_MARKS if ends_with_crc(CRC) => get_u32(bytes, MARKS),
+        VERSION if get_u32(bytes, CRC) == block_crc(bytes) => get_u32(bytes, MARKS),
         _ => return None,
     };
-    let is_sound = get_u32(bytes, end) == crc32fast::hash(&bytes[..end]) && is_zero(&bytes[end + 4..]);
-    if !is_sound || marks & !IN_DOUBT != 0 {
-        return None;
-    }
+    // In the earlier versions, the rest is zeros. They decode as "nothing is known".
+    let mut rest = Reader::new(&bytes[COMMITTED..]);
     let epochs = Epochs {
         accepted: Epoch(get_u32(bytes, ACCEPTED)),
         current: Epoch(get_u32(bytes, CURRENT)),
-        in_doubt: marks & IN_DOUBT != 0,
-        history: HistoryId::UNKNOWN,
+        trust: match marks {
+            0 => Trust::Complete,
+            RECOVERING => Trust::Recovering,
+            DIVERGED => Trust::Diverged,
+            _ => return None,
+        },
+        committed: Zxid(rest.i64().ok()?),
+        lineage: Lineage::decode(&mut rest)?,
     };
     (epochs.accepted.0 <= EPOCH_MAX && epochs.current.0 <= EPOCH_MAX).then_some(epochs)
-}
-
-fn read_history(disk: &mut dyn Disk) -> Result<HistoryId, StorageError> {
-    if !disk.list()?.iter().any(|entry| entry.name == HISTORY_NAME) {
-        return Ok(HistoryId::UNKNOWN);
-    }
-    let bytes = read_range(disk, HISTORY_NAME, 0, BLOCK_LEN)?;
-    let is_sound =
-        bytes.len() >= 20 && bytes.starts_with(HISTORY_MAGIC) && get_u32(&bytes, 16) == crc32fast::hash(&bytes[..16]);
-    Ok(if is_sound { HistoryId(get_u64(&bytes, 8)) } else { HistoryId::UNKNOWN })
-}
-
-/// Saves the history id durably. No I/O may be in flight.
-pub(super) fn save_history(disk: &mut dyn Disk, history: HistoryId) -> Result<(), StorageError> {
-    if read_history(disk)? == history {
-        return Ok(());
-    }
-    let mut block = BlockBuf::zeroed(BLOCK_LEN);
-    let bytes = block.bytes_mut();
-    bytes[..8].copy_from_slice(HISTORY_MAGIC);
-    put_u64(bytes, 8, history.0);
-    let crc = crc32fast::hash(&bytes[..16]);
-    put_u32(bytes, 16, crc);
-    replace_file(disk, HISTORY_NAME, block)
 }
 
 /// Replaces a small file atomically and durably. The disk must be idle.
@@ -480,6 +475,7 @@ pub(super) fn read_text(disk: &mut dyn Disk, name: &str) -> Result<Option<Epoch>
 mod tests {
     use super::super::sim_disk::SimDisk;
     use super::*;
+    use crate::wire::quorum::StateSummary;
 
     fn disk(files: &[(&str, &str)]) -> SimDisk {
         SimDisk::with_files(files.iter().map(|(name, text)| ((*name).to_owned(), text.as_bytes().to_vec())))
@@ -490,30 +486,29 @@ mod tests {
         Ok((found.epochs.accepted.0, found.epochs.current.0))
     }
 
-    const fn epochs(accepted: u32, current: u32) -> Epochs {
-        Epochs { accepted: Epoch(accepted), current: Epoch(current), in_doubt: false, history: HistoryId::UNKNOWN }
+    fn epochs(accepted: u32, current: u32) -> Epochs {
+        Epochs { accepted: Epoch(accepted), current: Epoch(current), ..Epochs::default() }
     }
 
     fn save(disk: &mut SimDisk, accepted: Option<Epoch>, current: Option<Epoch>) -> Result<(), StorageError> {
         super::save(disk, EpochChange { accepted, current, ..EpochChange::default() })
     }
 
-    /// ZOOKEEPER-2325: a server that has lost its data must still know this after a crash, so it saves the in-doubt
-    /// mark. This test cuts the power at each step of saving and clearing the mark.
+    /// ZOOKEEPER-2325: a server that has lost its data must still know this after a crash. This test cuts the power at
+    /// each step of a change of the trust state.
     #[test]
-    fn the_in_doubt_mark_survives_power_failures_and_clearing_it_restores_the_old_format() {
-        let mark = |disk: &mut SimDisk, in_doubt| {
-            super::save(disk, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() })
-        };
+    fn the_trust_state_survives_power_failures() {
+        let mark =
+            |disk: &mut SimDisk, trust| super::save(disk, EpochChange { trust: Some(trust), ..EpochChange::default() });
         let mut plain = SimDisk::new(1);
         save(&mut plain, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
         let mut marked = plain.crash_image(0);
-        mark(&mut marked, true).expect("disk space");
-        assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION_WITH_MARKS);
+        mark(&mut marked, Trust::Recovering).expect("disk space");
         save(&mut marked, Some(Epoch(4)), None).expect("disk space");
         let found = read(&mut marked.crash_image(0), Zxid::ZERO).expect("valid").epochs;
-        assert_eq!(found, Epochs { in_doubt: true, ..epochs(4, 2) }, "other changes leave the mark");
-        for (start, goal) in [(&mut SimDisk::new(1), true), (&mut plain, true), (&mut marked, false)] {
+        assert_eq!(found, Epochs { trust: Trust::Recovering, ..epochs(4, 2) }, "other changes leave the state");
+        for (start, goal) in [(SimDisk::new(1), Trust::Recovering), (plain, Trust::Diverged), (marked, Trust::Complete)]
+        {
             for step in 0..12 {
                 for seed in 0..8 {
                     let mut cut = start.crash_image(0);
@@ -522,12 +517,10 @@ mod tests {
                     let is_saved = mark(&mut cut, goal).is_ok();
                     let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("valid").epochs;
                     assert_eq!((found.accepted, found.current), (before.accepted, before.current));
-                    assert!(!is_saved || found.in_doubt == goal, "step {step}, seed {seed}");
+                    assert!(!is_saved || found.trust == goal, "step {step}, seed {seed}");
                 }
             }
         }
-        mark(&mut marked, false).expect("disk space");
-        assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION, "the previous release can read it");
     }
 
     /// Regression test for simulator seed 10014: a server followed a leader before the new epoch was durable on its
@@ -549,34 +542,53 @@ mod tests {
         assert!(half_way > 0, "no write was refused half way");
     }
 
+    /// A long lineage spans several sectors, so a power failure can tear a copy. That must not happen to both.
     #[test]
-    fn the_history_id_is_saved_atomically_and_its_corruption_is_harmless() {
-        let change = |id| EpochChange { history: Some(HistoryId(id)), ..EpochChange::default() };
-        let mut disk = SimDisk::new(1);
-        super::save(&mut disk, change(7)).expect("disk space");
-        let history = |disk: &mut SimDisk| read(disk, Zxid::ZERO).expect("valid").epochs.history.0;
-        for step in 0..12 {
-            for seed in 0..8 {
-                let mut cut = disk.crash_image(0);
-                cut.cut_power_after(step);
-                let is_saved = super::save(&mut cut, change(8)).is_ok();
-                let found = history(&mut cut.crash_image(seed));
-                assert!(found == 8 || found == 7 && !is_saved, "step {step}, seed {seed}: {found}");
+    fn a_long_lineage_is_saved_atomically_with_its_epoch_even_if_a_copy_is_damaged() {
+        let state = |current: u32| {
+            let lineage = (1..=current).fold(Lineage::default(), |lineage, epoch| {
+                let position = StateSummary { current: Epoch(epoch - 1), last: Zxid::ZERO };
+                lineage.continued(position, Epoch(epoch), u64::from(epoch) << 8)
+            });
+            Epochs { lineage, committed: Zxid(current.into()), ..epochs(current, current) }
+        };
+        let (old, new) = (state(300), state(301));
+        for damaged in [None, Some(COPY_NAMES[0]), Some(COPY_NAMES[1])] {
+            let mut disk = SimDisk::new(1);
+            super::save(&mut disk, old.clone().into()).expect("disk space");
+            damaged.into_iter().for_each(|name| disk.damage(name, |bytes| bytes[999] ^= 1));
+            for step in 0..8 {
+                for seed in 0..8 {
+                    let mut cut = disk.crash_image(0);
+                    cut.cut_power_after(step);
+                    let is_saved = super::save(&mut cut, new.clone().into()).is_ok();
+                    let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("one copy is valid").epochs;
+                    assert!(found == new || found == old && !is_saved, "{damaged:?}, step {step}, seed {seed}");
+                }
             }
         }
-        disk.damage(HISTORY_NAME, |bytes| bytes[9] ^= 1);
-        assert_eq!(history(&mut disk), 0);
+    }
+
+    #[test]
+    fn the_mark_of_an_earlier_build_means_recovering() {
+        let mut bytes = [&MAGIC_WORD[..], &[0; BLOCK_LEN - 8]].concat();
+        for (offset, value) in [(8, VERSION_WITH_MARKS), (ACCEPTED, 3), (CURRENT, 2), (MARKS, 1)] {
+            put_u32(&mut bytes, offset, value);
+        }
+        let crc = crc32fast::hash(&bytes[..CRC]);
+        put_u32(&mut bytes, CRC, crc);
+        assert_eq!(decode(&bytes), Some(Epochs { trust: Trust::Recovering, ..epochs(3, 2) }));
     }
 
     #[test]
     fn an_unknown_mark_from_a_later_release_is_an_error() {
         let mut disk = SimDisk::new(1);
-        super::save(&mut disk, EpochChange { in_doubt: Some(true), ..EpochChange::default() }).expect("disk space");
+        save(&mut disk, Some(Epoch(1)), None).expect("disk space");
         for name in COPY_NAMES {
             disk.damage(name, |bytes| {
-                put_u32(bytes, MARKS, 2);
-                let crc = crc32fast::hash(&bytes[..MARKS + 4]);
-                put_u32(bytes, MARKS + 4, crc);
+                put_u32(bytes, MARKS, 4);
+                let crc = block_crc(bytes);
+                put_u32(bytes, CRC, crc);
             });
         }
         assert!(read(&mut disk, Zxid::ZERO).is_err());

@@ -23,7 +23,7 @@ pub struct UnrepairedLog {
 }
 
 /// Epochs that must be saved before the first write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum EpochRepair {
     /// The epoch files are missing, corrupted or out of date, so they must be rewritten with these epochs. If the disk
     /// is full, the rewrite may be skipped, because the next startup would derive the same epochs again.

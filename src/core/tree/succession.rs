@@ -2,24 +2,9 @@
 
 use super::View;
 use super::znode::Znode;
-use crate::time::WallTime;
-
-/// The data that would be lost by replacing the current state.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
-    /// The path of one znode that would be lost. The replacement state either lacks this znode or has an outdated copy
-    /// of it.
-    pub path: String,
-    /// The number of znodes in the current state, excluding ephemeral and system znodes.
-    pub znodes: usize,
-    /// How many of the znodes counted in `znodes` also exist in the replacement.
-    pub survivors: usize,
-    /// The creation time of the oldest znode counted in `znodes`.
-    pub oldest: WallTime,
-}
 
 impl View {
-    /// Checks whether replacing this state with `other` would lose data, and describes the loss. Returns `None` if
+    /// Checks whether replacing this state with `other` would lose data, and names a lost znode. Returns `None` if
     /// `other` could have developed from this state through later transactions.
     ///
     /// The check looks up each znode of `self` in `other`. Two znodes count as the same if they have the same path,
@@ -35,15 +20,12 @@ impl View {
     ///
     /// The whole check ignores ephemerals, because they end with their sessions. The run time is linear in the number
     /// of znodes.
-    pub fn loss_by(&self, other: &Self) -> Option<Loss> {
-        let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
-        let (mut first, mut lost) = (None, None);
+    pub fn loss_by(&self, other: &Self) -> Option<String> {
+        let (mut first, mut lost, mut has_survivor) = (None, None, false);
         for znode in self.iter().filter(|znode| is_of_clients(znode)) {
-            znodes += 1;
-            oldest = oldest.min(znode.persisted().ctime.0);
             first.get_or_insert(znode);
             let later = other.znode(znode.path()).filter(|later| is_same(znode, later));
-            survivors += usize::from(later.is_some());
+            has_survivor |= later.is_some();
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
                 // The znode is missing from `other`. That is no loss if a newer pzxid of its parent shows a deletion.
@@ -54,8 +36,8 @@ impl View {
                 lost.get_or_insert(znode);
             }
         }
-        let lost = lost.or_else(|| first.filter(|_| survivors == 0))?;
-        Some(Loss { path: lost.path().to_string(), znodes, survivors, oldest: WallTime(oldest) })
+        let lost = lost.or_else(|| first.filter(|_| !has_survivor))?;
+        Some(lost.path().to_string())
     }
 }
 

@@ -21,7 +21,8 @@ use super::capabilities::Capabilities;
 use super::connect::Password;
 use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use super::trust::Trust;
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 
 /// Maximum total size, in bytes, of the client identities that are decoded from one packet. A forwarded request that
 /// exceeds this limit is treated as having no identities. Apache has no such limit, so a correct Apache follower can
@@ -189,8 +190,8 @@ pub struct LearnerInfo {
     pub config_version: i64,
     /// The learner's features.
     pub capabilities: Capabilities,
-    /// The id of the transaction history that the learner's data belongs to.
-    pub history: HistoryId,
+    /// How far the learner's history is trusted. An Apache learner counts as complete.
+    pub trust: Trust,
     /// How far the learner's history reaches. ACKEPOCH reports this too, but a learner never sends that packet to a
     /// leader whose epoch it cannot accept.
     pub summary: Option<StateSummary>,
@@ -204,7 +205,7 @@ impl LearnerInfo {
             protocol: PROTOCOL_VERSION,
             config_version,
             capabilities: Capabilities::NONE,
-            history: HistoryId::UNKNOWN,
+            trust: Trust::Complete,
             summary: None,
         }
     }
@@ -214,11 +215,11 @@ impl LearnerInfo {
         let mut reader = Reader::new(data.unwrap_or_default());
         let server = reader.i64().ok().map(ServerId);
         let (protocol, config_version) = (reader.i32().unwrap_or(1), reader.i64().unwrap_or(0));
-        let (capabilities, history, summary) = match Capabilities::decode(&mut reader) {
-            Some(capabilities) => (capabilities, read_history(&mut reader), StateSummary::decode(&mut reader)),
-            None => (Capabilities::NONE, HistoryId::UNKNOWN, None),
+        let (capabilities, trust, summary) = match Capabilities::decode(&mut reader) {
+            Some(capabilities) => (capabilities, read_trust(&mut reader), StateSummary::decode(&mut reader)),
+            None => (Capabilities::NONE, Trust::Complete, None),
         };
-        Self { server, protocol, config_version, capabilities, history, summary }
+        Self { server, protocol, config_version, capabilities, trust, summary }
     }
 
     /// Encodes the packet data. Without capabilities, it has only Apache's fields.
@@ -230,7 +231,7 @@ impl LearnerInfo {
         out.put_i64(self.config_version);
         if self.capabilities != Capabilities::NONE {
             self.capabilities.encode(&mut out);
-            out.put_i64(self.history.0.cast_signed());
+            out.put_i32(self.trust as i32);
             if let Some(summary) = self.summary {
                 out.put_i32(summary.current.0.cast_signed());
                 out.put_i64(summary.last.0);
@@ -242,23 +243,23 @@ impl LearnerInfo {
 
 /// The data of LEADERINFO. An Apache leader sends only the protocol version. An Apache learner ignores any bytes after
 /// it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaderInfo {
     /// The leader's protocol version.
     pub protocol: i32,
     /// The leader's features.
     pub capabilities: Capabilities,
-    /// The id of the transaction history that the leader's data belongs to.
-    pub history: HistoryId,
+    /// The leader's encoded lineage. An Apache leader sends none.
+    pub lineage: Vec<u8>,
 }
 
 impl LeaderInfo {
     /// The information that an Apache leader sends.
-    pub const APACHE: Self = Self::new(Capabilities::NONE, HistoryId::UNKNOWN);
+    pub const APACHE: Self = Self::new(Capabilities::NONE, Vec::new());
 
     /// The information of a leader with the current protocol version.
-    pub const fn new(capabilities: Capabilities, history: HistoryId) -> Self {
-        Self { protocol: PROTOCOL_VERSION, capabilities, history }
+    pub const fn new(capabilities: Capabilities, lineage: Vec<u8>) -> Self {
+        Self { protocol: PROTOCOL_VERSION, capabilities, lineage }
     }
 
     /// Decodes the payload of LEADERINFO, as sent by ZooKeeper 3.4 or later, or by this server.
@@ -269,25 +270,27 @@ impl LeaderInfo {
         let mut reader = Reader::new(data);
         let protocol = reader.i32()?;
         Ok(match Capabilities::decode(&mut reader) {
-            Some(capabilities) => Self { protocol, capabilities, history: read_history(&mut reader) },
+            Some(capabilities) => Self { protocol, capabilities, lineage: reader.rest().to_vec() },
             None => Self { protocol, ..Self::APACHE },
         })
     }
 
     /// Encodes the packet data. Without capabilities, it has only the protocol version.
-    pub fn to_bytes(self) -> Bytes {
-        let mut out = Vec::with_capacity(20);
+    pub fn to_bytes(&self) -> Bytes {
+        let mut out = Vec::new();
         out.put_i32(self.protocol);
         if self.capabilities != Capabilities::NONE {
             self.capabilities.encode(&mut out);
-            out.put_i64(self.history.0.cast_signed());
+            out.extend_from_slice(&self.lineage);
         }
         out.into()
     }
 }
 
-fn read_history(reader: &mut Reader<'_>) -> HistoryId {
-    HistoryId(reader.i64().map_or(0, i64::cast_unsigned))
+/// Reads a trust state. An unknown one counts as the worst.
+fn read_trust(reader: &mut Reader<'_>) -> Trust {
+    let number = reader.i32().ok().and_then(|number| usize::try_from(number).ok());
+    number.and_then(|number| Trust::ALL.get(number).copied()).unwrap_or(Trust::Diverged)
 }
 
 /// Appends an already committed transaction as two packets, PROPOSAL and then COMMIT. A learner expects this form while
@@ -728,13 +731,17 @@ mod tests {
     fn learner_info_of_apache_and_ours() {
         let apaches = LearnerInfo::apache(ServerId(3), 5);
         let summary = Some(StateSummary { current: Epoch(2), last: Zxid(7) });
-        let info =
-            LearnerInfo { capabilities: Capabilities::own(KeyUse::InUse), history: HistoryId(9), summary, ..apaches };
+        let info = LearnerInfo {
+            capabilities: Capabilities::own(KeyUse::InUse),
+            trust: Trust::Recovering,
+            summary,
+            ..apaches
+        };
         let ours = info.to_bytes();
         let read = |len: usize| LearnerInfo::decode(Some(&ours[..len]));
-        assert_eq!(read(48), info);
+        assert_eq!(read(44), info);
         assert_eq!(LearnerInfo::decode(Some(&[&ours[..], b"a later field"].concat())), info);
-        assert_eq!(read(47), LearnerInfo { summary: None, ..info });
+        assert_eq!(read(43), LearnerInfo { summary: None, ..info });
         assert_eq!(read(20), apaches);
         assert_eq!(LearnerInfo::decode(Some(&[&ours[..20], &[0xff; 28]].concat())), apaches);
         assert_eq!(read(12), LearnerInfo { config_version: 0, ..apaches });
@@ -745,11 +752,10 @@ mod tests {
 
     #[test]
     fn leader_info_of_apache_and_ours() {
-        let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), HistoryId(5));
+        let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), vec![5]);
         let ours = info.to_bytes();
-        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x0f\0\0\0\0\0\0\0\x05");
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x0f\x05");
         assert_eq!(LeaderInfo::decode(&ours), Ok(info));
-        assert_eq!(LeaderInfo::decode(&[&ours[..], b"a later field"].concat()), Ok(info));
         assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
         assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));
         assert_eq!(LeaderInfo::decode(b"\0\x01\0\0????????????????"), Ok(LeaderInfo::APACHE));

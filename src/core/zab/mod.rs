@@ -1,7 +1,8 @@
 //! ZAB, ZooKeeper's atomic broadcast, as two state machines without I/O. A [`Leader`] has a link to each learner, and a
 //! [`Learner`] (follower or observer) has one link to the leader. Both treat a transaction as a zxid and bytes.
 //!
-//! Both speak Apache's protocol (3.4 and later) on the wire, so either side of a link may be an Apache server.
+//! Both speak Apache's protocol (3.4 and later) on the wire, so either side of a link may be an Apache server. The
+//! protocol guide lists the properties, and each deviation from ZAB.
 //!
 //! # How the caller drives them
 //!
@@ -79,13 +80,15 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::wire::session_key::KeyUse;
+use crate::wire::trust::Trust;
 
 pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan};
@@ -160,16 +163,18 @@ pub struct Options {
     /// value lets a learner join even if it is many epochs behind. Without it, the learner would reject a leader whose
     /// epoch is more than [`Epoch::LEAP_MAX`] above the learner's accepted epoch.
     pub reported_epoch: Epoch,
-    /// The history id of this server's data.
-    pub history: HistoryId,
-    /// For a learner: whether its data was restored from a snapshot file and it has had no leader since then.
-    pub is_newly_restored: bool,
-    /// For a leader: whether it already had a history id before this term. If so, other servers may know that id. If
-    /// not, `history` holds an id that the leader has just generated.
-    pub has_history_id: bool,
-    /// Whether this server's history is certain to contain every write that the server has acknowledged. If not, a
-    /// leader must not count this server towards the quorum that establishes the leader's epoch.
-    pub counts_in_quorum: bool,
+    /// The saved lineage of this server's history.
+    pub lineage: Lineage,
+    /// This server's trust state.
+    pub trust: Trust,
+    /// For a leader: a random number, which becomes the id of its epoch.
+    pub epoch_id: u64,
+    /// For a learner: the last zxid that it has shown to clients.
+    pub committed: Zxid,
+    /// For a learner: whether its tree may be wrong, so that it needs a snapshot whatever its log holds.
+    pub has_wrong_tree: bool,
+    /// For a learner: whether an Apache leader, which knows no trust states, may count it in discovery.
+    pub counts_for_apache: bool,
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
@@ -177,7 +182,7 @@ pub struct Options {
 
 impl Options {
     /// Creates the options of a server that has all of its data and no pending reconfiguration.
-    pub const fn new(my_id: ServerId, settings: Settings, membership: Arc<Membership>) -> Self {
+    pub fn new(my_id: ServerId, settings: Settings, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
             settings,
@@ -188,10 +193,12 @@ impl Options {
             want_snapshot: false,
             record_bytes_max: usize::MAX,
             reported_epoch: Epoch(0),
-            history: HistoryId::UNKNOWN,
-            is_newly_restored: false,
-            has_history_id: true,
-            counts_in_quorum: true,
+            lineage: Lineage::default(),
+            trust: Trust::Complete,
+            epoch_id: 1,
+            committed: Zxid::ZERO,
+            has_wrong_tree: false,
+            counts_for_apache: true,
             key: KeyUse::Unable,
         }
     }
@@ -239,15 +246,6 @@ impl Options {
     /// Whether these servers are a quorum of both the committed and the proposed configuration.
     fn contains_quorum(&self, servers: &[ServerId]) -> bool {
         self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
-    }
-
-    /// Whether every possible quorum, in both the committed and the proposed configuration, includes at least one of
-    /// `servers`.
-    fn is_in_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
-        self.configurations().all(|configuration| {
-            let others = configuration.participants().map(|member| member.id).filter(|id| !servers.contains(id));
-            !configuration.contains_quorum(others)
-        })
     }
 
     /// Returns the epoch that a new leader's epoch must exceed. That is `epoch` or the epoch in which the newest

@@ -10,6 +10,7 @@ use std::time::Duration;
 use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{Condition, ServingState};
 use zoo_core::time::Instant;
+use zoo_core::wire::trust::Trust;
 
 use crate::rt::backend::Choice;
 
@@ -120,7 +121,11 @@ impl HealthMonitor {
             ServingState::Standalone => State::Serving,
             ServingState::ReadOnly => State::ReadOnly,
             ServingState::Looking if has_leader => State::Synchronizing,
-            ServingState::Looking if condition.has_refused => State::LeaderRefused,
+            ServingState::Looking
+                if condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.history.trust == Trust::Diverged) =>
+            {
+                State::LeaderRefused
+            }
             ServingState::Looking => State::Electing,
             ServingState::Leading | ServingState::Following | ServingState::Observing if !has_lease => {
                 State::LeaseExpired
@@ -188,6 +193,7 @@ mod tests {
             pending_syncs: 0,
             digest_mismatches: 0,
             syncs: SyncCounts::default(),
+            history: Default::default(),
         };
         Condition { ensemble: Some(ensemble), ..Condition::default() }
     }
@@ -217,7 +223,8 @@ mod tests {
     #[test]
     fn a_member_without_a_leader_reports_why() {
         let looking = member(ServingState::Looking, None);
-        let refusing = Condition { has_refused: true, is_memory_low: true, ..looking.clone() };
+        let mut refusing = Condition { is_memory_low: true, ..looking.clone() };
+        refusing.ensemble.as_mut().unwrap().history.trust = Trust::Diverged;
         assert_eq!(health_monitor(10, looking).health(START, START).state, State::Electing);
         let health = health_monitor(10, refusing).health(START, START);
         assert_eq!((health.state, health.warnings), (State::LeaderRefused, vec!["memory is nearly full".to_owned()]));

@@ -19,6 +19,7 @@ use zoo_core::storage::apache::import::epochs_of;
 use zoo_core::storage::apache::origin::{Decision, FolderSummary};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::time::WallTime;
+use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::iso_time;
 use zoo_runtime::rt::listener::Listener;
 use zoo_runtime::server::node::StartError;
@@ -246,13 +247,14 @@ fn import_data(
     tracing::info!(target: "import", zxid = %comparison.apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &comparison.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
-    if let Some(own) = comparison.own {
+    if let Some(own) = &comparison.own {
         let prepare = || {
             if epochs.is_some() {
                 // Mark the member as in doubt if the imported data may lack acknowledged writes. This can happen in two
                 // cases. First, `--use version-2` can import data that is older than this server's own data in `zoo-1`.
                 // Second, the member may already be in doubt, and importing newer data does not remove that doubt.
-                let in_doubt = own.epochs.in_doubt || comparison.apache.rank() < (own.epochs.current, own.zxid);
+                let in_doubt =
+                    own.epochs.trust != Trust::Complete || comparison.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
             // Remove the `USED` marker before `zoo-1` is renamed. The marker says that this server has written to
@@ -267,7 +269,9 @@ fn import_data(
         let (accepted, in_doubt) =
             promised(data_dir).map_err(|error| folder_failed("reading", &data_dir.join(PROMISED), &error))?;
         epochs.accepted = epochs.accepted.max(accepted);
-        epochs.in_doubt |= in_doubt || has_lost_own(config, comparison);
+        if in_doubt || has_lost_own(config, comparison) {
+            epochs.trust = Trust::Recovering;
+        }
     }
     let text = found_text(&found, epochs.as_ref());
     for parent in [data_dir, &config.storage.data_log_dir] {

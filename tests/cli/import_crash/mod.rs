@@ -13,6 +13,7 @@ use zoo_core::storage::apache::origin::{self, Decision, FolderSummary, OwnEnd};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{StorageError, recovery};
+use zoo_core::wire::trust::Trust;
 
 use crate::skip::skip;
 
@@ -105,7 +106,8 @@ fn torn_writes_leave_all_data_or_none() {
             assert_eq!(current, 0, "seed {seed}");
             import(&mut disk, [3, 4]).expect("the next start repeats the import");
         } else if origin.is_none() {
-            let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(current), in_doubt, ..Epochs::default() };
+            let trust = if in_doubt { Trust::Recovering } else { Trust::Complete };
+            let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(current), trust, ..Epochs::default() };
             let own = OwnEnd { zxid, epochs, time_ms: None };
             assert_eq!(origin::decide(&apache, None, Some(&own), true), Decision::Own, "seed {seed}");
             origin::keep_own(&mut disk, apache, &own, true, false).expect("the next start finishes the import");

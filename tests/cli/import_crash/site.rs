@@ -16,6 +16,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{DurableTree, DurableTreeOptions, recovery};
 use zoo_core::time::WallTime;
+use zoo_core::wire::trust::Trust;
 use zoo_runtime::rt::listener::PortReservation;
 use zoo_runtime::rt::ring::{self, Ring};
 
@@ -54,7 +55,7 @@ impl State {
         Self {
             zxid: view.zxid(),
             digest: view.digest(),
-            epochs: (epochs.accepted.0, epochs.current.0, epochs.in_doubt),
+            epochs: (epochs.accepted.0, epochs.current.0, epochs.trust == Trust::Recovering),
         }
     }
 

@@ -853,7 +853,7 @@ fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
 /// The election state of a server that has no data and has just started. It listens to its peers before it votes.
 fn empty(my_id: i64, voters: i64, knows_of_data: bool) -> Election {
     let mut election = Election::new(options(my_id, plain(voters, 0)));
-    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], knows_of_data);
+    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], if knows_of_data { Trust::Recovering } else { Trust::Empty });
     election
 }
 
@@ -905,11 +905,11 @@ fn an_empty_server_votes_when_a_quorum_reports_no_data() {
 #[test]
 fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     let mut election = Election::new(options(1, plain(3, 0)));
-    election.listen(at(0), Zxid::ZERO, [Epoch(0), Epoch(1)], false);
+    election.listen(at(0), Zxid::ZERO, [Epoch(0), Epoch(1)], Trust::Empty);
     for (state, peer_epoch) in [(Leading, 0), (Looking, 1)] {
         let vote = Notification { zxid: Zxid::ZERO, election_epoch: 1, peer_epoch, ..notification_of(state, 2, 0, 1) };
         election.handle(at(1), ServerId(2), &vote);
-        assert!(!election.has_seen_history(), "{state:?}");
+        assert!(!election.is_recovering(), "{state:?}");
     }
     election.tick(at(2001));
     assert_ne!(candidate(&election).1, LOST, "two of three are enough");
@@ -918,7 +918,7 @@ fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     election.disconnected(at(2), ServerId(2));
     election.handle(at(3), ServerId(3), &empty_notification(3, true));
     election.tick(at(9000));
-    assert!(election.has_seen_history() && candidate(&election).1 == LOST, "a history is not forgotten");
+    assert!(election.is_recovering() && candidate(&election).1 == LOST, "a history is not forgotten");
 }
 
 #[test]
@@ -984,47 +984,77 @@ fn an_empty_single_voter_elects_itself() {
 /// Server 4 lost its disk, including its dynamic configuration file. It restarts from an old zoo.cfg that does not list
 /// it as a voter. It then receives a newer configuration in which it is a voter.
 #[test]
-fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
+fn a_wiped_server_that_becomes_a_voter_listens_first() {
     let newer =
         "server.1=h1:1:2\nserver.2=h2:1:2\nserver.3=h3:1:2\nserver.4=h4:1:2\nserver.5=h5:1:2\nversion=200000000";
-    let emitted = |election: &mut Election| {
-        let vote = Notification { config: Some(members(newer).to_text()), ..notification_of(Looking, 1, 5, 1) };
-        election.handle(at(1), ServerId(1), &vote);
-    };
-    let proposed = |election: &mut Election| election.set_membership(at(1), plain(3, 1), Some(members(newer)));
-    for gains_vote in [&emitted as &dyn Fn(&mut Election), &proposed] {
-        let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });
-        election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
-        gains_vote(&mut election);
-        let round = election.round();
-        election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, round));
-        election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, round));
-        election.tick(at(5000));
-        assert_eq!(outcome(&mut election), None, "servers 3 and 5 may have longer histories");
-        assert!(!election.votes().contains_key(&ServerId(4)));
-        election.handle(at(5001), ServerId(3), &notification_of(Looking, 3, 9, round));
-        election.handle(at(5001), ServerId(5), &notification_of(Looking, 1, 5, round));
-        assert_eq!(candidate(&election).0, 3, "all have answered");
+    let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });
+    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], Trust::Empty);
+    let vote = Notification { config: Some(members(newer).to_text()), ..notification_of(Looking, 1, 5, 1) };
+    election.handle(at(1), ServerId(1), &vote);
+    let round = election.round();
+    election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, round));
+    election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, round));
+    election.tick(at(5000));
+    assert_eq!(outcome(&mut election), None, "servers 3 and 5 may have longer histories");
+    assert!(!election.votes().contains_key(&ServerId(4)));
+    election.handle(at(5001), ServerId(3), &notification_of(Looking, 3, 9, round));
+    assert_eq!(candidate(&election).0, 3, "three complete voters meet every quorum");
+}
+
+/// A newer configuration makes server 3 an observer while it listens.
+#[test]
+fn a_listening_server_starts_a_new_round_when_it_loses_its_vote() {
+    let mut election = Election::new(Options { reconfig_enabled: true, ..options(3, plain(3, 0)) });
+    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], Trust::Empty);
+    let round = election.round();
+    let config = Some(Membership { version: 9, ..(*plain(2, 1)).clone() }.to_text());
+    election.handle(at(2), ServerId(1), &Notification { config, ..notification_of(Looking, 1, 5, 1) });
+    assert_eq!((election.round(), election.membership().version), (round + 1, 9));
+    assert!(election.listening.is_none());
+}
+
+#[test]
+fn an_empty_server_votes_once_the_complete_voters_meet_every_quorum() {
+    let diverged = Notification { leader: NOBODY, zxid: LOST, ..notification_of(Looking, 3, 9, 0) };
+    for (third, expected) in [(notification_of(Looking, 3, 9, 1), 3), (empty_notification(3, true), 1), (diverged, 1)] {
+        let mut election = empty(1, 4, false);
+        election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
+        assert_eq!(election.waits_for().collect::<Vec<_>>(), [ServerId(3), ServerId(4)]);
+        election.handle(at(2), ServerId(3), &third);
+        assert_eq!(candidate(&election).0, expected, "{third:?}");
     }
 }
 
-/// Server 4 is an observer, and a proposed configuration makes it a voter. A newer configuration replaces that proposal
-/// and makes server 4 an observer again.
 #[test]
-fn a_listening_server_starts_a_new_round_when_it_loses_its_proposed_vote() {
-    let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });
-    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
-    election.set_membership(at(1), plain(3, 1), Some(Arc::new(Membership { version: 5, ..(*plain(4, 0)).clone() })));
-    let round = election.round();
-    let config = Some(Membership { version: 9, ..(*plain(3, 1)).clone() }.to_text());
-    election.handle(at(2), ServerId(1), &Notification { config, ..notification_of(Looking, 1, 5, 1) });
-    assert_eq!((election.round(), election.membership().version), (round + 1, 9));
+fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
+    let mut election = Election::new(options(1, plain(3, 0)));
+    election.avoid(ServerId(3), at(150));
+    election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
+    assert_eq!((candidate(&election).0, election.timer()), (1, Some(at(150))));
+    election.tick(at(150));
+    election.handle(at(151), ServerId(3), &notification_of(Looking, 3, 9, 2));
+    assert_eq!((candidate(&election).0, election.round()), (3, 2));
+}
+
+#[test]
+fn a_server_learns_that_its_chosen_leader_has_given_up() {
+    let mut election = Election::new(options(1, plain(3, 0)));
+    election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
+    election.tick(at(300));
+    assert_eq!(outcome(&mut election), Some((3, Following)));
+    for (from, round, has_given_up) in [(3, 1, false), (2, 2, false), (3, 2, true)] {
+        election.handle(at(301), ServerId(from), &notification_of(Looking, 3, 9, round));
+        let actions: Vec<_> = std::iter::from_fn(|| election.poll()).collect();
+        assert_eq!(actions.contains(&ElectionAction::LeaderLooking), has_given_up, "{from} {round}");
+    }
 }
 
 #[test]
 fn an_observer_without_data_counts_the_votes_of_others() {
     let mut election = Election::new(options(4, plain(3, 1)));
-    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], false);
+    election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], Trust::Empty);
     election.handle(at(1), ServerId(1), &notification_of(Looking, 2, 5, 1));
     election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
     election.tick(at(300));
@@ -1036,7 +1066,7 @@ fn an_observer_without_data_counts_the_votes_of_others() {
 #[test]
 fn a_server_with_possibly_incomplete_data_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));
-    election.listen(at(0), Zxid::new(Epoch(1), 9), [Epoch(1); 2], true);
+    election.listen(at(0), Zxid::new(Epoch(1), 9), [Epoch(1); 2], Trust::Recovering);
     election.handle(at(1), ServerId(2), &notification_of(Looking, 2, 5, 1));
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 7, 1));
     assert_eq!(candidate(&election), (1, Zxid::new(Epoch(1), 9)));

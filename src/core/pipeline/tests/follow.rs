@@ -133,7 +133,7 @@ impl Servers {
             assert_same_changes(&led_changes, &outcome.changes);
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
             let followed = self.of_bench.follow(MONO, &outcome.log, &mut changes).expect("the record applies");
-            assert!(followed.digest_ok && awaiting.is_for(&followed.header));
+            assert!(followed.mismatch.is_none() && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             assert_eq!((answered.err, answered.close), (outcome.done.err, outcome.done.close), "{op}");
             assert_same_changes(&changes, &outcome.changes);
@@ -147,7 +147,7 @@ impl Servers {
         if forwarded.logged {
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
             let followed = self.of_leader.follow(MONO, &led, &mut changes).expect("the record applies");
-            assert!(followed.digest_ok && awaiting.is_for(&followed.header));
+            assert!(followed.mismatch.is_none() && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             if !outcome.done.logged {
                 counts.only_forwarded += 1;
@@ -283,7 +283,7 @@ fn digests_are_not_compared_while_the_state_is_fuzzy() {
     bench.create("/missing", 0);
     pipeline.begin_fuzzy();
     let is_ok = |pipeline: &mut Pipeline, log: &[u8]| {
-        pipeline.follow(MONO, log, &mut Vec::new()).expect("the record applies").digest_ok
+        pipeline.follow(MONO, log, &mut Vec::new()).expect("the record applies").mismatch.is_none()
     };
     assert!(is_ok(&mut pipeline, &bench.create("/a", 0).log));
     assert_eq!(pipeline.digest_mismatches(), 0);
@@ -300,7 +300,7 @@ fn zookeeper_2846_data_tree_compare_digest() {
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     let mut follow = |log: &[u8]| {
         let followed = pipeline.follow(MONO, log, &mut Vec::new()).expect("the record applies");
-        (followed.digest_ok, followed.mismatch, pipeline.digest_mismatches())
+        (followed.mismatch, pipeline.digest_mismatches())
     };
     let len_of_digest = TxnDigest::LEN;
     // The follower's tree diverges here: its "/a" has different data than the leader's.
@@ -309,25 +309,23 @@ fn zookeeper_2846_data_tree_compare_digest() {
     let at = log.windows(4).position(|window| window == b"data").expect("its data");
     other[at] = b'D';
     let expected = bench.pipeline.view().digest();
-    let (is_ok, mismatch, count) = follow(&other);
-    assert!(!is_ok && count == 1);
+    let (mismatch, count) = follow(&other);
+    assert_eq!(count, 1);
     let mismatch = mismatch.expect("the first mismatch is reported");
     assert_eq!((mismatch.zxid, mismatch.expected), (bench.pipeline.zxid(), expected));
     assert_ne!(mismatch.actual, expected);
-    assert_eq!(follow(&bench.create("/b", 0).log), (false, None, 2), "counted, but not reported again");
+    assert!(matches!(follow(&bench.create("/b", 0).log), (Some(_), 2)));
     // No digest is compared if the record is an error transaction, or if its digest version is unknown.
-    assert_eq!(follow(&bench.create("/b", 0).log), (true, None, 2));
+    assert_eq!(follow(&bench.create("/b", 0).log), (None, 2));
     let mut log = bench.create("/c", 0).log;
     let at = log.len() - len_of_digest;
     log[at..at + 4].copy_from_slice(&3_i32.to_be_bytes());
-    assert_eq!(follow(&log), (true, None, 2));
-    // A matching digest resets the reporting, so the next mismatch is reported like the first one.
-    assert_eq!(follow(&bench.set_data("/a", b"data", -1).log), (true, None, 2));
+    assert_eq!(follow(&log), (None, 2));
+    assert_eq!(follow(&bench.set_data("/a", b"data", -1).log), (None, 2));
     let mut log = bench.create("/d", 0).log;
     let at = log.len() - 1;
     log[at] ^= 1;
-    let (is_ok, mismatch, count) = follow(&log);
-    assert!(!is_ok && mismatch.is_some() && count == 3);
+    assert!(matches!(follow(&log), (Some(_), 3)));
 }
 
 #[test]
@@ -339,7 +337,7 @@ fn digests_are_not_compared_when_disabled() {
     pipeline.join(MemberOptions::default());
     let mut bench = Bench::new();
     pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
-    assert!(pipeline.follow(MONO, &bench.create("/a", 0).log, &mut Vec::new()).expect("a record").digest_ok);
+    assert!(pipeline.follow(MONO, &bench.create("/a", 0).log, &mut Vec::new()).expect("a record").mismatch.is_none());
 }
 
 #[test]

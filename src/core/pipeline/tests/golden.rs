@@ -111,7 +111,7 @@ fn records_and_responses_match_those_of_apache() {
 
         // A follower applies the record that Apache's leader created, and builds the reply from that record.
         let followed = follower.follow(Instant(0), &step.record, &mut changes).expect("the record applies");
-        assert!(followed.digest_ok, "digest mismatch after {}", header.zxid);
+        assert!(followed.mismatch.is_none(), "digest mismatch after {}", header.zxid);
         if !step.answer.is_empty() {
             let awaiting =
                 Awaiting { session: header.session, xid: Xid(header.cxid), refused: None, create2s: Vec::new() };

@@ -16,16 +16,6 @@ fn quoted(path: &Path) -> String {
     if path.bytes().all(is_plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
-/// Returns a shell command that renames this server's data folders to `*.discarded`.
-pub(super) fn discard_command(folders: &[PathBuf]) -> String {
-    let commands = folders.iter().map(|folder| {
-        let mut aside = folder.clone().into_os_string();
-        aside.push(".discarded");
-        format!("mv {} {}", quoted(folder), quoted(Path::new(&aside)))
-    });
-    commands.collect::<Vec<_>>().join(" && ")
-}
-
 /// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced that data. The
 /// command copies the old files, kept as `*.replaced`, to a new folder. Returns the `dataDir` value for using the
 /// copies, and the command.
@@ -67,20 +57,10 @@ mod tests {
     }
 
     #[test]
-    fn data_is_discarded_by_moves() {
-        assert_eq!(discard_command(&paths(&["/data/zoo-1"])), "mv /data/zoo-1 /data/zoo-1.discarded");
-        assert_eq!(
-            discard_command(&paths(&["/my data/zoo-1", "/it's/zoo-1"])),
-            r"mv '/my data/zoo-1' '/my data/zoo-1.discarded' && mv '/it'\''s/zoo-1' '/it'\''s/zoo-1.discarded'"
-        );
-    }
-
-    #[test]
     fn the_log_shows_a_command_without_escapes() {
         let folders = paths(&["/my data/zoo-1", "/log/zoo-1"]);
-        for command in [discard_command(&folders), restore_command(&folders).unwrap().1] {
-            assert_eq!(format!("{command:?}"), format!("\"{command}\""));
-        }
+        let command = restore_command(&folders).unwrap().1;
+        assert_eq!(format!("{command:?}"), format!("\"{command}\""));
     }
 
     #[test]

@@ -29,8 +29,12 @@ impl Backoff {
         self.failed_terms = self.failed_terms.saturating_add(1);
     }
 
-    pub(super) const fn count_failed_join(&mut self) {
+    /// Counts a failure to join a leader, and returns how long to avoid that server as a candidate. The time lets the
+    /// others finish an election. It doubles, so that members that fail at different times soon avoid it together.
+    pub(super) fn count_failed_join(&mut self, options: &MemberOptions) -> Duration {
         self.failed_joins = self.failed_joins.saturating_add(1);
+        let doubled = options.finalize_wait().saturating_mul(2_u32.saturating_pow(self.failed_joins));
+        doubled.min(options.zab().init_timeout())
     }
 
     pub(super) fn reset(&mut self) {

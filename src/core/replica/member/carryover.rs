@@ -1,6 +1,5 @@
 //! The state that a member carries over from one role to the next.
 
-use crate::election::Outcome;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 
@@ -16,8 +15,10 @@ pub(crate) struct Carryover {
     /// The highest epoch that a member is known to have accepted from another leader. This server learns of such epochs
     /// while it leads. The next time it leads, it must choose a higher epoch, so that the member can join.
     higher_accepted_epoch: Epoch,
-    /// The winner of the last election, if this member voted for it.
-    voted_for: Option<ServerId>,
+    /// The last leader that this member has declined since it served, with its epoch if it was established.
+    declined: Option<(ServerId, Option<Epoch>)>,
+    /// Whether the tree's digest has differed from a leader's. A snapshot ends this, and so does leading.
+    pub(super) has_wrong_tree: bool,
     last_dial: u32,
 }
 
@@ -55,17 +56,17 @@ impl Carryover {
         self.higher_accepted_epoch = self.higher_accepted_epoch.max(epoch);
     }
 
-    /// Remembers whether this member has voted for the winner of an election.
-    pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
-        let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
-        // A learner may reconnect to its leader just to request a snapshot. No new vote takes place, so the outcome
-        // lists no supporters. In that case, the learner's earlier vote for this leader still stands.
-        let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
-        self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
+    /// Notes that this member declines `leader`. Returns whether it has just declined the same established epoch.
+    pub(super) fn decline(&mut self, leader: ServerId, established: Option<Epoch>) -> bool {
+        self.declined.replace((leader, established)) == Some((leader, established)) && established.is_some()
     }
 
-    pub(super) fn has_voted_for(&self, leader: ServerId) -> bool {
-        self.voted_for == Some(leader)
+    pub(super) fn declined(&self) -> Option<ServerId> {
+        self.declined.map(|(leader, _)| leader)
+    }
+
+    pub(super) const fn note_serving(&mut self) {
+        (self.declined, self.has_wrong_tree) = (None, false);
     }
 
     /// Allocates the id of the next connection to a leader.

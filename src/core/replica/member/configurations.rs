@@ -109,6 +109,13 @@ impl Configurations {
             members = %membership.to_text().replace('\n', " "),
             "ensemble configuration activated"
         );
+        if before.version == 0 && !before.agrees_with(membership) {
+            tracing::warn!(
+                target: "ensemble",
+                "the ensemble's members replace the list in this server's files. This is normal for a new server. To \
+                 change the members, use `reconfig`, or stop all of them and edit the list on each"
+            );
+        }
         self.announce_and_save(common, election);
         is_changed.then_some(before)
     }
@@ -125,6 +132,10 @@ impl Configurations {
 
     pub(super) const fn is_saving(&self) -> bool {
         self.saving > 0
+    }
+
+    pub(super) const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// Saves the configurations again if the last attempt failed.

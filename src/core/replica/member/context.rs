@@ -7,7 +7,6 @@ use super::disk::Disk;
 use super::full_disk::FullDisk;
 use super::lease::Lease;
 use super::options::MemberOptions;
-use super::rejoin_backoff::RejoinBackoff;
 use super::stats::Stats;
 use crate::election::Election;
 use crate::ids::Epoch;
@@ -58,7 +57,6 @@ pub(crate) struct Context<'a> {
     pub(super) carryover: &'a mut Carryover,
     pub(super) backoff: &'a mut Backoff,
     pub(super) full_disk: &'a mut FullDisk,
-    pub(super) rejoin_backoff: &'a mut RejoinBackoff,
     pub(super) lease: &'a mut Lease,
     pub(super) stats: &'a mut Stats,
 }
@@ -83,12 +81,12 @@ impl Context<'_> {
         self.election.established(epoch);
         self.stats.begin_epoch(epoch);
         self.backoff.reset();
+        self.carryover.note_serving();
         self.full_disk.note_serving();
     }
 
-    /// Makes this server sit out the next election. Call it before stepping down after a failure to save something
-    /// outside the log, such as an epoch or a configuration. After such a failure the server can neither lead nor
-    /// follow, even if its log reports free space.
+    /// Makes this server sit out the next election. Call it before stepping down if an immediate retry would fail in the
+    /// same way, for example after a failure to save an epoch or a configuration.
     pub(super) fn abstain(&mut self) {
         self.full_disk.abstain(self.now(), self.options);
         self.election.abstain();

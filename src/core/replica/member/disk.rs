@@ -13,6 +13,8 @@ use crate::storage::image::ImageSource;
 /// The saved epochs and the pending storage operations.
 pub(crate) struct Disk {
     epochs: Epochs,
+    /// The last zxid that the member has shown to clients. Every save of the epochs includes it.
+    committed: Zxid,
     /// The pending operations in request order. Each is stored with the `role_number` at the time of its request.
     pending: VecDeque<(Work, u64)>,
     /// Identifies the member's current role, and increases whenever an election ends. A disk operation may complete
@@ -25,7 +27,7 @@ pub(crate) struct Disk {
     has_lost_files: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Work {
     Save(Epochs),
     Truncate { to: Zxid },
@@ -43,21 +45,37 @@ pub(super) enum RequestedBy {
 
 impl Disk {
     pub(super) const fn new(epochs: Epochs) -> Self {
-        Self { epochs, pending: VecDeque::new(), role_number: 0, log_kept: None, has_lost_files: false }
+        Self {
+            committed: epochs.committed,
+            epochs,
+            pending: VecDeque::new(),
+            role_number: 0,
+            log_kept: None,
+            has_lost_files: false,
+        }
     }
 
     /// The durable epochs.
-    pub(super) const fn epochs(&self) -> Epochs {
-        self.epochs
+    pub(super) const fn epochs(&self) -> &Epochs {
+        &self.epochs
+    }
+
+    pub(super) const fn committed(&self) -> Zxid {
+        self.committed
+    }
+
+    /// Notes that the member has shown this zxid to clients.
+    pub(super) const fn note_committed(&mut self, zxid: Zxid) {
+        self.committed = zxid;
     }
 
     /// The epochs that will be on disk once all pending saves have completed.
-    pub(super) fn pending_epochs(&self) -> Epochs {
+    pub(super) fn pending_epochs(&self) -> &Epochs {
         let asked = self.pending.iter().rev().find_map(|(work, _)| match work {
-            Work::Save(epochs) => Some(*epochs),
+            Work::Save(epochs) => Some(epochs),
             Work::Truncate { .. } | Work::Install(_) => None,
         });
-        asked.unwrap_or(self.epochs)
+        asked.unwrap_or(&self.epochs)
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -84,8 +102,8 @@ impl Disk {
     }
 
     pub(super) fn save_epochs(&mut self, common: &mut Common, change: EpochChange) {
-        let before = self.pending_epochs();
-        let epochs = before.changed(change);
+        let (before, change) = (self.pending_epochs(), EpochChange { committed: Some(self.committed), ..change });
+        let epochs = before.clone().changed(change.clone());
         assert!(
             epochs.accepted >= before.accepted && epochs.current >= before.current && epochs.accepted >= epochs.current,
             "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"

@@ -3,7 +3,7 @@
 use super::context::{Context, Step, StepDown};
 use super::disk::RequestedBy;
 use super::role::Role;
-use super::{advice, doubt, rebuild, transitions};
+use super::{advice, rebuild, transitions, trust};
 use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
@@ -182,7 +182,9 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
         }
         Err(error) => tracing::warn!(target: "ensemble", from = from.0, %error, "ignoring malformed vote"),
     }
-    doubt::mark_if_others_have_history(cx);
+    if cx.election.is_recovering() {
+        trust::note_history(cx);
+    }
 }
 
 /// Performs one action of the election.
@@ -201,6 +203,11 @@ pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: El
         ElectionAction::VoterLooking(voter) => {
             if let Role::Leading(leading) = role {
                 leading.handle_voter_looking(cx.now(), voter);
+            }
+        }
+        ElectionAction::LeaderLooking => {
+            if matches!(role, Role::Following(following) if !following.is_serving()) {
+                transitions::step_down(role, cx, StepDown::because("the elected server has given up"));
             }
         }
     }

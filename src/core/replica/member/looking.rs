@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::context::Context;
-use super::doubt;
+use super::trust;
 use crate::election::LOST;
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::pipeline::ReadOnlyReopened;
@@ -11,11 +11,12 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, clients, request_of};
 use crate::replica::message::{Connect, ServingState, Write};
 use crate::time::Instant;
+use crate::wire::trust::Trust;
 
 /// The minimum time that a member must be without a leader before it serves read-only clients, as in Apache.
 const READ_ONLY_DELAY_MIN: Duration = Duration::from_secs(2);
 
-/// A member that is in doubt does not vote until other voters have answered. If it is still waiting after this
+/// An empty or recovering member does not vote until other voters have answered. If it is still waiting after this
 /// many ticks, it logs which voters have not answered.
 const WAIT_TICKS: u32 = 5;
 
@@ -36,7 +37,7 @@ impl Looking {
     /// This member may also have lost acknowledged writes. It then collects the other servers' votes before it casts
     /// its own.
     pub(super) fn start(cx: &mut Context<'_>) -> Self {
-        let (now, log_end, epochs) = (cx.now(), cx.common.log_end(), cx.disk.epochs());
+        let (now, log_end, accepted) = (cx.now(), cx.common.log_end(), cx.disk.epochs().accepted);
         assert_eq!(
             log_end,
             cx.history.last_record(),
@@ -47,15 +48,12 @@ impl Looking {
         // an older history could win the election. That winner would learn only later, from ACKEPOCH, that this server
         // is ahead. Raising the epoch is safe, because this server has synchronized with the leader that created the
         // record.
-        let current = epochs.current.max(log_end.epoch());
-        if let Some(leader) = take_designated(cx) {
-            cx.election.designate(leader, log_end, current);
-        } else if cx.rejoin_backoff.has_refused() {
-            cx.election.start(now, LOST, current);
-        } else if doubt::is_in_doubt(cx) {
-            cx.election.listen(now, log_end, [current, epochs.accepted], epochs.in_doubt);
-        } else {
-            cx.election.start(now, log_end, current);
+        let current = cx.disk.epochs().current.max(log_end.epoch());
+        match (take_designated(cx), trust::current(cx)) {
+            (Some(leader), _) => cx.election.designate(leader, log_end, current),
+            (None, Trust::Complete) => cx.election.start(now, log_end, current),
+            (None, Trust::Diverged) => cx.election.start(now, LOST, current),
+            (None, trust) => cx.election.listen(now, log_end, [current, accepted], trust),
         }
         Self { since: now, is_read_only: false, has_logged_wait: false }
     }
@@ -72,10 +70,15 @@ impl Looking {
     pub(super) fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let waited = cx.now().since(self.since);
         let delay = cx.options.ticks(1).max(READ_ONLY_DELAY_MIN);
-        if cx.options.read_only_mode() && !self.is_read_only && waited >= delay {
+        let trust = trust::current(cx);
+        let may_serve = cx.options.read_only_mode() && trust != Trust::Diverged && !cx.carryover.has_wrong_tree;
+        if may_serve && !self.is_read_only && waited >= delay {
             self.enter_read_only(cx.common);
         }
-        if !self.has_logged_wait && waited >= cx.options.ticks(WAIT_TICKS) {
+        if !self.has_logged_wait
+            && matches!(trust, Trust::Empty | Trust::Recovering)
+            && waited >= cx.options.ticks(WAIT_TICKS)
+        {
             self.log_missing_voters(cx);
         }
     }
@@ -123,12 +126,10 @@ impl Looking {
 }
 
 /// Takes the id of the server that was designated as the next leader. Returns `None` if no server was designated, or if
-/// the designated server is not a voter. Also returns `None` if this server is the designated one and its history is in
-/// doubt.
+/// the designated server is not a voter. Also returns `None` if this server is the designated one and is not complete.
 fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
     let leader = cx.carryover.take_designated()?;
-    // A member whose history is in doubt does not lead, even if a leader designates it.
-    let may_lead = leader != cx.options.my_id() || !doubt::is_in_doubt(cx);
+    let may_lead = leader != cx.options.my_id() || trust::current(cx) == Trust::Complete;
     (may_lead && cx.configurations.active().is_participant(leader)).then_some(leader)
 }
 

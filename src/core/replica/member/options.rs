@@ -1,11 +1,13 @@
 //! The settings of an ensemble member.
 
+use std::hash::BuildHasher;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::ServerId;
 use crate::quorum::{ChangeRules, Membership};
+use crate::replica::event::Now;
 use crate::storage;
 use crate::zab::{self, HistoryOptions};
 
@@ -119,9 +121,9 @@ impl MemberOptions {
         &self.options.data_folders
     }
 
-    /// The replica's seed, which is drawn at random at each start.
-    pub(super) const fn seed(&self) -> u64 {
-        self.seed
+    /// A random number for an id. The replica's seed is drawn at each start, and it needs one such id at a time.
+    pub(super) fn random(&self, now: Now) -> u64 {
+        foldhash::quality::FixedState::with_seed(self.seed).hash_one((self.my_id().0, now.instant.0, now.wall.0))
     }
 
     #[cfg(test)]

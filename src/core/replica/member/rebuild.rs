@@ -1,7 +1,5 @@
 //! Replaces the in-memory state with the leader's snapshot, or with the state reloaded from a truncated log.
 
-use std::hash::BuildHasher;
-
 use super::context::Context;
 use super::reconfig_common::{self, DataSource};
 use crate::ids::Zxid;
@@ -12,8 +10,7 @@ use crate::tree::Version;
 /// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
 /// background. If the server stops before the save completes, it restarts with its old state.
 ///
-/// `is_foreign` is true if this server's old tree seems unrelated to the leader's tree. It seems so when the snapshot
-/// contains none of the persistent znodes that clients created in the old tree.
+/// `is_foreign` is true if the old state may not be a part of the leader's history. Its files are then kept in any case.
 pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.common.pipeline_mut().begin_fuzzy();
@@ -22,9 +19,7 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.common.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
-    // The new log needs a unique id, so hash the zxid and the current time with this process's random seed. Other
-    // processes have other seeds, and this process never starts two snapshot installations at the same instant.
-    let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed()).hash_one((zxid.0, cx.now().0));
+    let log_id = cx.options.random(cx.common.now());
     cx.disk.install(cx.common, zxid, source, log_id);
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::context::{Context, Step, StepDown};
-use crate::ids::ServerId;
+use crate::ids::{Epoch, ServerId};
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{self, Membership};
 
@@ -69,12 +69,9 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 /// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
 /// configuration was committed, so the caller treats it as only proposed.
 ///
-/// If `source` is the disk, the data may have been copied from another ensemble. The znode would then list that
-/// ensemble's servers, and this server must not connect to them. To detect such a copy, the function compares the
-/// server addresses in the znode with those in the configuration files. If the differences suggest a copy, it returns
-/// `None`.
-///
-/// If `source` is the leader, the function does not compare the addresses.
+/// A member that has served has saved a configuration with a version. If its files have none now, an operator has
+/// written them, and they win. They also win if the addresses differ, because the data is then from another ensemble,
+/// whose servers this one must not contact.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.common.pipeline().view().znode(CONFIG_PATH)?.data()?)?;
@@ -82,12 +79,12 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         return None;
     }
     let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
-    if source == DataSource::Disk && newest.has_moved(cx.options.my_id(), &recovered) {
+    let is_edited = newest.version == 0 && cx.disk.epochs().current > Epoch(0);
+    if source == DataSource::Disk && (is_edited || newest.has_moved(cx.options.my_id(), &recovered)) {
         tracing::warn!(
             target: "ensemble",
             znode_members = %members,
-            "ignoring the configuration in /zookeeper/config, because its server addresses differ from those in \
-             zoo.cfg; the data may have been copied from another ensemble"
+            "the member list in the configuration files replaces the one in /zookeeper/config"
         );
         return None;
     }

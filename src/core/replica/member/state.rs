@@ -13,19 +13,20 @@ use super::full_disk::FullDisk;
 use super::leading::Leading;
 use super::lease::Lease;
 use super::options::{EnsembleOptions, MemberOptions};
+use super::outbox::Outbox;
 use super::reconfig_common::{self, DataSource};
-use super::rejoin_backoff::RejoinBackoff;
 use super::role::Role;
 use super::stats::Stats;
-use super::{doubt, events, transitions};
+use super::{events, transitions, trust};
 use crate::election::{self, Election};
 use crate::ids::SessionId;
 use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
-use crate::replica::event::{Event, LearnerRank, LinkId};
-use crate::replica::message::{ConnectionId, EnsembleReport, ServingState};
-use crate::storage::epochs::Epochs;
+use crate::replica::event::{Action, Event, LearnerRank, LinkId};
+use crate::replica::message::{ConnectionId, EnsembleReport, HistoryReport, ServingState};
+use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
+use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
 /// The maximum number of batches in flight. At this limit, new writes wait in the next batch, which grows larger. A
@@ -44,7 +45,7 @@ pub(crate) struct Member {
     carryover: Carryover,
     backoff: Backoff,
     full_disk: FullDisk,
-    rejoin_backoff: RejoinBackoff,
+    outbox: Outbox,
     lease: Lease,
     stats: Stats,
 }
@@ -84,11 +85,12 @@ impl Member {
             carryover: Carryover::default(),
             backoff: Backoff::default(),
             full_disk: FullDisk::default(),
-            rejoin_backoff: RejoinBackoff::default(),
+            outbox: Outbox::default(),
             lease: Lease::new(now),
             stats: Stats::default(),
         };
         reconfig_common::reconcile_with_data(&mut member.split(common).1, DataSource::Disk);
+        trust::at_start(&mut member.split(common).1);
         common.publish_head();
         member.end_turn(common);
         member
@@ -105,7 +107,6 @@ impl Member {
             carryover: &mut self.carryover,
             backoff: &mut self.backoff,
             full_disk: &mut self.full_disk,
-            rejoin_backoff: &mut self.rejoin_backoff,
             lease: &mut self.lease,
             stats: &mut self.stats,
         };
@@ -181,10 +182,7 @@ impl Member {
         });
         self.election.tick(now);
         match &mut self.role {
-            Role::Settling => {
-                self.full_disk.tick(now);
-                self.rejoin_backoff.tick(now);
-            }
+            Role::Settling => self.full_disk.tick(now),
             Role::Looking(_) => {}
             Role::Leading(leading) => leading.tick(now, self.options.ticks(1), &self.history),
             Role::Following(following) => following.tick(common),
@@ -226,6 +224,20 @@ impl Member {
         if !self.disk.is_rebuilding() {
             common.offer_snapshot();
         }
+    }
+
+    /// Saves how far the history is known to be committed (S3).
+    pub(crate) fn prepare_to_stop(&mut self, common: &mut Common) {
+        if self.role.has_leader() && self.serving_state() != ServingState::Looking {
+            self.disk.note_committed(common.published().zxid());
+        }
+        if self.disk.is_idle() && !self.disk.has_lost_files() && self.disk.committed() != self.disk.epochs().committed {
+            self.disk.save_epochs(common, EpochChange::default());
+        }
+    }
+
+    pub(crate) fn poll_action(&mut self, common: &mut Common) -> Option<Action> {
+        self.outbox.poll(common, &self.configurations)
     }
 
     /// Performs the actions of the leader, the learner and the election until none remain.
@@ -293,7 +305,7 @@ impl Member {
     /// The next deadline of the election or the current role.
     pub(crate) fn timer(&self) -> Option<Instant> {
         let of_role = match &self.role {
-            Role::Settling => self.full_disk.abstains_until().max(self.rejoin_backoff.waits_until()),
+            Role::Settling => self.full_disk.abstains_until(),
             Role::Looking(_) => None,
             Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
@@ -332,12 +344,8 @@ impl Member {
         self.leading().map_or(LearnerRank::Unknown, |leading| leading.rank(link))
     }
 
-    pub(crate) fn is_in_doubt(&self, common: &Common) -> bool {
-        doubt::is_data_in_doubt(&self.options, self.disk.epochs(), common.log_end())
-    }
-
-    pub(crate) const fn has_refused(&self) -> bool {
-        self.rejoin_backoff.has_refused()
+    pub(crate) fn trust(&self, common: &Common) -> Trust {
+        trust::of(&self.options, &self.disk, common.log_end())
     }
 
     pub(crate) const fn commits(&self) -> u64 {
@@ -346,7 +354,14 @@ impl Member {
 
     pub(crate) fn report(&self, common: &Common) -> EnsembleReport {
         let voters = self.configurations.active().participants().count() as u64;
-        let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches());
+        let history = HistoryReport {
+            trust: self.trust(common),
+            waits_for: self.election.waits_for().collect(),
+            declined: self.carryover.declined(),
+            is_newly_restored: self.disk.epochs().lineage.is_newly_restored(),
+            has_wrong_tree: self.carryover.has_wrong_tree,
+        };
+        let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {
             Role::Settling | Role::Looking(_) => report,
             Role::Leading(leading) => {

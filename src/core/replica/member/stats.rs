@@ -53,7 +53,13 @@ impl Stats {
     }
 
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
-    pub(super) fn report(&self, serving_state: ServingState, voters: u64, digest_mismatches: u64) -> EnsembleReport {
+    pub(super) const fn report(
+        &self,
+        serving_state: ServingState,
+        voters: u64,
+        digest_mismatches: u64,
+        history: HistoryReport,
+    ) -> EnsembleReport {
         EnsembleReport {
             serving_state,
             voters,
@@ -68,7 +74,7 @@ impl Stats {
             pending_syncs: 0,
             digest_mismatches,
             syncs: self.syncs,
-            history: HistoryReport::default(),
+            history,
         }
     }
 }

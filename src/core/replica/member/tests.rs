@@ -12,7 +12,7 @@ use super::context::Context;
 use super::following::{BACKLOG_SLOW_BYTES, LONG_READ_PAUSE, SLOW_READ_PAUSE, STEP_READ_PAUSE};
 use super::role::Role;
 use super::{EnsembleOptions, Member};
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::{Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
 use crate::quorum::Membership;
@@ -33,6 +33,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PacketReader, PacketType, QuorumPacket};
 use crate::wire::request::CreateRequest;
 use crate::wire::session_key::KeyUse;
+use crate::wire::trust::Trust;
 use crate::zab::{History, HistoryOptions, LinkId};
 
 const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -1006,14 +1007,14 @@ fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
 }
 
 mod admission;
-mod doubt;
-mod foreign_history;
+mod divergence;
 mod full_disk;
 mod keys;
 mod lost_files;
 mod reconfig;
 mod session_close;
 mod sessions;
+mod trust;
 
 #[test]
 fn a_learner_backs_off_when_the_leader_keeps_closing_its_connection() {

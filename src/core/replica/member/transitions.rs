@@ -1,15 +1,15 @@
 //! The changes of role: starting an election, taking a role after it, and stepping down.
 
 use super::context::{Context, StepDown};
-use super::doubt;
 use super::following::Following;
 use super::leading::Leading;
 use super::looking::Looking;
 use super::role::Role;
+use super::trust;
 use crate::election::Outcome;
-use crate::ids::{Epoch, Zxid};
 use crate::replica::message::ServingState;
 use crate::wire::election::ServerState;
+use crate::wire::trust::Trust;
 use crate::zab;
 
 /// Starts an election once all storage writes are durable, because the zxid in a vote must be on disk. Returns whether
@@ -19,7 +19,7 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
         return false;
     }
     let is_settled = cx.disk.is_idle() && !cx.disk.has_lost_files() && cx.common.log_durable() >= cx.common.log_end();
-    if !is_settled || cx.full_disk.abstains_until().is_some() || cx.rejoin_backoff.waits_until().is_some() {
+    if !is_settled || cx.full_disk.abstains_until().is_some() {
         return false;
     }
     // Like the log, the ensemble configurations must be durable before the election starts.
@@ -38,11 +38,7 @@ pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcom
     let took_ms = u64::try_from(cx.now().since(looking.since()).as_millis()).unwrap_or(u64::MAX);
     cx.stats.record_election_ms(took_ms);
     cx.disk.begin_role();
-    doubt::update_mark_after_election(cx, outcome);
-    cx.carryover.note_outcome(outcome, cx.options.my_id());
-    // A member that has refused to follow a leader must not help any leader to establish a new epoch. Such a member
-    // therefore always requests a snapshot, which excludes it from the quorum for a new epoch.
-    let want_snapshot = cx.carryover.take_snapshot_request() || cx.rejoin_backoff.has_refused();
+    let want_snapshot = cx.carryover.take_snapshot_request();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.common.log_end());
     role.enter(if outcome.role == ServerState::Leading {
         tracing::info!(target: "ensemble", took_ms, %zxid, "elected as leader");
@@ -59,18 +55,20 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.last_seen = cx.configurations.last_seen().cloned();
     options.epoch_timeout_ms = cx.backoff.epoch_timeout_ms(cx.options);
     options.reconfig_enabled = cx.is_reconfig_enabled();
-    let epochs = cx.disk.epochs();
-    options.history = epochs.history;
-    // A restored member has currentEpoch 0 until it joins a leader. But a member can also return to currentEpoch 0 by
-    // losing records. That second case is recognizable: the member is in doubt although it has data.
-    let has_lost_records = epochs.in_doubt && cx.common.log_end() > Zxid::ZERO;
-    options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !has_lost_records;
+    options.lineage = cx.disk.epochs().lineage.clone();
+    options.trust = trust::current(cx);
+    options.epoch_id = cx.options.random(cx.common.now());
+    options.committed = cx.disk.committed();
+    options.has_wrong_tree = cx.carryover.has_wrong_tree;
     options.want_snapshot = want_snapshot;
     options.key = cx.common.pipeline().key_use();
     options.record_bytes_max = cx.common.pipeline().record_len_max();
     options.reported_epoch = outcome.reported_epoch;
-    // Whether this member counts towards the quorum that establishes the leader's epoch.
-    options.counts_in_quorum = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id());
+    // A voter supports a candidate only after it has listened. Apache decides alone about a server that it is adding.
+    let my_id = cx.options.my_id();
+    options.counts_for_apache = options.trust == Trust::Complete
+        || outcome.supporters.contains(&my_id)
+        || !options.membership.is_participant(my_id);
     options
 }
 
@@ -79,9 +77,12 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
 pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDown) {
     let (why, rejected) = decision.into_parts();
     let had_clients = role.serving_state() != ServingState::Looking;
+    if had_clients {
+        cx.disk.note_committed(cx.common.published().zxid());
+    }
     let next = match cx.carryover.designated() {
         Some(leader) => format!("server {} is the leader without an election", leader.0),
-        None if cx.rejoin_backoff.waits_until().is_some() => "waiting for the operator".to_owned(),
+        None if trust::current(cx) == Trust::Diverged => "waiting for the operator".to_owned(),
         None => "starting election".to_owned(),
     };
     match role.enter(Role::Settling) {

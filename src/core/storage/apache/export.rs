@@ -29,6 +29,7 @@ use crate::tree::{Tree, Version};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::{Put, Reader};
 use crate::wire::op::OpCode;
+use crate::wire::trust::Trust;
 use crate::wire::txn::{Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// How many bytes of the snapshot the export buffers before it writes them to the file.
@@ -86,7 +87,7 @@ pub trait Target {
 }
 
 /// The result of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     /// The zxid of the last exported transaction.
     pub zxid: Zxid,
@@ -117,13 +118,13 @@ pub fn export(
     if snapshot.is_none() && view.zxid() == Zxid::ZERO {
         return Err(ExportError::Empty);
     }
-    if how.is_member && epochs.in_doubt {
+    if how.is_member && epochs.trust == Trust::Recovering {
         return Err(ExportError::InDoubt);
     }
     let (zxid, znodes, digest) = (view.zxid(), view.node_count() as u64, view.digest());
     drop(tree);
     if how.is_member {
-        write_epochs(target, epochs, zxid)?;
+        write_epochs(target, &epochs, zxid)?;
     }
     // If possible, copy the files that were imported from Apache, instead of converting this server's snapshot. The
     // snapshot may contain uncommitted changes, which a leader may later tell the Apache server to discard. Apache can
@@ -143,7 +144,7 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
     move |error| ExportError::Write { file: file.to_owned(), error }
 }
 
-fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
+fn write_epochs(target: &mut dyn Target, epochs: &Epochs, last: Zxid) -> Result<(), ExportError> {
     // Apache refuses to start if the current epoch is lower than the epoch of the last zxid. A crash during
     // synchronization with a leader can leave the data in that state, so raise the current epoch. This is safe: a log
     // that has a transaction of an epoch also has all history before that epoch.

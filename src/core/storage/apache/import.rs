@@ -50,16 +50,15 @@ pub fn install(
     progress: &mut dyn FnMut(),
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
-    if let Some(epochs) = epochs {
-        // Even a member without data may have saved an accepted epoch, or the `in_doubt` flag, which means that it may
-        // have lost writes. The import must preserve both values.
+    if let Some(epochs) = &epochs {
+        // Even a member without data may have saved an accepted epoch and a trust state. The import must preserve both.
         let saved = epochs::read(disk, Zxid::ZERO)?.epochs;
         let accepted = epochs.accepted.max(saved.accepted);
-        let in_doubt = epochs.in_doubt || saved.in_doubt || epochs::is_log_lost(disk, saved)?;
+        let saved = if epochs::is_log_lost(disk, &saved)? { saved.after_loss(Zxid::ZERO) } else { saved };
+        let trust = epochs.trust.max(saved.trust);
         // Save 0 as the current epoch for now. The real value is saved after the data, so that a failed import cannot
         // make the member vote as if it had the data.
-        let current = Some(Epoch(0));
-        epochs::save(disk, EpochChange { accepted: Some(accepted), current, in_doubt: Some(in_doubt), history: None })?;
+        epochs::save(disk, Epochs { accepted, current: Epoch(0), trust, ..Epochs::default() }.into())?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();

@@ -24,9 +24,10 @@ use super::folder::{self, LogEnd};
 use crate::ids::{Epoch, Zxid};
 use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk};
-use crate::storage::epochs::{self, EpochChange, Epochs};
+use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
+use crate::wire::trust::Trust;
 
 /// The name of the file that summarizes Apache's folder.
 pub const NAME: &str = "origin";
@@ -109,7 +110,7 @@ pub struct Origin {
 pub const OTHER_STATE: Zxid = Zxid(-1);
 
 /// The point at which the history in our folder ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnEnd {
     /// The last transaction.
     pub zxid: Zxid,
@@ -249,16 +250,17 @@ pub fn keep_own(
     in_doubt: bool,
 ) -> Result<(), StorageError> {
     let accepted = own.epochs.accepted.max(apache.accepted.unwrap_or_default());
-    let in_doubt = in_doubt || own.epochs.in_doubt;
+    let trust = own.epochs.trust.max(if in_doubt { Trust::Recovering } else { Trust::Complete });
+    let in_doubt = trust != Trust::Complete;
     // An import saves the data, then the current epoch, then the `origin` file. A current epoch of 0 can therefore mean
     // that a crash interrupted the import. If so, finish the import here. After a restore, however, the current epoch
     // is also 0 and must stay 0.
-    let lacks_epoch = own.epochs.current == Epoch(0) && !own.epochs.history.is_restored();
+    let lacks_epoch = own.epochs.current == Epoch(0) && !own.epochs.lineage.origin().is_restored();
     let is_unfinished = lacks_epoch && own.is_end_of(&apache) && !in_doubt && read(disk)?.is_none();
     let current = if is_unfinished { apache.rank().0 } else { own.epochs.current };
-    let epochs = Epochs { accepted: accepted.max(current), current, in_doubt, ..own.epochs };
+    let epochs = Epochs { accepted: accepted.max(current), current, trust, ..own.epochs.clone() };
     if is_member && (in_doubt || epochs != own.epochs) {
-        epochs::save(disk, EpochChange { history: None, ..epochs.into() })?;
+        epochs::save(disk, epochs.into())?;
     }
     save(disk, &Origin { apache, own: if own.is_end_of(&apache) { own.zxid } else { OTHER_STATE } })
 }
@@ -267,6 +269,7 @@ pub fn keep_own(
 mod tests {
     use super::*;
     use crate::ids::HistoryId;
+    use crate::lineage::Lineage;
     use crate::storage::sim_disk::SimDisk;
 
     fn summary(epoch: u32, counter: u32, time_ms: i64) -> FolderSummary {
@@ -339,8 +342,13 @@ mod tests {
         let restored = HistoryId::UNKNOWN.after_restore(1 << 60, true);
         for (history, expected) in [(HistoryId::UNKNOWN, Epoch(2)), (restored, Epoch(0))] {
             let mut disk = SimDisk::new(1);
-            let epochs = Epochs { accepted: Epoch(2), current: Epoch(0), in_doubt: false, history };
-            epochs::save(&mut disk, epochs.into()).expect("disk space");
+            let epochs = Epochs {
+                accepted: Epoch(2),
+                current: Epoch(0),
+                lineage: Lineage::beginning(history, apache.last()),
+                ..Epochs::default()
+            };
+            epochs::save(&mut disk, epochs.clone().into()).expect("disk space");
             let own = OwnEnd { zxid: apache.last(), epochs, time_ms: None };
             keep_own(&mut disk, apache, &own, true, false).expect("disk space");
             let saved = epochs::read(&mut disk, own.zxid).expect("valid epochs").epochs;

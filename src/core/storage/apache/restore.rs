@@ -20,6 +20,7 @@ use super::import::install_state;
 use super::read::Limits;
 use super::snap_file::{Snapshot, read_snapshot};
 use crate::ids::{Epoch, HistoryId, SessionId, Zxid};
+use crate::lineage::Lineage;
 use crate::storage::UnrepairedLog;
 use crate::storage::core::Options;
 use crate::storage::disk::{Disk, DiskError};
@@ -115,8 +116,8 @@ impl State {
     /// # Errors
     /// If the epoch files cannot be read.
     pub fn history(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
-        let Epochs { history, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
-        Ok(history.after_restore(self.hash, current != fingerprint(self.tree.view())))
+        let Epochs { lineage, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
+        Ok(lineage.origin().after_restore(self.hash, current != fingerprint(self.tree.view())))
     }
 }
 
@@ -147,12 +148,12 @@ pub fn install(
 ) -> Result<Outcome, StorageError> {
     let State { mut tree, sessions, .. } = state;
     let zxid = tree.view().zxid();
-    if let Some(epochs) = epochs {
+    if let Some(epochs) = &epochs {
         // Raise the accepted epoch to at least the epoch of the state that is being installed. Otherwise the new log
         // would have a higher epoch than the accepted one, and recovery would reject it. The accepted epoch must never
         // decrease.
         let accepted = epochs.accepted.max(epochs.current).max(zxid.epoch());
-        epochs::save(disk, EpochChange { accepted: Some(accepted), history: None, ..epochs.into() })?;
+        epochs::save(disk, EpochChange { accepted: Some(accepted), ..epochs.clone().into() })?;
     }
     if log.tail.log_id != Some(plan.log_id) {
         let source = ImageSource::new(tree.create_version(), sessions.into_iter().collect()).over_another_history(true);
@@ -164,10 +165,9 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Save the history id separately, so that a full disk causes an error. `epochs::save` could save the id too,
-        // but on a full disk it silently keeps the old id.
-        epochs::save_history(disk, plan.history)?;
-        epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
+        let lineage = Lineage::beginning(plan.history, zxid);
+        let restored = Epochs { current: Epoch(0), committed: zxid, lineage, ..Epochs::default() };
+        epochs::save(disk, EpochChange { accepted: None, ..restored.into() })?;
     }
     Ok(Outcome::Installed(zxid))
 }

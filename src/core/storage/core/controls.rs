@@ -71,7 +71,7 @@ impl LogCore {
                 self.check_recoverable()?;
                 self.do_truncate(disk, to)?;
             }
-            Some((after, Control::SaveEpochs(change))) => match self.save_epochs(disk, change) {
+            Some((after, Control::SaveEpochs(change))) => match self.save_epochs(disk, change.clone()) {
                 // A file was deleted during the save. Repeat the save after the restore.
                 Err(StorageError::Disk(DiskError::NotFound { .. })) => {
                     self.controls.0.push_front((after, Control::SaveEpochs(change)));

@@ -23,7 +23,7 @@ use crate::ids::Zxid;
 use crate::storage::apache::origin;
 use crate::storage::blocking::{read_range, remove_if_present};
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, FileStat};
-use crate::storage::epochs::{COPY_NAMES, HISTORY_NAME};
+use crate::storage::epochs::COPY_NAMES;
 use crate::storage::error::StorageError;
 use crate::storage::log::format::segment_name;
 use crate::storage::log::marker::MARKER_NAME;
@@ -37,7 +37,7 @@ use crate::time::Instant;
 const READ_TIMES_EVERY: Duration = Duration::from_millis(5);
 
 /// The files of one block that recovery needs if they exist.
-const SMALL_NAMES: [&str; 4] = [COPY_NAMES[0], COPY_NAMES[1], HISTORY_NAME, origin::NAME];
+const SMALL_NAMES: [&str; 3] = [COPY_NAMES[0], COPY_NAMES[1], origin::NAME];
 
 /// Owns the open files that recovery needs, and holds back the promises that depend on them.
 #[derive(Default)]

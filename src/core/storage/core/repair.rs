@@ -36,8 +36,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     // Recovery may have relied on new files whose directory entries are not durable yet. These files replace older
     // files, so sync the directory before the older files are removed.
     disk.sync_directory()?;
-    if let Some(EpochRepair::RecordLoss(epochs)) = log.epochs {
-        epochs::save(disk, epochs.into())?;
+    if let Some(EpochRepair::RecordLoss(epochs)) = &log.epochs {
+        epochs::save(disk, epochs.clone().into())?;
     }
     if log.repairs.behind_snapshot.is_some() {
         let log = begin_after_snapshot(disk, log, options)?;
@@ -50,8 +50,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
         disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
         repaired.snapshots.push(zxid);
     }
-    if let Some(EpochRepair::Rewrite(epochs)) = log.epochs {
-        match epochs::save(disk, epochs.into()) {
+    if let Some(EpochRepair::Rewrite(epochs)) = &log.epochs {
+        match epochs::save(disk, epochs.clone().into()) {
             Ok(()) => {}
             // The disk is too full to save the epochs. Do not fail, because the log may still accept transactions.
             // Instead, sync any existing epoch files, so that the next start derives the same epochs from them, even

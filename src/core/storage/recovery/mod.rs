@@ -150,11 +150,11 @@ fn member_epochs(
              until it has caught up with a leader or has heard from all other voters"
         );
     }
-    if has_lost_records || found.is_outdated || epochs::is_log_lost(disk, found.epochs)? {
+    if has_lost_records || found.is_outdated || epochs::is_log_lost(disk, &found.epochs)? {
         let epochs = found.epochs.after_loss(last);
-        return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
+        return Ok((epochs.clone(), Some(EpochRepair::RecordLoss(epochs))));
     }
-    Ok((found.epochs, found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
+    Ok((found.epochs.clone(), found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
 }
 
 /// Loads one snapshot without the log. Returns the tree, and the sessions with their timeouts in ms.

@@ -10,7 +10,7 @@ fn grown(paths: &[&str]) -> World {
 }
 
 fn lost(own: &World, other: &World) -> Option<String> {
-    own.tree.view().loss_by(other.tree.view()).map(|loss| loss.path)
+    own.tree.view().loss_by(other.tree.view())
 }
 
 #[test]
@@ -39,8 +39,7 @@ fn a_state_without_the_last_changes_loses_them() {
     assert_eq!(lost(&own, &older), Some("/a/b".to_owned()));
     let mut own = grown(&base);
     own.create("/a/c", "");
-    let loss = own.tree.view().loss_by(older.tree.view()).expect("a znode is missing");
-    assert_eq!(loss.znodes, 3);
+    assert!(lost(&own, &older).is_some(), "a znode is missing");
     let mut own = grown(&base);
     own.delete("/a/b");
     assert_eq!(lost(&own, &older), Some("/a".to_owned()), "a deletion is a change of the parent");

@@ -344,8 +344,8 @@ impl Leader {
     }
 
     fn answer_syncs(&mut self) {
-        let (committed, confirmed, is_saving) = (self.committed, self.confirmed_ping, self.is_saving);
-        self.answer_syncs_while(|sync| !is_saving && sync.after <= committed && sync.number <= confirmed);
+        let (committed, confirmed) = (self.committed, self.confirmed_ping);
+        self.answer_syncs_while(|sync| sync.after <= committed && sync.number <= confirmed);
         if confirmed == self.ping_number && self.syncs.iter().any(|sync| sync.number > confirmed) {
             self.ping_all();
         }

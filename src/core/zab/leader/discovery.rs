@@ -2,16 +2,18 @@
 //! it. It then waits for a quorum to acknowledge NEWLEADER. Apache does this in `getEpochToPropose`, `waitForEpochAck`,
 //! `waitForNewLeaderAck` and `startZkServer`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::link::Handshake;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
-use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
+use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
+use crate::wire::trust::Trust;
 use crate::zab::{EPOCH_MAX, History};
 
 impl Leader {
@@ -36,7 +38,10 @@ impl Leader {
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
         }
-        let has_vote = self.options.counts_for_epoch(server, observer);
+        let has_vote = self.options.counts_for_epoch(server, observer) && info.trust != Trust::Diverged;
+        if has_vote && info.trust.after_seeing(self.summary.current, self.summary.last, accepted) == Trust::Recovering {
+            self.recovering.insert(server);
+        }
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
         if is_collecting && self.options.is_member(server) {
             // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
@@ -59,12 +64,12 @@ impl Leader {
             }
             if has_vote {
                 self.connecting.insert(server);
-                self.adopt_history_id(info.history);
             }
             self.try_decide_epoch();
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
+            && info.trust != Trust::Diverged
             // Any other member gets LEADERINFO in the branch below, and refuses to join.
             && info.summary.is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {
@@ -108,20 +113,6 @@ impl Leader {
         Ok(server)
     }
 
-    /// Adopts the history id that a member reports, if this leader has none of its own. The leader can lack an
-    /// id when the previous leader was an Apache server. Adopting the id spares the member a full
-    /// snapshot, which it would need if the leader used a new id.
-    ///
-    /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's data
-    /// may predate such a history, and so may not belong to it.
-    fn adopt_history_id(&mut self, reported: HistoryId) {
-        let can_adopt =
-            reported != HistoryId::UNKNOWN && !reported.is_younger_than(HistoryId::UNKNOWN) && !reported.is_restored();
-        if !self.options.has_history_id && can_adopt && self.summary.last.epoch() > Epoch(0) {
-            (self.options.history, self.options.has_history_id) = (reported, true);
-        }
-    }
-
     /// Rejects a server whose `accepted` epoch is more than [`Epoch::LEAP_MAX`] above this leader's `epoch`. Such a
     /// server may have data from another ensemble.
     fn check_epoch_jump(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
@@ -137,7 +128,7 @@ impl Leader {
     /// Settles on the new epoch if a quorum has connected. The leader first saves the epoch to disk, and only then
     /// announces it to the learners.
     pub(super) fn try_decide_epoch(&mut self) {
-        if self.has_quorum(&self.connecting) {
+        if self.suffices(&self.connecting) {
             self.phase = LeaderPhase::SavingAccepted;
             self.act(LeaderAction::SaveEpochs { accepted: Some(self.epoch), current: None });
         }
@@ -156,7 +147,9 @@ impl Leader {
     }
 
     fn send_leader_info(&mut self, now: Instant, id: LinkId) {
-        let info = LeaderInfo::new(Capabilities::own(self.options.key), self.options.history).to_bytes();
+        let mut lineage = Vec::new();
+        self.lineage().encode(&mut lineage);
+        let info = LeaderInfo::new(Capabilities::own(self.options.key), lineage).to_bytes();
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {
@@ -233,16 +226,27 @@ impl Leader {
     ///
     /// There is one exception. During a reconfiguration, the leader needs two quorums: one of the committed
     /// configuration, and one of the proposed configuration. A server that is ahead may count towards the second
-    /// quorum. The leader then truncates that server's extra records.
+    /// quorum. The leader then truncates that server's extra records, so they must be uncommitted. That is certain if
+    /// every quorum includes a complete server that lacks them.
     ///
     /// A server that is ahead never counts towards the quorum of the committed configuration. If it is a voter in that
     /// configuration, it can win an election and lead instead.
     fn is_accepted(&self) -> bool {
-        let electing: Vec<_> = self.electing.iter().copied().collect();
-        let may_overrule = self.options.counts_in_quorum
-            && self.options.is_committed_quorum(&electing)
-            && (self.options.is_in_every_quorum(&self.electing) || self.lacks_proposal());
-        self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
+        let complete = &self.electing - &self.recovering;
+        let may_overrule = complete.contains(&self.options.my_id)
+            && self.options.membership.contains_quorum(complete.iter().copied())
+            && (self.options.configurations().all(|each| each.meets_every_quorum(&complete)) || self.lacks_proposal());
+        self.suffices(&self.electing) || may_overrule && self.suffices(&(&self.electing | &self.ahead))
+    }
+
+    /// Whether the servers that have `answered` may begin an epoch. See "Who counts" in the protocol guide.
+    fn suffices(&self, answered: &BTreeSet<ServerId>) -> bool {
+        let (complete, newest) = (answered - &self.recovering, self.options.newest());
+        let was_never_active = self.summary.current <= Zxid(newest.version).epoch()
+            && self.options.membership.participants().all(|member| complete.contains(&member.id));
+        self.has_quorum(answered)
+            && self.options.membership.suffices(answered, &complete)
+            && (was_never_active || newest.suffices(answered, &complete))
     }
 
     /// Whether this leader knows of a proposed reconfiguration that is missing from its log. The proposal counts only

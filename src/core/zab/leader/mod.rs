@@ -8,30 +8,7 @@
 //!   holds for the ACK of NEWLEADER, because a disconnected learner may follow another leader by now.
 //! - An ACKEPOCH still counts after its link closes, because the learner's promise to reject earlier epochs is durable.
 //!
-//! This leader differs from Apache's in three ways, which the next three paragraphs describe.
-//!
-//! First, this leader steps down if a member has accepted a later epoch than the leader's. This happens when another
-//! leader proposed that epoch and then failed. The member cannot join this leader, but it can join the next one, which
-//! can choose a high enough epoch ([`Leader::higher_accepted_epoch`]).
-//!
-//! The leader steps down only if the member reports a history that cannot win the election. A member from before a
-//! restore, or from another installation, would otherwise become leader and undo acknowledged writes. Such a member
-//! stays out, as it does in Apache. So does an Apache member, which does not report its history.
-//!
-//! Before it steps down for such a member, the leader must have led for initLimit. A member that keeps reporting higher
-//! epochs therefore causes at most one election per initLimit. A non-member cannot cause an election.
-//!
-//! Second, a member with a longer history than the leader's can count towards the quorum that establishes the epoch.
-//! The leader needs this rule when a proposed configuration adds that member and has no quorum without it (seed 1250 of
-//! the simulator). Electing that member instead is impossible, because the voters do not know it yet.
-//!
-//! The leader then truncates the member's extra records, so it must first prove that they were never committed. For
-//! this proof, it looks at the servers whose history is no longer than its own. These servers lack the extra records.
-//! If every possible quorum includes one of them, no quorum can have acknowledged those records.
-//!
-//! Third, a read after a sync is linearizable. When a SYNC arrives, the leader waits until a quorum has responded to a
-//! new ping, and only then answers. A leader that has been replaced gets no such quorum. It therefore answers no SYNC,
-//! even if it still believes that it leads.
+//! The protocol guide lists how this leader differs from Apache's.
 
 mod admission;
 mod broadcast;
@@ -57,7 +34,8 @@ use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 use self::throttle::Throttle;
 use super::{History, LinkId, Options, next_action};
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
+use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::acl::Id;
@@ -67,6 +45,7 @@ use crate::wire::quorum::{
     ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches, revalidated_password,
     revalidated_to_bytes,
 };
+use crate::wire::trust::Trust;
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
 /// it may reconnect before the leader notices that its old link has closed.
@@ -271,7 +250,10 @@ pub struct Leader {
     own_epoch: Epoch,
     summary: StateSummary,
     links: BTreeMap<LinkId, Link>,
+    /// Voters that have reported their accepted epoch.
     connecting: BTreeSet<ServerId>,
+    /// Voters that have reported in this term that they may have lost acknowledged records.
+    recovering: BTreeSet<ServerId>,
     /// Servers that reported in this term that they support closing a session in several transactions.
     stepwise_close_servers: BTreeSet<ServerId>,
     /// Servers that have accepted the epoch and are not ahead of the leader.
@@ -299,8 +281,6 @@ pub struct Leader {
     /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
     /// quorum has saved the new configuration.
     unsaved: Option<Unsaved>,
-    /// Whether this server is still saving a configuration. See [`Leader::set_saving`].
-    is_saving: bool,
     ping_number: u64,
     confirmed_ping: u64,
     ping_times: PingTimes,
@@ -340,6 +320,7 @@ impl Leader {
             summary: StateSummary { current, last: last_zxid },
             links: BTreeMap::new(),
             connecting: BTreeSet::from([options.my_id]),
+            recovering: (options.trust > Trust::Empty).then_some(options.my_id).into_iter().collect(),
             stepwise_close_servers: BTreeSet::new(),
             electing: BTreeSet::new(),
             ahead: BTreeSet::new(),
@@ -355,7 +336,6 @@ impl Leader {
             reconfiguration: None,
             retires_at_tick: None,
             unsaved: None,
-            is_saving: false,
             ping_number: 0,
             confirmed_ping: 0,
             ping_times: PingTimes::default(),
@@ -671,10 +651,14 @@ impl Leader {
         self.phase
     }
 
-    /// The id of the leader's history. At the start of its term, the leader may still adopt an id from a learner. The
-    /// id is final once the leader starts to save its epoch.
-    pub const fn history(&self) -> HistoryId {
-        self.options.history
+    /// The lineage of the leader's history, up to its newest proposal. It is final once the epoch is chosen.
+    pub fn lineage(&self) -> Lineage {
+        let lineage = self.options.lineage.continued(self.summary, self.epoch, self.options.epoch_id);
+        if self.last_proposed > self.start_of_epoch() {
+            lineage.up_to(StateSummary { current: self.epoch, last: self.last_proposed })
+        } else {
+            lineage
+        }
     }
 
     /// The epoch of this leader's term. The leader may still raise it until a quorum has connected.

@@ -144,18 +144,6 @@ impl Leader {
         }
     }
 
-    /// Sets whether the leader is still saving a configuration. Normally the leader answers a `sync` as soon as a
-    /// quorum has responded to a ping. While the leader is saving, a `sync` instead waits until a quorum has
-    /// logged a later proposal.
-    ///
-    /// The reason is that a learner may send a `sync` to ask whether a quorum has saved a new configuration. A ping
-    /// always counts the leader toward the quorum. While the leader is still saving, the ping would therefore count a
-    /// server that has not saved the configuration.
-    pub const fn set_saving(&mut self, is_saving: bool) {
-        self.acks_changed |= self.is_saving && !is_saving;
-        self.is_saving = is_saving;
-    }
-
     /// Emits `Saved` once a quorum has saved the new configuration. See [`Unsaved`] for what counts as proof. Except in
     /// a handover, the leader counts itself, so the caller must also wait for the local save.
     pub(super) fn report_saved_if_confirmed(&mut self) {

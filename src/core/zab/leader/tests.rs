@@ -5,7 +5,6 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 use super::*;
-use crate::ids::HistoryId;
 use crate::quorum::Membership;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::op::OpCode;
@@ -44,8 +43,11 @@ fn info(kind: PacketType, server: i64, accepted: u32) -> QuorumPacket {
     QuorumPacket::with_data(kind, zxid(accepted, 0), LearnerInfo::apache(ServerId(server), 0).to_bytes())
 }
 
-fn leader_info(history: HistoryId) -> Bytes {
-    LeaderInfo::new(Capabilities::own(KeyUse::Unable), history).to_bytes()
+/// The LEADERINFO of the leader that `new` returns.
+fn leader_info() -> Bytes {
+    let (position, mut lineage) = (StateSummary { current: Epoch(4), last: zxid(4, 7) }, Vec::new());
+    Lineage::default().continued(position, EPOCH, options().epoch_id).encode(&mut lineage);
+    LeaderInfo::new(Capabilities::own(KeyUse::Unable), lineage).to_bytes()
 }
 
 fn our_info(server: i64, key: KeyUse) -> LearnerInfo {
@@ -182,7 +184,7 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
-    let announcement = QuorumPacket::with_data(PacketType::LEADERINFO, START, leader_info(HistoryId::UNKNOWN));
+    let announcement = QuorumPacket::with_data(PacketType::LEADERINFO, START, leader_info());
     assert_eq!(actions(&mut leader), [sent(A, announcement.clone()), sent(B, announcement)]);
 }
 
@@ -250,8 +252,9 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
     let grown = Options { last_seen: Some(Arc::new(Membership::parse_text(text).unwrap())), ..options() };
-    for (counts_in_quorum, of_2, wins) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
-        let options = Options { counts_in_quorum, ..grown.clone() };
+    for (trust, of_2, wins) in [(Trust::Complete, 7, true), (Trust::Complete, 8, false), (Trust::Recovering, 7, false)]
+    {
+        let options = Options { trust, ..grown.clone() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
         for (link, greeting) in [(A, follower_info(2, 4)), (B, info(PacketType::OBSERVERINFO, 4, 4))] {
             leader.link_opened(NOW, link);
@@ -260,9 +263,10 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
         leader.epochs_saved(NOW, EPOCH, Epoch(4));
         actions(&mut leader);
         let caused = feed(&mut leader, B, ack_epoch(4, zxid(4, 9)));
-        assert!(is_closed(&caused, B, "is ahead of the leader"), "servers 2 and 3 may have these records too");
+        let is_rejected = is_closed(&caused, B, "is ahead of the leader") || trust == Trust::Recovering;
+        assert!(is_rejected, "servers 2 and 3 may have these records too");
         let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, of_2)));
-        assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{counts_in_quorum} {of_2}: {caused:?}");
+        assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{trust:?} {of_2}: {caused:?}");
         if wins {
             leader.link_opened(NOW, C);
             feed(&mut leader, C, info(PacketType::OBSERVERINFO, 4, 5));
@@ -288,7 +292,7 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
         [("400000008", 7, true), ("400000008", 8, false), ("400000007", 7, false), ("300000008", 7, false)]
     {
         let last_seen = Some(Arc::new(Membership::parse_text(&format!("{text}{version}")).unwrap()));
-        let options = Options { last_seen, counts_in_quorum: true, ..options() };
+        let options = Options { last_seen, ..options() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
         let learners = [(A, 2, of_2), (B, 4, 9), (C, 5, 9)];
         for (link, server, _) in learners {
@@ -312,8 +316,7 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
-    let options =
-        Options { membership: Arc::new(Membership::parse_text(text).unwrap()), counts_in_quorum: true, ..options() };
+    let options = Options { membership: Arc::new(Membership::parse_text(text).unwrap()), ..options() };
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for (link, server) in [(A, 2), (B, 3)] {
         leader.link_opened(NOW, link);
@@ -326,21 +329,57 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Apache servers do not pass on the history id, so a member that joins while one of them leads never learns it. If
-/// that member later becomes the leader, it lacks the id that the other members have.
+/// Whether a leader with these options passes discovery. Each learner is a server id and its trust state.
+fn passes_discovery(options: Options, learners: &[(u32, Trust)]) -> bool {
+    let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+    for &(server, trust) in learners {
+        let info = LearnerInfo { trust, ..our_info(server.into(), KeyUse::Unable) }.to_bytes();
+        leader.link_opened(NOW, LinkId(server));
+        feed(&mut leader, LinkId(server), QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(0, 0), info));
+    }
+    leader.epochs_saved(NOW, EPOCH, Epoch(4));
+    for &(server, _) in learners {
+        feed(&mut leader, LinkId(server), ack_epoch(0, Zxid::ZERO));
+    }
+    leader.phase() == LeaderPhase::SavingCurrent
+}
+
+fn voters(ids: &[i64], version: &str) -> Arc<Membership> {
+    let lines: String = ids.iter().map(|id| format!("server.{id}=h{id}:1:2\n")).collect();
+    Arc::new(Membership::parse_text(&format!("{lines}version={version}")).unwrap())
+}
+
 #[test]
-fn a_leader_without_a_history_id_adopts_that_of_a_member() {
-    for (has_history_id, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
-        let options = Options { history: HistoryId(9), has_history_id, ..options() };
-        let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(0), last);
-        leader.link_opened(NOW, A);
-        let reported = LearnerInfo { history: HistoryId(8), ..our_info(2, KeyUse::Unable) }.to_bytes();
-        feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), reported));
-        assert_eq!(leader.history(), HistoryId(taken));
-        leader.epochs_saved(NOW, EPOCH, Epoch(0));
-        let reported = leader_info(HistoryId(taken));
-        let announcement = sent(A, QuorumPacket::with_data(PacketType::LEADERINFO, START, reported));
-        assert_eq!(actions(&mut leader), [announcement]);
+fn zk2325_only_members_that_suffice_begin_an_epoch() {
+    use Trust::{Complete, Diverged, Empty, Recovering};
+    for (count, trust, learners, passes) in [
+        (3, Complete, &[(2, Complete)][..], true),
+        (3, Complete, &[(2, Recovering)], false),
+        (3, Complete, &[(2, Empty)], false),
+        (3, Recovering, &[(2, Complete)], false),
+        (3, Recovering, &[(2, Recovering), (3, Empty)], true),
+        (3, Complete, &[(2, Recovering), (3, Diverged)], false),
+        (4, Complete, &[(2, Complete), (3, Empty)], true),
+        (4, Complete, &[(2, Recovering), (3, Empty)], false),
+        (5, Complete, &[(2, Complete), (3, Empty), (4, Empty)], false),
+    ] {
+        let options = Options { trust, membership: voters(&[1, 2, 3, 4, 5][..count], "0"), ..options() };
+        assert_eq!(passes_discovery(options, learners), passes, "{count} voters, {trust:?}, {learners:?}");
+    }
+}
+
+#[test]
+fn empty_new_voters_complete_a_reconfiguration_that_cannot_have_been_active() {
+    use Trust::{Complete, Empty};
+    for (version, learners, passes, case) in [
+        ("400000007", &[(2, Complete), (3, Complete), (4, Empty)][..], true, "all old voters"),
+        ("400000007", &[(2, Complete), (3, Complete)], false, "no quorum of the new voters"),
+        ("300000007", &[(2, Complete), (3, Complete), (4, Empty)], false, "a later leader may have activated it"),
+        ("400000007", &[(3, Complete), (4, Empty)], false, "server 2 may have activated it"),
+        ("400000007", &[(3, Complete), (4, Empty), (5, Empty)], true, "all new voters"),
+    ] {
+        let options = Options { last_seen: Some(voters(&[3, 4, 5], version)), ..options() };
+        assert_eq!(passes_discovery(options, learners), passes, "{case}");
     }
 }
 

@@ -173,8 +173,8 @@ impl Learner {
         self.leader_has(Capabilities::HANDOVER_ACK) && self.phase == LearnerPhase::Following
     }
 
-    /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. Call this only
-    /// after this server has saved that configuration. The answer is [`LearnerAction::HandoverConfirmed`].
+    /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. The caller must
+    /// hold the packet back until it has saved that configuration. The answer is [`LearnerAction::HandoverConfirmed`].
     pub fn report_handover_saved(&mut self, version: i64) {
         if self.can_send() {
             self.send(QuorumPacket::new(PacketType::SYNC, Zxid(version)));

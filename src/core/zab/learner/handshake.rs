@@ -3,21 +3,18 @@
 use bytes::Bytes;
 
 use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
-use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::ids::{Epoch, Zxid};
+use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
+use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
+use crate::wire::trust::Trust;
 use crate::zab::EPOCH_MAX;
 
 /// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
 /// leader without any transactions is at zero itself, and would send a DIFF.
 const FORCE_SNAPSHOT: Zxid = Zxid(-1);
-
-/// What the operator must do about a member whose history is beyond the leader's. A single occurrence is harmless: the
-/// member may have reached a leader that is about to step down.
-const ADVICE_IF_AHEAD: &str = ", and this member may have data that the leader lacks. If this repeats, stop this member now, \
-    because it could win the next election and undo the leader's writes. If the ensemble was restored or reinstalled, \
-    move the folder `zoo-1` out of this member's dataDir and dataLogDir, then start it again";
 
 impl Learner {
     /// Call this when the connection to the leader is established (and authenticated).
@@ -33,8 +30,8 @@ impl Learner {
             protocol: PROTOCOL_VERSION,
             config_version: self.options.membership.version,
             capabilities: Capabilities::own(self.options.key),
-            history: self.reported_history(),
-            summary: Some(StateSummary { current: self.current, last: self.last_logged }),
+            trust: self.options.trust,
+            summary: Some(self.position()),
         };
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info.to_bytes()));
     }
@@ -55,20 +52,15 @@ impl Learner {
         }
         let info = packet.body().and_then(|data| LeaderInfo::decode(data));
         let info = info.map_err(|error| AbandonReason::protocol(format!("LEADERINFO: {error}")))?;
-        self.leaders_history = info.history;
         self.leaders_capabilities = info.capabilities;
         if info.protocol < PROTOCOL_VERSION {
             return Err(AbandonReason::protocol(format!("the leader speaks protocol {:#x}", info.protocol)));
         }
-        if self.awaits_restore() {
-            let why = "this member and the leader were not restored from the same snapshot: restore the same file on \
-                       every member, or move this member's data away to take the leader's";
-            return Err(AbandonReason::protocol(why.to_owned()));
-        }
-        let epoch = packet.zxid.epoch();
+        let epoch = packet.zxid.max(Zxid::ZERO).epoch();
+        self.epoch = epoch;
+        let relation = self.compare_histories(&info)?;
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
-            let advice = if self.current >= epoch { ADVICE_IF_AHEAD } else { "" };
-            let why = format!("the leader's epoch {:#x} is below the accepted {:#x}{advice}", epoch.0, self.accepted.0);
+            let why = format!("the leader's epoch {:#x} is below the accepted {:#x}", epoch.0, self.accepted.0);
             return Err(AbandonReason::protocol(why));
         }
         if epoch > EPOCH_MAX {
@@ -79,8 +71,8 @@ impl Learner {
             )));
         }
         self.check_epoch_jump(epoch)?;
-        self.epoch = epoch;
-        if epoch > self.accepted {
+        let lineage = self.options.lineage.while_joining(self.position(), &self.leaders_lineage, relation);
+        if self.adopt_lineage(lineage) || epoch > self.accepted {
             self.phase = LearnerPhase::SavingAccepted;
             self.act(LearnerAction::SaveEpochs { accepted: Some(epoch), current: None });
         } else {
@@ -103,63 +95,45 @@ impl Learner {
         )))
     }
 
-    /// Whether a restore is unfinished, in which case this server must not follow the leader. A restore is finished
-    /// when the operator has restored both servers from the same snapshot file.
-    ///
-    /// If only this server was restored, following the leader would undo the restore. If only the leader was restored,
-    /// following it would overwrite this server's data without the operator's consent.
-    pub fn awaits_restore(&self) -> bool {
-        let (own, leaders) = (self.options.history, self.leaders_history);
-        own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
+    const fn position(&self) -> StateSummary {
+        StateSummary { current: self.current, last: self.last_logged }
     }
 
-    /// The history id to report to the leader. A server without data reports none.
-    fn reported_history(&self) -> HistoryId {
-        if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
+    /// Applies the rule for histories, and fails if this server must not follow the leader.
+    fn compare_histories(&mut self, info: &LeaderInfo) -> Result<Relation, AbandonReason> {
+        // An Apache leader tells how far its history reaches only later, in TRUNC or SNAP.
+        let mut leaders = Lineage::unknown(Zxid::new(self.epoch, Zxid::COUNTER_MAX));
+        if !self.has_apache_leader() {
+            let is_valid = |sent: &Lineage| sent.end().is_some_and(|end| end.epoch() == self.epoch);
+            let sent = Lineage::decode(&mut Reader::new(&info.lineage)).filter(is_valid);
+            leaders = sent.ok_or_else(|| AbandonReason::protocol("LEADERINFO has an invalid lineage".to_owned()))?;
+            self.leaders_lineage = leaders.clone();
+        }
+        let relation = self.options.lineage.compare(self.position(), self.options.committed, &leaders);
+        // Only proof ends a divergence. A leader that has merely overtaken this server's zxids gives none.
+        if relation == Relation::Diverged || self.options.trust == Trust::Diverged && relation != Relation::Shared {
+            return Err(self.decline());
+        }
+        Ok(*self.relation.insert(relation))
     }
 
-    /// Whether this server's data and the leader's data may belong to different histories. Zxids from different
-    /// histories cannot be compared.
-    ///
-    /// Normally it is enough to compare the history ids, but there are two special cases.
-    ///
-    /// First, records of epoch 0 were written by a standalone server, and two standalone servers use the same zxids for
-    /// different records. So such data counts as part of the leader's history only if both history ids are known and
-    /// equal. Otherwise the data is *foreign*: it belongs to another history.
-    ///
-    /// Second, data from Apache or from earlier releases has no history id. The leader's id can still prove that such
-    /// data is foreign, because an id shows how its history began. A history that began with an empty tree or with a
-    /// restore has had an id from the start. Data without an id cannot belong to such a history.
-    pub fn is_of_another_history(&self) -> bool {
-        let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
-        let (own, leaders) = (self.reported_history(), self.leaders_history);
-        own.contradicts(leaders)
-            || self.has_younger_leader()
-            || leaders.is_restored() && own != leaders && self.last_logged > Zxid::ZERO
-            || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
+    /// Notes that the leader lacks a committed record.
+    pub(super) fn decline(&mut self) -> AbandonReason {
+        self.relation = Some(Relation::Diverged);
+        AbandonReason::protocol("the leader's history does not contain this member's".to_owned())
     }
 
-    /// Whether this server has data from before the leader's history began. This happens if the leader started over
-    /// with an empty tree, while this server kept its older history.
-    pub fn has_younger_leader(&self) -> bool {
-        self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
-    }
-
-    /// Whether a TRUNC to `zxid` suggests that the leader has lost its data. Normally this server detects such a loss
-    /// by comparing its history id with the leader's. This check is a fallback, and applies only if one of the two ids
-    /// is unknown.
-    ///
-    /// It is normal for a leader to truncate the last records of an earlier epoch. A truncation is suspect only if it
-    /// removes all records, or records of the leader's own epoch.
-    pub fn is_suspect_rollback(&self, zxid: Zxid) -> bool {
-        let lacks_id = self.reported_history() == HistoryId::UNKNOWN || self.leaders_history == HistoryId::UNKNOWN;
-        lacks_id && zxid < self.last_logged && (zxid == Zxid::ZERO || self.epoch <= self.last_logged.epoch())
+    /// Replaces the lineage, and returns whether it must be saved. The record count of its last epoch need not be.
+    pub(super) fn adopt_lineage(&mut self, lineage: Lineage) -> bool {
+        let start = StateSummary { current: self.epoch, last: Zxid::new(self.epoch, 0) };
+        let before = std::mem::replace(&mut self.options.lineage, lineage);
+        before.up_to(start) != self.options.lineage.up_to(start)
     }
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {
-        self.accepted = self.epoch;
+        let is_new = std::mem::replace(&mut self.accepted, self.epoch) < self.epoch;
         self.last_received = now;
-        self.acknowledge_epoch(Some(self.current));
+        self.acknowledge_epoch(is_new.then_some(self.current));
     }
 
     /// Sends ACKEPOCH with the current epoch. Sends -1 instead if this learner must not count toward the quorum that
@@ -169,8 +143,9 @@ impl Learner {
         // ahead, so it must not count the learner toward a quorum.
         let (current, last) =
             if self.options.want_snapshot { (None, FORCE_SNAPSHOT) } else { (current, self.last_logged) };
-        let current =
-            current.filter(|_| self.options.counts_in_quorum).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
+        let counts =
+            self.options.trust != Trust::Diverged && (self.options.counts_for_apache || !self.has_apache_leader());
+        let current = current.filter(|_| counts).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
         self.phase = LearnerPhase::AwaitPlan;
         let data = Bytes::copy_from_slice(&current.to_be_bytes());
         self.send(QuorumPacket::with_data(PacketType::ACKEPOCH, last, data));

@@ -30,7 +30,8 @@ use bytes::Bytes;
 
 use self::lease::Lease;
 use super::{INSTALLING, Options, next_action};
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
+use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
@@ -49,7 +50,7 @@ const INSTALLING_BYTES_MAX: usize = 8 << 20;
 /// An action for the learner's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LearnerAction {
-    /// Durably save the given epochs, then call [`Learner::epochs_saved`].
+    /// Durably save the given epochs and [`Learner::lineage`], then call [`Learner::epochs_saved`].
     SaveEpochs {
         /// The new `acceptedEpoch`, or `None` if it is unchanged.
         accepted: Option<Epoch>,
@@ -197,7 +198,10 @@ pub struct Learner {
     last_logged: Zxid,
     /// The leader's epoch, once known.
     epoch: Epoch,
-    leaders_history: HistoryId,
+    /// The leader's lineage, once known. It is empty if the leader is an Apache server.
+    leaders_lineage: Lineage,
+    /// How this server's history relates to the leader's. `None` until LEADERINFO has arrived.
+    relation: Option<Relation>,
     leaders_capabilities: Capabilities,
     /// When the last packet arrived or the last disk operation completed.
     last_received: Instant,
@@ -265,7 +269,8 @@ impl Learner {
             current,
             last_logged,
             epoch: Epoch(0),
-            leaders_history: HistoryId::UNKNOWN,
+            leaders_lineage: Lineage::default(),
+            relation: None,
             leaders_capabilities: Capabilities::NONE,
             last_received: now,
             last_keepalive: now,
@@ -476,9 +481,24 @@ impl Learner {
         self.epoch
     }
 
-    /// The history id that the leader reported, or `HistoryId::UNKNOWN` if it reported none.
-    pub const fn leaders_history(&self) -> HistoryId {
-        self.leaders_history
+    /// The lineage to save with the epochs.
+    pub const fn lineage(&self) -> &Lineage {
+        &self.options.lineage
+    }
+
+    /// How this server's history relates to the leader's. `None` until LEADERINFO has arrived.
+    pub const fn relation(&self) -> Option<Relation> {
+        self.relation
+    }
+
+    /// Whether a quorum has reported that the leader is established in its epoch. The reports may be stale.
+    pub fn is_leader_established(&self) -> bool {
+        self.options.reported_epoch == self.epoch
+    }
+
+    /// Whether the leader is an Apache server. Meaningful once LEADERINFO has arrived.
+    pub fn has_apache_leader(&self) -> bool {
+        self.leaders_capabilities == Capabilities::NONE
     }
 
     /// The key status that the leader announced: whether it supports a session password key, and whether it uses one.

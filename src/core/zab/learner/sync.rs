@@ -15,9 +15,11 @@ use bytes::Bytes;
 use super::reconfig::configuration_of;
 use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::Zxid;
+use crate::lineage::Relation;
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::trust::Trust;
 use crate::wire::txn::TxnRecord;
 use crate::zab::{INSTALLING, follows};
 
@@ -29,7 +31,13 @@ impl Learner {
         if zxid < Zxid::ZERO || zxid.epoch() > self.epoch {
             return Err(AbandonReason::protocol(format!("{:?} of {zxid} in epoch {:#x}", packet.kind, self.epoch.0)));
         }
+        let is_proven = self.relation == Some(Relation::Shared);
+        let own = self.options.lineage.known_committed(self.last_logged, self.options.committed);
         match packet.kind {
+            // The start of an epoch is no record, so a history that ends before it may still lack nothing.
+            PacketType::SNAP | PacketType::TRUNC if !is_proven && zxid < own && own.counter() > 0 => {
+                Err(self.decline())
+            }
             PacketType::SNAP => {
                 self.phase = LearnerPhase::ReceivingSnapshot;
                 self.base = zxid;
@@ -41,17 +49,13 @@ impl Learner {
             PacketType::DIFF | PacketType::TRUNC if self.options.want_snapshot => {
                 Err(AbandonReason::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
-            PacketType::DIFF | PacketType::TRUNC if self.is_of_another_history() => {
-                let why = format!(
-                    "received {kind:?}, but this server's data may be from another history",
-                    kind = packet.kind
-                );
-                Err(AbandonReason::gap(why))
+            PacketType::DIFF | PacketType::TRUNC
+                if self.options.has_wrong_tree || self.relation == Some(Relation::Unverified) =>
+            {
+                Err(AbandonReason::gap(format!("received {:?}, but this server's data is unverified", packet.kind)))
             }
-            // The leader may have lost its data, so reject this TRUNC and request a snapshot. A snapshot is safer than
-            // a truncation for two reasons. The learner can first compare it with its own data, to see what would be
-            // lost. The learner also keeps its old files when it installs a snapshot.
-            PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
+            // An Apache leader that has lost its data uses the same epoch again. A snapshot keeps the old files.
+            PacketType::TRUNC if !is_proven && (zxid == Zxid::ZERO || self.last_logged.epoch() == self.epoch) => {
                 Err(AbandonReason::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
             PacketType::DIFF => {
@@ -291,7 +295,7 @@ impl Learner {
             return;
         }
         self.phase = LearnerPhase::SavingCurrent;
-        if self.current < self.epoch {
+        if self.adopt_lineage(self.leaders_lineage.clone()) || self.current < self.epoch {
             self.act(LearnerAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
         } else {
             // This server has followed this leader before, so currentEpoch is already saved.
@@ -312,7 +316,7 @@ impl Learner {
     /// the caller has recorded that this server's history is complete again.
     fn up_to_date(&mut self) {
         self.owes_up_to_date_ack = true;
-        if self.options.counts_in_quorum {
+        if self.options.trust == Trust::Complete {
             self.ack_up_to_date();
         }
         if self.observer {

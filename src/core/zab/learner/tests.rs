@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::ids::HistoryId;
 use crate::quorum::Membership;
 use crate::wire::op::OpCode;
-use crate::wire::quorum::{LeaderInfo, revalidate_to_bytes, revalidated_to_bytes};
+use crate::wire::quorum::{LeaderInfo, StateSummary, revalidate_to_bytes, revalidated_to_bytes};
+use crate::wire::trust::Trust;
 use crate::zab::Settings;
 use crate::zab::tests::record;
 
@@ -40,8 +40,18 @@ fn commit(zxid: Zxid) -> QuorumPacket {
     packet(PacketType::COMMIT, zxid)
 }
 
-fn our_leader_info(history: HistoryId) -> Bytes {
-    LeaderInfo::new(Capabilities::own(KeyUse::Unable), history).to_bytes()
+/// The lineage of a history without ids that ends at `end`, and of one more epoch after it.
+fn lineage(end: Zxid, epoch: u32, id: u64) -> Lineage {
+    Lineage::default().continued(StateSummary { current: end.epoch(), last: end }, Epoch(epoch), id)
+}
+
+/// The LEADERINFO of one of our leaders, or of Apache's if there is no lineage.
+fn info_of(epoch: u32, lineage: Option<&Lineage>) -> QuorumPacket {
+    let Some(lineage) = lineage else { return leader_info(zxid(epoch, 0)) };
+    let mut bytes = Vec::new();
+    lineage.encode(&mut bytes);
+    let info = LeaderInfo::new(Capabilities::own(KeyUse::Unable), bytes);
+    QuorumPacket::with_data(PacketType::LEADERINFO, zxid(epoch, 0), info.to_bytes())
 }
 
 fn leader_info(zxid: Zxid) -> QuorumPacket {
@@ -121,13 +131,17 @@ fn following(observer: bool) -> Learner {
 }
 
 #[test]
-fn a_member_with_history_beyond_the_leaders_tells_the_operator_what_to_do() {
-    for (current, is_ahead) in [(3, false), (5, true), (7, true)] {
-        let mut learner = Learner::new(options(), NOW, false, ServerId(1), Epoch(9), Epoch(current), zxid(3, 9));
+fn a_diverged_member_joins_only_a_leader_that_provably_has_its_history_and_never_counts() {
+    let own = lineage(zxid(3, 1), 4, 40);
+    let next = own.continued(StateSummary { current: Epoch(4), last: zxid(4, 7) }, EPOCH, 50);
+    for (leaders, joins) in [(Some(&next), true), (Some(&lineage(zxid(4, 7), 5, 50)), false), (None, false)] {
+        let options = Options { lineage: own.clone(), trust: Trust::Diverged, ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
         learner.connected(NOW);
-        let caused = feed(&mut learner, [leader_info(START)]);
-        assert!(is_abandoned(&caused, "is below the accepted 0x9"));
-        assert_eq!(is_abandoned(&caused, "stop this member"), is_ahead, "epoch {current}");
+        assert_eq!(is_abandoned(&feed(&mut learner, [info_of(5, leaders)]), "does not contain"), !joins);
+        learner.epochs_saved(NOW, EPOCH, Epoch(4));
+        let uncounted = QuorumPacket::with_data(PacketType::ACKEPOCH, zxid(4, 7), Bytes::from_static(&[0xff; 4]));
+        assert_eq!(actions(&mut learner) == [LearnerAction::Send(uncounted)], joins);
     }
 }
 
@@ -141,7 +155,7 @@ fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
             zxid(4, 0),
             Bytes::from_static(
                 b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\0\x07\
-                  \0\0\0\0\0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09",
+                  \0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09",
             ),
         );
         assert_eq!(actions(&mut learner), [LearnerAction::Send(info)]);
@@ -175,31 +189,6 @@ fn an_epoch_that_was_accepted_before_is_not_counted_and_an_older_one_is_refused(
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), Epoch(6), Epoch(3), zxid(3, 9));
     learner.connected(NOW);
     assert!(is_abandoned(&feed(&mut learner, [leader_info(START)]), "below the accepted"));
-}
-
-#[test]
-fn members_join_only_if_both_or_neither_were_restored() {
-    let (old, unknown) = (HistoryId(7), HistoryId::UNKNOWN);
-    let [restored, other] = [1 << 60, 2 << 60].map(|file| old.after_restore(file, true));
-    // `expected` is `None` if the learner must refuse to join the leader. It is `Some(true)` if the learner joins and
-    // needs a snapshot, and `Some(false)` if it joins without needing one.
-    for (history, is_newly_restored, leaders, expected) in [
-        (restored, true, restored, Some(false)),
-        (restored, true, old, None),
-        (restored, true, unknown, None),
-        (restored, true, other, None),
-        (old, false, restored, None),
-        (other, false, restored, None),
-        (unknown, false, restored, Some(true)),
-        (restored, false, unknown, Some(false)),
-    ] {
-        let options = Options { history, is_newly_restored, ..options() };
-        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(3), Epoch(3), zxid(3, 9));
-        learner.connected(NOW);
-        let info = QuorumPacket::with_data(PacketType::LEADERINFO, START, our_leader_info(leaders));
-        let is_refused = is_abandoned(&feed(&mut learner, [info]), "not restored from the same snapshot");
-        assert_eq!((!is_refused).then(|| learner.is_of_another_history()), expected, "{history:?} {leaders:?}");
-    }
 }
 
 #[test]
@@ -393,29 +382,32 @@ fn zk5094_a_truncation_is_durable_before_anything_follows() {
 }
 
 #[test]
-fn a_leader_that_may_have_lost_its_data_has_to_send_a_snapshot() {
-    let (old, young) = (HistoryId::beginning_at(1 << 40, 1), HistoryId::beginning_at(1 << 41, 1));
-    let (none, adopted) = (HistoryId::UNKNOWN, HistoryId::of_existing_data(7));
-    let (diff, trunc) = (PacketType::DIFF, PacketType::TRUNC);
-    for (own, leaders, epoch, kind, to, wants_snapshot) in [
-        (none, young, 5, diff, zxid(4, 9), true),
-        (none, young, 5, trunc, zxid(4, 5), true),
-        (old, none, 4, trunc, zxid(4, 5), true),
-        (none, none, 5, trunc, Zxid::ZERO, true),
-        (none, adopted, 4, trunc, zxid(4, 5), true),
-        (none, adopted, 5, diff, zxid(4, 9), false),
-        (old, none, 5, trunc, zxid(4, 5), false),
-        (old, old, 4, trunc, zxid(4, 5), false),
+fn a_history_that_the_ids_do_not_prove_is_not_truncated_lightly() {
+    let own = lineage(zxid(3, 1), 4, 40);
+    let next = own.continued(StateSummary { current: Epoch(4), last: zxid(4, 5) }, EPOCH, 50);
+    let (none, diff, trunc, snap) = (Lineage::default(), PacketType::DIFF, PacketType::TRUNC, PacketType::SNAP);
+    // The last column is `Some` if the learner leaves, and tells whether it then asks for a snapshot.
+    for (lineage, leaders, epoch, kind, to, expected) in [
+        (&own, Some(&next), 5, trunc, zxid(4, 5), None),
+        (&none, Some(&next), 5, trunc, zxid(4, 5), Some(true)),
+        (&none, Some(&next), 5, diff, zxid(4, 9), Some(true)),
+        (&own, None, 5, trunc, zxid(4, 5), None),
+        (&own, None, 4, trunc, zxid(4, 5), Some(true)),
+        (&own, None, 5, trunc, zxid(4, 2), Some(false)),
+        (&own, None, 5, snap, zxid(4, 2), Some(false)),
     ] {
-        let options = Options { history: own, ..options() };
+        let options = Options { lineage: lineage.clone(), committed: zxid(4, 3), ..options() };
         let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
         learner.connected(NOW);
-        learner.packet(NOW, QuorumPacket::with_data(PacketType::LEADERINFO, zxid(epoch, 0), our_leader_info(leaders)));
+        learner.packet(NOW, info_of(epoch, leaders));
         learner.epochs_saved(NOW, Epoch(epoch), Epoch(4));
         actions(&mut learner);
-        let caused = feed(&mut learner, [packet(kind, to)]);
-        let is_abandoned = matches!(caused[..], [LearnerAction::Abandon { want_snapshot: true, .. }]);
-        assert_eq!(is_abandoned, wants_snapshot, "{own:?} {leaders:?} {epoch} {kind:?} {to}: {caused:?}");
+        let left = match feed(&mut learner, [packet(kind, to)])[..] {
+            [LearnerAction::Abandon { want_snapshot, .. }] => Some(want_snapshot),
+            _ => None,
+        };
+        assert_eq!(left, expected, "{lineage:?} {leaders:?} {epoch} {kind:?} {to}");
+        assert_eq!(learner.relation() == Some(Relation::Diverged), expected == Some(false));
     }
 }
 
@@ -468,9 +460,11 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
     for accepts in [true, false] {
         let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(4), zxid(4, 7));
         learner.connected(NOW);
-        let info = our_leader_info(HistoryId::UNKNOWN);
+        let info = info_of(5, Some(&lineage(zxid(4, 7), 5, 50))).data.unwrap();
         let info = if accepts { info } else { info.slice(..4) };
-        let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::LEADERINFO, START, info)]);
+        learner.packet(NOW, QuorumPacket::with_data(PacketType::LEADERINFO, START, info));
+        learner.epochs_saved(NOW, EPOCH, Epoch(4));
+        let caused = actions(&mut learner);
         assert!(matches!(caused.last(), Some(LearnerAction::Send(_))), "{caused:?}");
         let keepalive = |zxid| LearnerAction::Send(packet(PacketType::PING, zxid));
         let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);

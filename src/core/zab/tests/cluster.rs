@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::records::{Txn, record, through_wire, txn};
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
+use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::random::Random;
 use crate::time::Instant;
@@ -47,7 +48,7 @@ pub(in crate::zab) enum Fault {
 
 enum DiskOp {
     Append(Txn),
-    Epochs(Option<Epoch>, Option<Epoch>),
+    Epochs(Option<Epoch>, Option<Epoch>, Lineage),
     Truncate(Zxid),
     Install(Zxid, Vec<Txn>),
 }
@@ -57,6 +58,7 @@ pub(super) struct Disk {
     pub(super) log: Vec<Txn>,
     accepted: Epoch,
     current: Epoch,
+    lineage: Lineage,
 }
 
 impl Disk {
@@ -70,7 +72,8 @@ impl Disk {
                 assert!(follows(self.last(), txn.0), "the log on disk has a gap: {} {}", self.last(), txn.0);
                 self.log.push(*txn);
             }
-            DiskOp::Epochs(accepted, current) => {
+            DiskOp::Epochs(accepted, current, lineage) => {
+                self.lineage = lineage.clone();
                 self.accepted = accepted.unwrap_or(self.accepted);
                 self.current = current.unwrap_or(self.current);
             }
@@ -204,10 +207,9 @@ impl Cluster {
             Arc::clone(&self.membership)
         };
         let settings = Settings { tick_ms: TICK_MS, init_limit: 6, sync_limit: 3, ..Settings::default() };
-        // Give all servers the same history id. Without an id, learners would often distrust a TRUNC and request a
-        // snapshot instead.
-        let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, settings, membership) };
-        Options { reconfig_enabled: true, want_snapshot: self.nodes[&id].want_snapshot, ..options }
+        let (lineage, want_snapshot) = (self.nodes[&id].disk.lineage.clone(), self.nodes[&id].want_snapshot);
+        let epoch_id = (self.now.0 << 8 | id.0.cast_unsigned()) << 2;
+        Options { reconfig_enabled: true, want_snapshot, lineage, epoch_id, ..Options::new(id, settings, membership) }
     }
 
     pub(super) fn node(&mut self, id: ServerId) -> &mut Node {
@@ -756,7 +758,9 @@ impl Cluster {
     fn leader_action(&mut self, id: ServerId, action: LeaderAction) {
         match action {
             LeaderAction::SaveEpochs { accepted, current } => {
-                self.queue_for_disk(id, DiskOp::Epochs(accepted, current))
+                let Node { role: Role::Leading(leader, _), disk, .. } = &self.nodes[&id] else { unreachable!() };
+                let lineage = if current.is_some() { leader.lineage() } else { disk.lineage.clone() };
+                self.queue_for_disk(id, DiskOp::Epochs(accepted, current, lineage));
             }
             LeaderAction::Send { link, packet } => {
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
@@ -837,9 +841,10 @@ impl Cluster {
         let Role::Learning(learner, link, snapshot) = &mut node.role else { unreachable!() };
         match action {
             LearnerAction::SaveEpochs { accepted, current } => {
+                let lineage = learner.lineage().clone();
                 // Reproduce ZOOKEEPER-4643: save the epoch before its history is durable.
                 let current = if self.fault == Fault::EpochBeforeHistory { current.or(accepted) } else { current };
-                self.queue_for_disk(id, DiskOp::Epochs(accepted, current));
+                self.queue_for_disk(id, DiskOp::Epochs(accepted, current, lineage));
             }
             LearnerAction::Send(packet) => {
                 let link = *link;

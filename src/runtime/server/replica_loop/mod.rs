@@ -99,7 +99,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
         if event_loop.stop_at.is_some_and(|stop_at| event_loop.replica.is_drained() || now.instant >= stop_at) {
-            event_loop.replica.offer_snapshot(now);
+            event_loop.replica.prepare_to_stop(now);
             event_loop.output.perform(&mut event_loop.replica).await;
             break LogCommand::Core(Command::Close);
         }

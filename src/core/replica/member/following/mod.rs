@@ -1,7 +1,8 @@
 //! The learner role: logs the leader's proposals, applies and publishes its commits, and forwards client writes to it.
 
 mod backlog;
-mod foreign_history;
+mod digests;
+mod divergence;
 mod forwarding;
 mod reconfig;
 mod state;

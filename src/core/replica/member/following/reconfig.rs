@@ -26,20 +26,9 @@ pub(super) struct Reconfiguration {
     /// confirmation. The leader confirms a reconfiguration once a quorum has saved it. The number can exceed 1, because
     /// a second reconfiguration can commit before the first is confirmed (seed 195039 of the simulator).
     unconfirmed: u32,
-    handover: HandoverWait,
+    /// When this server began to wait for the confirmation of a configuration that changes the leader.
+    handover: Option<Instant>,
     pending_step_down: Option<StepDown>,
-}
-
-/// The wait for the confirmation of a configuration that changes the leader.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum HandoverWait {
-    /// This server does not wait for such a confirmation.
-    #[default]
-    None,
-    /// This server asks the leader as soon as it has saved the configuration itself.
-    Saving,
-    /// This server asked at this time.
-    Reported(Instant),
 }
 
 impl Reconfiguration {
@@ -57,7 +46,7 @@ impl Reconfiguration {
     }
 
     fn awaits_quorum(&self) -> bool {
-        self.unconfirmed > 0 || self.handover != HandoverWait::None
+        self.unconfirmed > 0 || self.handover.is_some()
     }
 
     /// Holds back the response to a client's `reconfig` until a quorum has saved the configuration that was just
@@ -83,22 +72,14 @@ impl Reconfiguration {
     pub(super) fn begin_handover_wait(&mut self, zab: &mut Learner, cx: &Context<'_>) {
         self.requested_by = None;
         if zab.supports_handover_ack() {
-            (self.unconfirmed, self.handover) = (0, HandoverWait::Saving);
-            self.report_if_saved(zab, cx);
-        }
-    }
-
-    /// Asks for the confirmation of a handover, if one is needed and this server has saved the configuration.
-    pub(super) fn report_if_saved(&mut self, zab: &mut Learner, cx: &Context<'_>) {
-        if self.handover == HandoverWait::Saving && !cx.configurations.is_saving() {
-            self.handover = HandoverWait::Reported(cx.now());
+            (self.unconfirmed, self.handover) = (0, Some(cx.now()));
             zab.report_handover_saved(cx.configurations.active().version);
         }
     }
 
     /// Notes that a quorum has saved the configuration that changes the leader.
     pub(super) fn end_handover_wait(&mut self, cx: &mut Context<'_>) -> Step {
-        self.handover = HandoverWait::None;
+        self.handover = None;
         self.finish_if_saved(cx)
     }
 
@@ -124,7 +105,7 @@ impl Reconfiguration {
     /// waiting for the `reconfig` response, sends it. Any step-down that `step_down_when_saved` has scheduled happens
     /// now, or in a later turn if a response was just sent.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
-        if matches!(self.handover, HandoverWait::Reported(at) if cx.now().since(at) >= HANDOVER_WAIT_MAX) {
+        if self.handover.is_some_and(|at| cx.now().since(at) >= HANDOVER_WAIT_MAX) {
             return self.pending_step_down.take().map_or(Ok(()), Err);
         }
         if cx.configurations.is_saving() || self.awaits_quorum() {

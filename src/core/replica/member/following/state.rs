@@ -7,24 +7,27 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::foreign_history;
+use super::digests::Digests;
+use super::divergence;
 use super::forwarding::Forwarding;
 use super::reconfig::{self, Reconfiguration};
 use super::uplink::Uplink;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
-use crate::pipeline::{FollowError, Followed};
+use crate::lineage::Relation;
+use crate::pipeline::{DigestMismatch, FollowError};
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::{doubt, rebuild, reconfig_common};
+use crate::replica::member::{rebuild, reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, ServingState};
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
+use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Learner, LearnerAction};
 
@@ -55,9 +58,7 @@ pub(crate) struct Following {
     offered: Option<Zxid>,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
-    /// The number of pings from the leader that this server has not answered yet. It delays its answers while it saves
-    /// a configuration, because an answer also confirms that the configuration is saved.
-    unanswered_pings: u32,
+    digests: Digests,
     /// The records that are not yet durable, kept for latency metrics. Each entry covers consecutive records with the
     /// same creation time, and holds `(last zxid, creation time, number of records)`.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
@@ -71,8 +72,8 @@ enum Phase {
     },
     /// Serves clients.
     Serving {
-        /// `Some` while this member is in doubt. The doubt ends once the member's log is durable up to this zxid.
-        doubt_ends_at: Option<Zxid>,
+        /// `Some` until this member is complete, which it is once its log is durable up to this zxid.
+        complete_at: Option<Zxid>,
     },
 }
 
@@ -92,15 +93,15 @@ impl Following {
             offered: None,
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
-            unanswered_pings: 0,
+            digests: Digests::Enforced,
             unacknowledged: VecDeque::new(),
         }
     }
 
     /// Starts serving clients. By now, the leader's initial history is durable on this server and on a quorum.
     fn serve(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        let doubt_ends_at = cx.disk.epochs().in_doubt.then(|| self.zab.appended());
-        let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { doubt_ends_at }) else {
+        let complete_at = (trust::current(cx) != Trust::Complete).then(|| self.zab.appended());
+        let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { complete_at }) else {
             panic!("a learner starts serving once");
         };
         // Resume the digest checks, which were suspended when this server installed a fuzzy snapshot. Such a snapshot
@@ -111,9 +112,8 @@ impl Following {
         reconfig_common::write_config_znode(cx);
         cx.common.publish_head();
         cx.note_serving(epoch);
-        cx.rejoin_backoff.clear();
         self.zab.renew_lease(cx.now());
-        if doubt_ends_at.is_none() {
+        if complete_at.is_none() {
             self.zab.ack_up_to_date();
         }
         tracing::info!(
@@ -122,18 +122,15 @@ impl Following {
             observer = self.zab.is_observer(), synchronized_by = by, "synchronized with the leader"
         );
         cx.common.announce(self.serving_state());
-        foreign_history::save_leaders_history(&self.zab, cx);
-        self.end_doubt_if_durable(cx);
+        self.complete_if_durable(cx);
     }
 
-    /// Clears the in-doubt mark once all records that the leader sent before UPTODATE are durable. After the mark is
-    /// cleared, the member's vote counts again.
-    fn end_doubt_if_durable(&mut self, cx: &mut Context<'_>) {
-        if let Phase::Serving { doubt_ends_at } = &mut self.phase
-            && doubt_ends_at.take_if(|at| cx.common.log_durable() >= *at).is_some()
+    /// Makes this member complete once all records that the leader sent before UPTODATE are durable.
+    fn complete_if_durable(&mut self, cx: &mut Context<'_>) {
+        if let Phase::Serving { complete_at } = &mut self.phase
+            && complete_at.take_if(|at| cx.common.log_durable() >= *at).is_some()
         {
-            tracing::info!(target: "ensemble", "caught up with the leader; this member's vote now counts in elections");
-            doubt::save_mark(cx, false);
+            trust::enter(cx, Trust::Complete);
         }
     }
 
@@ -175,7 +172,7 @@ impl Following {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
         tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
         if !self.is_serving() {
-            cx.backoff.count_failed_join();
+            cx.election.avoid(self.zab.leader(), cx.now() + cx.backoff.count_failed_join(cx.options));
         }
         self.uplink.hang_up(cx.common);
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
@@ -183,6 +180,7 @@ impl Following {
         self.backlog.append_all(cx.common);
         let log_end = cx.common.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
+            // A digest that differs here also differs after the next leader's first record, which handles it.
             if let Err(error) = apply_silently(cx.common, &record) {
                 panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
             }
@@ -295,7 +293,7 @@ impl Following {
             cx.common.meter_mut().record_remote(Milestone::Acknowledged, now.wall, created_at, count);
         }
         self.zab.durable(now.instant, through);
-        self.end_doubt_if_durable(cx);
+        self.complete_if_durable(cx);
     }
 
     /// Appends as many waiting records as fit into the log. Call this after the log has reported its free space.
@@ -305,7 +303,7 @@ impl Following {
 
     pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {
         let epochs = cx.disk.epochs();
-        if self.is_serving() && !epochs.in_doubt {
+        if self.is_serving() && trust::current(cx) == Trust::Complete {
             self.zab.ack_up_to_date();
         }
         self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
@@ -322,8 +320,6 @@ impl Following {
     /// Resumes the work that was waiting for the configurations to be saved.
     pub(crate) fn handle_configurations_saved(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.configuration_saved(cx.now());
-        self.answer_pings(cx.common);
-        self.reconfiguration.report_if_saved(&mut self.zab, cx);
         self.reconfiguration.finish_if_saved(cx)
     }
 
@@ -358,8 +354,8 @@ impl Following {
     fn perform(&mut self, cx: &mut Context<'_>, action: LearnerAction) -> Step {
         match action {
             LearnerAction::SaveEpochs { accepted, current } => {
-                let history = foreign_history::history_to_save(&self.zab, cx, current);
-                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, in_doubt: None, history });
+                let lineage = Some(self.zab.lineage().clone());
+                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
             }
             LearnerAction::Send(packet) => self.uplink.send(&packet),
             LearnerAction::Append(zxid, record) => {
@@ -381,7 +377,10 @@ impl Following {
             }
             LearnerAction::ReceiveSnapshot { zxid } => {
                 self.note_synchronization("SNAP");
-                doubt::mark_if_snapshot_has_history(cx, zxid);
+                // The votes may have been too old to show the history. The first leader of an ensemble starts at (1, 0).
+                if zxid > Zxid::ZERO && zxid != Zxid::new(Epoch(1), 0) {
+                    trust::note_history(cx);
+                }
                 let options = *cx.common.pipeline().tree().options();
                 self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
             }
@@ -401,19 +400,12 @@ impl Following {
                     clients::notify_moved(cx.common, ConnectionId::of(owner));
                 }
             }
-            LearnerAction::TouchesWanted => {
-                self.unanswered_pings += 1;
-                if !cx.configurations.is_saving() {
-                    self.answer_pings(cx.common);
-                }
-            }
+            LearnerAction::TouchesWanted => self.zab.touches(&cx.common.pipeline_mut().take_touched()),
             LearnerAction::Abandon { why, want_snapshot: true } => return Err(self.request_snapshot(cx, &why)),
-            LearnerAction::Abandon { why, want_snapshot: false } => {
-                return Err(match foreign_history::loss_to_younger_leader(&self.zab, cx) {
-                    Some(loss) => foreign_history::refuse(&self.zab, cx, &loss),
-                    None => StepDown::because(why),
-                });
+            LearnerAction::Abandon { why, .. } if self.zab.relation() == Some(Relation::Diverged) => {
+                return Err(divergence::decline(&self.zab, cx, why));
             }
+            LearnerAction::Abandon { why, .. } => return Err(StepDown::because(why)),
         }
         Ok(())
     }
@@ -439,30 +431,19 @@ impl Following {
         }
     }
 
-    /// Answers the leader's pings. An answer also confirms that this server has saved every configuration that the
-    /// leader sent before the ping.
-    fn answer_pings(&mut self, common: &mut Common) {
-        for _ in 0..std::mem::take(&mut self.unanswered_pings) {
-            self.zab.touches(&common.pipeline_mut().take_touched());
-        }
-    }
-
     /// Installs the leader's snapshot once all of it has arrived. Fails if the snapshot is invalid, or if installing it
     /// would destroy data that this server must not lose.
     fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
         let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
-        match foreign_history::loss_by(&self.zab, cx, &tree) {
-            Some(loss) if foreign_history::must_refuse(&self.zab, cx, &loss) => {
-                Err(foreign_history::refuse(&self.zab, cx, &loss))
-            }
-            loss => {
-                let is_foreign = loss.is_some_and(|loss| loss.survivors == 0);
-                rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
-                Ok(())
-            }
+        divergence::check_standalone_data(&self.zab, cx, &tree)?;
+        if std::mem::take(&mut cx.carryover.has_wrong_tree) {
+            self.digests = Digests::Excused;
         }
+        let is_foreign = self.digests == Digests::Excused || self.zab.relation() == Some(Relation::Unverified);
+        rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
+        Ok(())
     }
 
     /// Applies the pending proposals, up to and including the one with zxid `through`.
@@ -472,20 +453,20 @@ impl Following {
                 Phase::Synchronizing { .. } => apply_silently(cx.common, &record),
                 Phase::Serving { .. } => self.apply_and_answer(cx.common, &record),
             };
-            if let Err(error) = applied {
-                return Err(StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}")));
-            }
+            let mismatch = applied.map_err(|error| {
+                StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}"))
+            })?;
             add_to_history(cx, zxid, record);
+            self.digests.check(&self.zab, cx, mismatch)?;
         }
         Ok(())
     }
 
     /// Applies a record to the newest state, and queues its responses and watch events.
-    fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<(), FollowError> {
+    fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
         let now = common.now();
         self.forwarding.prepare_sub_batch(common, record);
         let followed = common.with_sink(|pipeline, sink| pipeline.follow(now.instant, record, sink.changes))?;
-        log_if_mismatch(&followed);
         common.open_mut().note_applied();
         common.meter_mut().count_followed(now.wall, followed.header.time);
         if self.forwarding.answer_followed(common, &followed) && followed.header.op == OpCode::RECONFIG {
@@ -494,7 +475,7 @@ impl Following {
         if followed.withdraws_key {
             clients::close_users_of_key(common);
         }
-        Ok(())
+        Ok(followed.mismatch)
     }
 
     /// Activates a configuration on the leader's instruction.
@@ -539,21 +520,9 @@ impl Following {
 }
 
 /// Applies a record to the newest state without responses or watch events, because this server has no clients yet.
-fn apply_silently(common: &mut Common, record: &[u8]) -> Result<(), FollowError> {
+fn apply_silently(common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
     let now = common.now().instant;
-    log_if_mismatch(&common.pipeline_mut().follow(now, record, &mut Vec::new())?);
-    Ok(())
-}
-
-fn log_if_mismatch(followed: &Followed<'_>) {
-    if let Some(mismatch) = &followed.mismatch {
-        tracing::error!(
-            target: "ensemble",
-            zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
-            "tree digest differs from the leader's after this transaction; this member keeps serving data that may be \
-             wrong"
-        );
-    }
+    Ok(common.pipeline_mut().follow(now, record, &mut Vec::new())?.mismatch)
 }
 
 fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {

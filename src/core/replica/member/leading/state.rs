@@ -10,7 +10,7 @@ use super::links::{Incoming, Links};
 use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
 use super::{duplicate_ids, keys};
-use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
 use crate::pipeline::QuorumView;
 use crate::quorum::Membership;
@@ -19,7 +19,7 @@ use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Tim
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::lease::Gap;
-use crate::replica::member::{doubt, reconfig_common};
+use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
 use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
 use crate::session::{Owner, SessionError};
@@ -28,6 +28,7 @@ use crate::time::Instant;
 use crate::tree::Version;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::trust::Trust;
 use crate::zab::{self, History, Leader, LeaderAction, LearnerStatus};
 
 /// The state of a leader.
@@ -84,17 +85,8 @@ const HAS_NEW_ADDRESS: &str = "the ensemble was reconfigured: this leader has a 
 
 /// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after this server has won an election. Even a server that is in doubt can win, once it has heard
-    /// from all other voters.
-    pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // During a pending reconfiguration, ZAB may truncate a follower that is ahead of the leader. Clearing
-        // `counts_in_quorum` prevents this. A leader in doubt must clear it, because the follower's extra records may
-        // be acknowledged writes that the leader has lost.
-        options.counts_in_quorum = !doubt::is_in_doubt(cx);
-        options.has_history_id = options.history != HistoryId::UNKNOWN;
-        if !options.has_history_id {
-            options.history = generate_history_id(cx);
-        }
+    /// Starts leading after this server has won an election.
+    pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options) -> Self {
         let epochs = cx.disk.epochs();
         let accepted = epochs.accepted.max(cx.carryover.higher_accepted_epoch());
         let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.common.log_end());
@@ -161,14 +153,6 @@ impl Leading {
         self.proposals.move_to_history(cx.history);
         cx.common.append_unanswered();
     }
-}
-
-/// Generates a random history id, for a leader whose history has no id yet.
-fn generate_history_id(cx: &Context<'_>) -> HistoryId {
-    let time = cx.common.now().wall.0.cast_unsigned();
-    let random = cx.options.seed() ^ time.rotate_left(20) ^ cx.options.my_id().0.cast_unsigned();
-    let is_beginning = cx.common.log_end() == Zxid::ZERO && cx.disk.epochs().current == Epoch(0);
-    if is_beginning { HistoryId::beginning_at(time, random) } else { HistoryId::of_existing_data(random) }
 }
 
 /// Read-only access to the leader's state.
@@ -436,7 +420,6 @@ impl Leading {
 impl Leading {
     /// Performs all actions that the ZAB leader has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
-        self.zab.set_saving(cx.configurations.is_saving());
         // Tell ZAB whether the key for session passwords is in use. Check both the newest and the committed version of
         // the tree. A client may hold a password that was derived from the key of either version.
         let is_in_use = cx.common.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
@@ -459,8 +442,16 @@ impl Leading {
     fn perform(&mut self, cx: &mut Context<'_>, action: LeaderAction) -> Step {
         match action {
             LeaderAction::SaveEpochs { accepted, current } => {
-                let history = current.map(|_| self.zab.history());
-                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, in_doubt: None, history });
+                if current.is_some() && trust::current(cx) == Trust::Recovering {
+                    tracing::warn!(
+                        target: "ensemble",
+                        "this member now leads although it may have lost acknowledged writes, because no other voter \
+                         reported newer data; check whether recent writes are missing"
+                    );
+                    trust::enter(cx, Trust::Complete);
+                }
+                let lineage = current.map(|_| self.zab.lineage());
+                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
             LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
@@ -724,10 +715,6 @@ impl Leading {
 
     /// Sends the open batch to the log and the learners if the last request was a reconfiguration. Call this after each
     /// request. A reconfiguration must be the last record of its batch, because later records need a different quorum.
-    ///
-    /// There is a known risk here: the leader proposes the new configuration before it has saved it to its own disk.
-    /// Suppose that the new configuration has no quorum without this server, and that the save fails. The members that
-    /// acknowledged the proposal then cannot elect a leader until this server has saved the configuration.
     fn submit_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.common.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.common.open().last() {

@@ -329,6 +329,20 @@ fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
 }
 
+#[test]
+fn a_hand_written_member_list_wins_over_the_data_of_a_member_that_has_served() {
+    for (version, current, is_proposed) in [("0", 5, false), ("0", 0, true), ("100000000", 5, true)] {
+        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let now = World::new().now();
+        let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+        tree.set_config(b"server.1=a:1:2\nserver.3=c:1:2\nversion=500000001", Zxid(1), now.wall, &mut Vec::new());
+        let own = Membership::parse_text(&format!("server.1=a:1:2\nserver.2=b:1:2\nversion={version}")).unwrap();
+        let epochs = Epochs { accepted: Epoch(5), current: Epoch(current), ..Epochs::default() };
+        let replica = replica_from(1, &Arc::new(own), options, now, (tree, epochs));
+        assert_eq!(member(&replica).configurations().last_seen().is_some(), is_proposed, "{version} {current}");
+    }
+}
+
 /// Gives each of these servers the wildcard as its own host, and runs the first election.
 fn led_with_wildcards(mut world: World, ids: &[i64], lines: &str) -> World {
     for id in ids {

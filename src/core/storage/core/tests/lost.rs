@@ -1,10 +1,11 @@
 //! Tests that the log core survives other programs that delete, replace or overwrite its files.
 
 use super::*;
-use crate::ids::HistoryId;
 use crate::storage::log::marker::MARKER_NAME;
 
-const EPOCHS: Epochs = Epochs { accepted: Epoch(5), current: Epoch(4), in_doubt: false, history: HistoryId(77) };
+fn saved_epochs() -> Epochs {
+    Epochs { accepted: Epoch(5), current: Epoch(4), committed: Zxid(7), ..Epochs::default() }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Harm {
@@ -37,7 +38,7 @@ impl Harm {
 /// A member's directory: epochs, two snapshots, two unneeded and three needed segments, the next one, and the marker.
 fn member(force_sync: bool) -> Rig {
     let mut rig = Rig::new(Options { force_sync, snapshots_retained: 0, ..options() });
-    rig.core.handle(Command::SaveEpochs(EPOCHS.into()));
+    rig.core.handle(Command::SaveEpochs(saved_epochs().into()));
     for iteration in 1..=70 {
         rig.append(1);
         if [10, 35].contains(&iteration) {
@@ -100,7 +101,7 @@ fn run_checked(rig: &mut Rig, case: &str) {
                 let image = if rig.core.options.force_sync { rig.disk.crash_image(seed) } else { rig.disk.restart() };
                 let (end, epochs) = recovered(&image).unwrap_or_else(|error| panic!("{case}, {report:?}: {error}"));
                 assert!(Some(end) >= promised, "{case}: {end} after {report:?}");
-                assert_eq!(Epochs { current: EPOCHS.current, ..epochs }, EPOCHS, "{case}, {report:?}");
+                assert_eq!(Epochs { current: saved_epochs().current, ..epochs }, saved_epochs(), "{case}, {report:?}");
             }
             rig.reports.push(report);
         }
@@ -210,7 +211,7 @@ fn a_power_failure_during_the_restore_never_hides_the_loss() {
             for seed in 0..3 {
                 // A start may fail, or find no log at all. It must not find a log that lacks its end, or its epochs.
                 if let Ok((end @ 1.., epochs)) = recovered(&rig.disk.crash_image(seed)) {
-                    assert_eq!((end, epochs), (70, EPOCHS), "{harm:?} {victims:?}, cut after {cut} operations");
+                    assert_eq!((end, epochs), (70, saved_epochs()), "{harm:?} {victims:?}, cut after {cut} operations");
                 }
             }
             if !rig.disk.is_cut() {
@@ -229,7 +230,7 @@ fn deleting_unneeded_files_goes_unnoticed_and_leaves_the_log_usable() {
     tick(&mut rig);
     assert_eq!(rig.truncate(50), Report::Truncated { through: Zxid(50) });
     assert!(matches!(rig.truncate(20), Report::TruncateImpossible { .. }));
-    assert_eq!((events(&rig).len(), recovered(&rig.disk)), (0, Ok((50, EPOCHS))));
+    assert_eq!((events(&rig).len(), recovered(&rig.disk)), (0, Ok((50, saved_epochs()))));
 }
 
 #[test]
@@ -239,7 +240,7 @@ fn a_truncation_sees_the_restored_files_and_guards_its_new_segment() {
     assert_eq!(rig.truncate(50), Report::Truncated { through: Zxid(50) });
     rig.disk.files().keys().for_each(|name| rig.disk.lose(name));
     tick(&mut rig);
-    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((50, EPOCHS)));
+    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((50, saved_epochs())));
 }
 
 #[test]
@@ -263,7 +264,7 @@ fn foreign_files_are_set_aside_and_never_destroyed() {
     let foreign = [segment_name(4), segment_name(9), snapshot_name(Zxid(35)), snapshot_name(Zxid(900))];
     foreign.iter().for_each(|name| rig.disk.replace(name, b"a backup"));
     tick(&mut rig);
-    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((70, EPOCHS)));
+    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((70, saved_epochs())));
     foreign.iter().for_each(|name| assert_eq!(rig.disk.files()[&format!("{name}.displaced")], b"a backup"));
 }
 
@@ -296,7 +297,7 @@ fn the_preallocated_segment_makes_way_for_a_copy() {
     rig.disk.lose(&segment_name(4));
     rig.disk.set_capacity(Some(rig.disk.used()));
     tick(&mut rig);
-    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((70, EPOCHS)));
+    assert_eq!(recovered(&rig.disk.crash_image(1)), Ok((70, saved_epochs())));
 }
 
 #[test]

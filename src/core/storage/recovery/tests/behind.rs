@@ -1,10 +1,10 @@
 //! Tests recovery when the log directory is an older copy than the snapshot directory, or the reverse.
 
 use super::*;
-use crate::ids::HistoryId;
 use crate::storage::core::{self, Command, LogCore};
 use crate::storage::is_beside_snapshots;
 use crate::storage::log::{segment_name, segment_sequence};
+use crate::wire::trust::Trust;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -108,10 +108,12 @@ fn member() -> Options {
 }
 
 /// The epochs of a member that wrote its last record in epoch 0, and later joined the leader of a newer epoch.
-const JOINED: Epochs = Epochs { accepted: Epoch(3), current: Epoch(2), in_doubt: false, history: HistoryId::UNKNOWN };
+fn joined() -> Epochs {
+    Epochs { accepted: Epoch(3), current: Epoch(2), ..Epochs::default() }
+}
 
 fn after_joining(mut disk: SimDisk) -> SimDisk {
-    epochs::save(&mut disk, JOINED.into()).expect("disk space");
+    epochs::save(&mut disk, joined().into()).expect("disk space");
     disk
 }
 
@@ -129,7 +131,7 @@ fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its
 }
 
 fn stays_in_doubt(old: &SimDisk) {
-    let expected = Epochs { current: Epoch(0), in_doubt: true, ..JOINED };
+    let expected = Epochs { current: Epoch(0), trust: Trust::Recovering, ..joined() };
     for operations in 0.. {
         let mut disk = old.restart();
         let found = recover(&mut disk.clone(), &member(), &mut |_| {}).expect("recovery succeeds");
@@ -151,7 +153,7 @@ fn a_member_with_its_whole_log_keeps_its_epochs() {
     let states = history();
     for count in [1, 49, 200] {
         let mut disk = after_joining(SimDisk::with_files(states[&count].0.clone()));
-        assert_eq!(recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
+        assert_eq!(recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds").epochs, joined());
     }
 }
 
@@ -162,7 +164,7 @@ fn a_member_with_an_empty_log_keeps_its_epochs() {
     let empty = recover(&mut disk, &member(), &mut |_| {}).expect("empty");
     let mut core = LogCore::open(&mut disk, how(), &empty.log, 9).expect("no fault");
     settle(&mut core, &mut disk);
-    assert_eq!(recover(&mut after_joining(disk), &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
+    assert_eq!(recover(&mut after_joining(disk), &member(), &mut |_| {}).expect("recovery succeeds").epochs, joined());
 }
 
 #[test]

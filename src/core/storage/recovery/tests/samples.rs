@@ -12,7 +12,6 @@ use std::io::Read;
 use flate2::read::GzDecoder;
 
 use super::*;
-use crate::ids::HistoryId;
 use crate::session::Passwords;
 
 /// What the client and the server of a sample saw.
@@ -20,7 +19,6 @@ struct Sample {
     files: &'static [(&'static str, &'static [u8])],
     snapshot: Zxid,
     last: Zxid,
-    history: HistoryId,
     session: SessionId,
     password: u128,
 }
@@ -65,7 +63,7 @@ fn assert_loads(sample: &Sample) {
     assert_eq!((recovered.snapshot, view.zxid()), (Some(sample.snapshot), sample.last));
     assert_eq!(recovered.digest_mismatches, (0, None));
     assert_has_the_clients_writes(view, sample);
-    let epochs = Epochs { accepted: Epoch(1), current: Epoch(1), in_doubt: false, history: sample.history };
+    let epochs = Epochs { accepted: Epoch(1), current: Epoch(1), ..Epochs::default() };
     assert_eq!(recovered.epochs, epochs);
     assert_eq!(recovered.sessions, BTreeMap::from([(sample.session, 30_000)]));
     assert!(Passwords(view.session_key()).accept(sample.session, &sample.password.to_be_bytes()));
@@ -90,7 +88,6 @@ fn a_data_folder_of_a7ad53a_loads() {
         files: files!("a7ad53a", "snapshot.0000000100000016"),
         snapshot: Zxid(0x1_0000_0016),
         last: Zxid(0x1_0000_002b),
-        history: HistoryId::UNKNOWN,
         session: SessionId(0x1a2_b5df_52f5_0000),
         password: 0xc112_6e7e_ba93_382e_07ce_48a6_934b_30cc,
     });
@@ -102,7 +99,6 @@ fn a_data_folder_of_5a1030ce_loads() {
         files: files!("5a1030ce", "snapshot.0000000100000017", "epochs.history"),
         snapshot: Zxid(0x1_0000_0017),
         last: Zxid(0x1_0000_002c),
-        history: HistoryId(0xe568_ad77_dc2a_31b9),
         session: SessionId(0x140_a2b5_df70_af00),
         password: 0xed96_af6a_af0f_cd90_94ae_82e6_a103_8463,
     });

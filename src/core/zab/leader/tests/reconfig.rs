@@ -274,23 +274,6 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
 }
 
-/// A learner sends `sync` to learn whether a quorum has saved a new configuration. The leader is part of that quorum,
-/// so it must finish writing its own configuration files before it answers. Seed 1482 of the simulator found a bug
-/// here.
-#[test]
-fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_own_files() {
-    let mut leader = leading();
-    reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", 1);
-    all_acknowledge(&mut leader, &[A], 1);
-    leader.set_saving(true);
-    leader.sync_request(Some(A), zxid(5, 1));
-    let caused = feed(&mut leader, A, packet(PacketType::PING, START));
-    assert_eq!(kinds(&caused, A), [PacketType::PING], "a ping for the sync");
-    assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), [], "only 2 has saved it");
-    leader.set_saving(false);
-    assert_eq!(actions(&mut leader), [sent(A, packet(PacketType::SYNC, Zxid::ZERO))]);
-}
-
 #[test]
 fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_to_leave() {
     let mut leader = leading();

@@ -1,7 +1,8 @@
 //! Tests in which a server that already has data, such as a former standalone server, becomes a member of an ensemble.
 
 use super::*;
-use crate::ids::HistoryId;
+use crate::lineage::Lineage;
+use crate::wire::quorum::StateSummary;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 /// Builds a tree like one that a server wrote in standalone mode.
@@ -57,7 +58,7 @@ fn standalone_data_is_not_replaced_by_a_history_that_lacks_it() {
         // After several retries, server 1 still refuses to replace its data with the leader's.
         for _ in 0..3 {
             world.run(100_000);
-            assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "after {writes} writes");
+            assert!(world.servers[&1].trust() == Trust::Diverged && has_old_data(&world, 1), "after {writes} writes");
             assert_eq!(world.serving_states(), waits);
         }
         let epoch = |world: &World, id: i64| member(&world.servers[&id]).disk().epochs().current;
@@ -70,8 +71,8 @@ fn standalone_data_is_not_replaced_by_a_history_that_lacks_it() {
 fn a_member_that_refused_to_follow_does_not_vote() {
     let mut world = grown(&[2, 3]);
     world.up.insert(1);
-    world.run(2_000);
-    assert!(world.servers[&1].has_refused());
+    world.run(10_000);
+    assert!(world.servers[&1].trust() == Trust::Diverged);
     world.up = BTreeSet::from([1, 2]);
     let dial = world.links.remove(&2).unwrap().0;
     world.events.push_back((2, Event::LeaderLost(dial)));
@@ -88,7 +89,7 @@ fn standalone_data_is_replicated_if_its_server_joins_the_first_election() {
         world.run(5_000);
         assert_eq!(world.serving_states()[0], ServingState::Leading);
         assert!((1..=3).all(|id| has_old_data(&world, id)), "{up:?}");
-        assert!(!world.servers[&1].has_refused());
+        assert_eq!(world.servers[&1].trust(), Trust::Complete);
     }
 }
 
@@ -127,7 +128,7 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         world.up.insert(1);
         world.run(100_000);
         assert!(
-            world.servers[&1].has_refused() && has_old_data(&world, 1),
+            world.servers[&1].trust() == Trust::Diverged && has_old_data(&world, 1),
             "{terms} terms: {:?}",
             world.serving_states()
         );
@@ -140,130 +141,137 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
     }
 }
 
-/// Server 1 must keep its data even though it loses the election. Servers 2 and 3 have lost their disks and begun a new
-/// history. When all three start together, server 2 or 3 wins the election, because their epoch is higher than server
-/// 1's.
-#[test]
-fn a_younger_history_does_not_replace_data_by_winning_an_election() {
-    let younger = HistoryId::beginning_at(1 << 41, 1);
-    let older = HistoryId::beginning_at(1 << 40, 1);
-    // In the last case below, server 1 accepts the leader. Server 1 has no history id, so it can only compare
-    // wall-clock times. The leader's history began at time 0, and server 1's znodes were created later, at time 7.
-    // These znodes may therefore belong to the leader's history.
-    let cases = [
-        (HistoryId::UNKNOWN, younger, true),
-        (older, younger, true),
-        (HistoryId::UNKNOWN, HistoryId::beginning_at(0, 1), false),
-    ];
-    for (own, others, refuses) in cases {
-        let mut world = World::new();
-        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
-        let membership = member(&world.servers[&1]).configurations().active().clone();
-        for id in 1..=3 {
-            let empty = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
-            let (tree, epoch, history) =
-                if id == 1 { (tree_of_epoch(&options, 1), 1, own) } else { (empty, 2, others) };
-            let epochs = Epochs { accepted: Epoch(epoch), current: Epoch(epoch), in_doubt: false, history };
-            let mut replica = replica_from(id, &membership, options.clone(), world.now(), (tree, epochs));
-            replica.handle(world.now(), Event::space(u64::MAX / 2, false));
-            world.servers.insert(id, replica);
-        }
-        world.run(10_000);
-        assert_eq!([world.servers[&1].has_refused(), has_old_data(&world, 1)], [refuses; 2], "{own:?}");
-        assert_eq!(world.serving_states()[1..], [ServingState::Following, ServingState::Leading]);
-    }
+/// The saved state of a server whose only epoch is `epoch`. With an `id`, it began with an empty tree.
+fn epochs_of(epoch: u32, id: Option<u64>) -> Epochs {
+    let empty = StateSummary { current: Epoch(0), last: Zxid::ZERO };
+    let lineage = id.map(|id| Lineage::default().continued(empty, Epoch(epoch), id)).unwrap_or_default();
+    Epochs { accepted: Epoch(epoch), current: Epoch(epoch), lineage, ..Epochs::default() }
 }
 
-/// The leader has no history id. Its followers both have the id of an unrelated, younger history. The leader must not
-/// adopt that id, or the followers would mistake the leader's records for a continuation of their own history.
-#[test]
-fn a_leader_without_a_history_id_does_not_adopt_the_id_of_a_younger_history() {
-    let younger = HistoryId::beginning_at(1 << 41, 1);
-    let mut world = World::new();
-    let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
-    let membership = member(&world.servers[&1]).configurations().active().clone();
-    for (id, epoch, history) in [(1, 2, HistoryId::UNKNOWN), (2, 1, younger), (3, 1, younger)] {
-        let epochs = Epochs { accepted: Epoch(epoch), current: Epoch(epoch), in_doubt: false, history };
-        let mut replica =
-            replica_from(id, &membership, options.clone(), world.now(), (tree_of_epoch(&options, epoch), epochs));
-        replica.handle(world.now(), Event::space(u64::MAX / 2, false));
-        world.servers.insert(id, replica);
-    }
-    world.run(10_000);
-    assert_eq!(world.serving_states(), [ServingState::Leading, ServingState::Following, ServingState::Following]);
-    assert!(world.servers.values().all(|replica| member(replica).disk().epochs().history != younger));
-}
-
-/// Servers 2 and 3 serve the history `HISTORY` in epoch 2. Then server 1 starts with three znodes that it wrote in
-/// `epoch`, and the ensemble runs for several times `initLimit`.
-fn client(role: &str, epoch: u32, accepted: u32, history: HistoryId) -> World {
+/// Starts a server with three znodes of its current epoch.
+fn start(world: &mut World, id: i64, epochs: Epochs) {
     let options = pipeline::Options::default();
-    let mut world = World::with(role, options.clone());
-    let membership = member(&world.servers[&1]).configurations().active().clone();
-    let start = |world: &mut World, id, tree, epochs| {
-        let mut replica = replica_from(id, &membership, options.clone(), world.now(), (tree, epochs));
-        replica.handle(world.now(), Event::space(u64::MAX / 2, false));
-        world.servers.insert(id, replica);
-        world.up.insert(id);
-    };
-    world.up.clear();
-    for id in [2, 3] {
-        let empty = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
-        start(
-            &mut world,
-            id,
-            empty,
-            Epochs { accepted: Epoch(1), current: Epoch(1), in_doubt: false, history: HISTORY },
-        );
+    let membership = member(&world.servers[&id]).configurations().active().clone();
+    let tree = tree_of_epoch(&options, epochs.current.0);
+    let mut replica = replica_from(id, &membership, options, world.now(), (tree, epochs));
+    replica.handle(world.now(), Event::space(u64::MAX / 2, false));
+    world.servers.insert(id, replica);
+    world.up.insert(id);
+}
+
+/// All three start together. The foreign server loses the election, or wins it with a later epoch.
+#[test]
+fn a_foreign_server_neither_replaces_the_data_of_a_quorum_nor_loses_its_own() {
+    for epoch in [1, 2, 7] {
+        let mut world = World::with("participant", pipeline::Options::default());
+        for (id, epochs) in [(1, epochs_of(2, Some(20))), (2, epochs_of(2, Some(20))), (3, epochs_of(epoch, Some(70)))]
+        {
+            start(&mut world, id, epochs);
+        }
+        world.run(40_000);
+        assert_eq!(world.serving_states()[..2], [ServingState::Following, ServingState::Leading], "epoch {epoch}");
+        assert_eq!(world.servers[&3].trust(), Trust::Diverged, "epoch {epoch}");
+        assert_eq!(world.servers[&3].common().log_end(), Zxid::new(Epoch(epoch), 3));
     }
+}
+
+#[test]
+fn two_servers_with_different_histories_wait_and_say_why() {
+    let mut world = World::with("participant", pipeline::Options::default());
+    world.up.clear();
+    start(&mut world, 1, epochs_of(2, Some(20)));
+    start(&mut world, 3, epochs_of(2, Some(70)));
+    world.run(60_000);
+    assert!(world.servers.values().all(|replica| replica.trust() != Trust::Diverged));
+    assert!(!world.serving_states().contains(&ServingState::Leading));
+    assert_eq!(world.servers[&1].condition().ensemble.unwrap().history.declined, Some(ServerId(3)));
+}
+
+/// Servers 2 and 3 serve in epoch 2. Then server 1 starts, and the ensemble runs for several times `initLimit`.
+fn joined_by(role: &str, epochs: Epochs) -> World {
+    let mut world = World::with(role, pipeline::Options::default());
+    world.up.clear();
+    [2, 3].into_iter().for_each(|id| start(&mut world, id, epochs_of(1, Some(10))));
     world.run(5_000);
     let session = world.open_session_for(3, 4_000);
     world.create(3, session, 1, "/acknowledged");
-    let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(epoch), in_doubt: false, history };
-    start(&mut world, 1, tree_of_epoch(&options, epoch), epochs);
+    start(&mut world, 1, epochs);
     world.run(70_000);
     assert_eq!(world.serving_states()[1..], [ServingState::Following, ServingState::Leading]);
     assert!(world.servers[&3].published_version().znode("/acknowledged").is_some());
     world
 }
 
-const HISTORY: HistoryId = HistoryId::beginning_at(1 << 41, 1);
-
 fn leaders_epoch(world: &World) -> Epoch {
     member(&world.servers[&3]).disk().epochs().current
 }
 
 #[test]
-fn a_member_from_a_later_epoch_stays_out_and_does_not_disturb_the_leader() {
+fn a_member_of_another_timeline_diverges_and_does_not_disturb_the_leader() {
+    let same_origin = |epoch| {
+        let position = StateSummary { current: Epoch(1), last: Zxid::new(Epoch(1), 3) };
+        Epochs {
+            lineage: epochs_of(1, Some(10)).lineage.continued(position, Epoch(epoch), 40),
+            ..epochs_of(epoch, None)
+        }
+    };
     for role in ["participant", "observer"] {
-        for (history, is_foreign, case) in [
-            (HISTORY, false, "from before a restore"),
-            (HistoryId::beginning_at(1 << 40, 1), true, "from an earlier installation"),
-            (HistoryId::UNKNOWN, true, "from an earlier installation of Apache"),
+        for (epochs, case) in [
+            (same_origin(4), "from before a restore"),
+            (same_origin(2), "from before a restore, with the leader's zxids"),
+            (epochs_of(4, Some(40)), "from an earlier installation"),
+            (epochs_of(1, Some(40)), "from an earlier installation with a lower epoch"),
+            (epochs_of(4, None), "from an earlier installation of Apache"),
         ] {
-            let world = client(role, 4, 4, history);
+            let world = joined_by(role, epochs);
             assert_eq!(leaders_epoch(&world), Epoch(2), "{role} {case}");
-            assert!(has_old_data(&world, 1), "{role} {case}");
-            assert_eq!(world.servers[&1].has_refused(), is_foreign, "{role} {case}");
+            assert!(world.servers[&1].common().pipeline().view().znode("/acknowledged").is_none(), "{role} {case}");
+            assert_eq!(member(&world.servers[&1]).disk().epochs().trust, Trust::Diverged, "{role} {case}");
+            assert_eq!(world.serving_states()[0], ServingState::Looking, "not even read-only: {role} {case}");
         }
     }
 }
 
-/// The ensemble has reached the same epoch again after a restore, so its zxids name other transactions.
 #[test]
-fn a_member_with_later_zxids_of_the_leaders_epoch_takes_the_leaders_tree() {
+fn a_member_without_ids_or_with_a_needless_mark_takes_the_leaders_tree() {
     for role in ["participant", "observer"] {
-        let world = client(role, 2, 2, HISTORY);
-        assert_eq!(leaders_epoch(&world), Epoch(2), "{role}");
-        assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
+        for epochs in [epochs_of(1, None), Epochs { trust: Trust::Diverged, ..epochs_of(1, Some(10)) }] {
+            let world = joined_by(role, epochs);
+            assert_eq!((leaders_epoch(&world), world.servers[&1].trust()), (Epoch(2), Trust::Complete), "{role}");
+            assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
+        }
     }
 }
 
 #[test]
 fn a_member_that_has_only_promised_a_later_epoch_joins_after_an_election() {
     for role in ["participant", "observer"] {
-        let world = client(role, 1, 7, HISTORY);
+        let world = joined_by(role, Epochs { accepted: Epoch(7), ..epochs_of(1, Some(10)) });
         assert_eq!(leaders_epoch(&world), Epoch(8), "{role}");
         assert!(world.servers[&1].published_version().znode("/acknowledged").is_some(), "{role}");
+    }
+}
+
+/// One server's tree differs from the others' although its history is the same, as after a flipped bit.
+#[test]
+fn the_server_with_the_odd_tree_takes_a_snapshot_even_if_it_leads() {
+    for odd in [1, 3] {
+        let mut world = World::with("participant", pipeline::Options::default());
+        (1..=3).for_each(|id| start(&mut world, id, epochs_of(1, Some(10))));
+        let options = pipeline::Options::default();
+        let (mut tree, zxid) = (tree_of_epoch(&options, 1), Zxid::new(Epoch(1), 3));
+        let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(7), op: OpCode::DELETE };
+        tree.apply(&header, &Txn::Delete { path: "/old3".into() }, &mut Vec::new());
+        let now = world.now().instant;
+        split(world.servers.get_mut(&odd).unwrap()).1.common.pipeline_mut().install(tree, BTreeMap::new(), zxid, now);
+        world.run(5_000);
+        assert_eq!(world.serving_states()[2], ServingState::Leading);
+        for _ in 0..2 {
+            let connect = ShardItem::Connect(Connect::new_session(CONNECTION, 4_000));
+            world.ask(2, connect, Vec::new());
+            world.run(30_000);
+        }
+        assert!((1..=3).all(|id| has_old_data(&world, id)), "{odd}: {:?}", world.serving_states());
+        assert!(!world.serving_states().contains(&ServingState::Looking), "{odd}");
     }
 }

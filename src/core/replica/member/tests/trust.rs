@@ -1,6 +1,7 @@
-//! Tests of a member that rejoins with its history marked as in doubt, or without a history id.
+//! Tests of a member that rejoins that is not complete, or has no lineage.
 
 use super::*;
+use crate::lineage::Lineage;
 use crate::replica::member::disk::Disk;
 use crate::wire::election::{Notification, ServerState};
 
@@ -16,69 +17,63 @@ fn lose_leader(world: &mut World, learners: &[i64], up: &[i64]) {
 }
 
 fn epochs(world: &World, id: i64) -> Epochs {
-    member(&world.servers[&id]).disk().epochs()
+    member(&world.servers[&id]).disk().epochs().clone()
 }
 
 /// Changes server 1's in-memory copy of its saved epochs.
 fn change_epochs(world: &mut World, change: impl FnOnce(Epochs) -> Epochs) {
     let (_, cx) = split(world.servers.get_mut(&1).unwrap());
-    *cx.disk = Disk::new(change(cx.disk.epochs()));
+    *cx.disk = Disk::new(change(cx.disk.epochs().clone()));
 }
 
 #[test]
-fn a_member_in_doubt_waits_for_all_voters_and_logs_it_unless_declared_new() {
+fn a_recovering_member_waits_for_the_third_voter_and_says_so_unless_declared_valid() {
     for is_new in [false, true] {
         let mut world = World::new();
         world.run(2_000);
-        change_epochs(&mut world, |epochs| Epochs { in_doubt: true, ..epochs });
+        change_epochs(&mut world, |epochs| Epochs { trust: Trust::Recovering, ..epochs });
         world.servers.get_mut(&1).unwrap().member_mut().unwrap().0.options_mut().is_new = is_new;
+        crate::replica::member::trust::at_start(&mut split(world.servers.get_mut(&1).unwrap()).1);
         lose_leader(&mut world, &[1, 2], &[1, 2]);
         assert_eq!(world.serving_states()[1] == ServingState::Leading, is_new, "{:?}", world.serving_states());
         let role = member(&world.servers[&1]).role();
-        let has_logged_wait = matches!(role, Role::Looking(looking) if looking.has_logged_wait());
-        assert_eq!((has_logged_wait, epochs(&world, 1).in_doubt), (!is_new, !is_new));
+        assert_eq!(matches!(role, Role::Looking(looking) if looking.has_logged_wait()), !is_new);
+        let report = world.servers[&1].condition().ensemble.unwrap().history;
+        let expected = if is_new { (Trust::Complete, vec![]) } else { (Trust::Recovering, vec![ServerId(3)]) };
+        assert_eq!((report.trust, report.waits_for), expected);
     }
 }
 
-/// A member that was upgraded from a release without history ids rejoins its leader. It must save the history id
-/// although the epoch has not changed.
+/// A member that was an Apache server rejoins its leader. It must save the lineage although the epoch has not changed.
 #[test]
-fn a_member_adopts_the_history_id_within_an_epoch() {
+fn a_member_adopts_the_lineage_within_an_epoch() {
     let mut world = World::new();
     world.run(2_000);
-    let name = epochs(&world, 3).history;
-    assert_ne!(name, HistoryId::UNKNOWN);
-    change_epochs(&mut world, |epochs| Epochs { history: HistoryId::UNKNOWN, ..epochs });
+    let lineage = epochs(&world, 3).lineage;
+    assert_ne!(lineage, Lineage::default());
+    change_epochs(&mut world, |epochs| Epochs { lineage: Lineage::default(), ..epochs });
     lose_leader(&mut world, &[1], &[1, 2, 3]);
     let epochs = epochs(&world, 1);
-    assert_eq!((epochs.current, epochs.history), (Epoch(1), name));
+    assert_eq!((epochs.current, epochs.lineage), (Epoch(1), lineage));
 }
 
-/// A newly restored member rejects a leader that lacks its history id, because following would undo the restore. A
-/// member that returned to currentEpoch 0 by losing records must follow, even an Apache leader that sends no id.
 #[test]
-fn a_restored_member_that_has_lost_records_follows_a_leader_without_its_history_id() {
-    for (in_doubt, expected) in [(false, ServingState::Looking), (true, ServingState::Following)] {
-        let mut world = World::new();
-        world.run(2_000);
-        let session = world.open_session(1);
-        world.create(1, session, 1, "/data");
-        let history = HistoryId::UNKNOWN.after_restore(1 << 60, true);
-        change_epochs(&mut world, |epochs| Epochs { current: Epoch(0), in_doubt, history, ..epochs });
-        world.has_apache_leader = true;
-        lose_leader(&mut world, &[1], &[1, 2, 3]);
-        assert_eq!(
-            world.serving_states(),
-            [expected, ServingState::Following, ServingState::Leading],
-            "in doubt: {in_doubt}"
-        );
+fn a_member_saves_what_it_has_shown_to_clients_before_it_stops() {
+    let mut world = World::new();
+    world.run(2_000);
+    world.open_session(1);
+    for id in [1, 3] {
+        let (member, common) = world.servers.get_mut(&id).unwrap().member_mut().unwrap();
+        member.prepare_to_stop(common);
+        world.run(50);
+        assert_eq!(epochs(&world, id).committed, Zxid::new(Epoch(1), 1));
     }
 }
 
 /// The other servers repeat their votes from the first election, which show no data. Their current answers arrive only
 /// after the wiped member has chosen its leader.
 #[test]
-fn a_wiped_member_is_marked_as_in_doubt_even_if_outdated_votes_show_no_data() {
+fn a_wiped_member_is_recovering_even_if_outdated_votes_show_no_data() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(1);
@@ -97,8 +92,10 @@ fn a_wiped_member_is_marked_as_in_doubt_even_if_outdated_votes_show_no_data() {
         world.events.push_back((1, Event::Notification { from: ServerId(from), bytes }));
     }
     world.run(500);
-    assert!(matches!(member(&world.servers[&1]).role(), Role::Following(_)) && !epochs(&world, 1).in_doubt);
+    assert!(
+        matches!(member(&world.servers[&1]).role(), Role::Following(_)) && epochs(&world, 1).trust == Trust::Complete
+    );
     world.paused.clear();
     world.run(500);
-    assert!(epochs(&world, 1).in_doubt);
+    assert_eq!(epochs(&world, 1).trust, Trust::Recovering);
 }

@@ -1,0 +1,42 @@
+//! What a learner does about a leader that lacks its committed records (S3, S5). See "Histories" in the protocol guide.
+
+use crate::ids::{Epoch, Zxid};
+use crate::lineage::Relation;
+use crate::replica::member::context::{Context, StepDown};
+use crate::replica::member::trust;
+use crate::tree::Tree;
+use crate::wire::trust::Trust;
+use crate::zab::Learner;
+
+/// Handles a leader whose history is [`Relation::Diverged`]. Like any server that this member fails to join, a mere
+/// candidate is avoided in the next election.
+pub(super) fn decline(zab: &Learner, cx: &mut Context<'_>, why: String) -> StepDown {
+    let is_repeated = cx.carryover.decline(zab.leader(), zab.is_leader_established().then_some(zab.epoch()));
+    if trust::current(cx) != Trust::Diverged {
+        tracing::warn!(
+            target: "ensemble",
+            leader = zab.leader().0, epoch = zab.epoch().0, last_zxid = %cx.common.log_end(),
+            "the elected server lacks committed writes of this member, which therefore does not follow it. If no leader \
+             is elected, decide whose data is right, and run `zoo-server discard` on the other members"
+        );
+        if is_repeated {
+            trust::enter(cx, Trust::Diverged);
+        }
+    }
+    if zab.is_leader_established() {
+        cx.abstain();
+    }
+    StepDown::because(why)
+}
+
+/// Checks that the leader's snapshot `state` contains the data of a former standalone server. That data has no id.
+pub(super) fn check_standalone_data(zab: &Learner, cx: &mut Context<'_>, state: &Tree) -> Result<(), StepDown> {
+    let log_end = cx.common.log_end();
+    let was_standalone = log_end > Zxid::ZERO && log_end.epoch() == Epoch(0) && trust::current(cx) == Trust::Complete;
+    let is_unverified = was_standalone && zab.relation() == Some(Relation::Unverified);
+    let Some(path) = is_unverified.then(|| cx.common.pipeline().view().loss_by(state.view())).flatten() else {
+        return Ok(());
+    };
+    trust::enter(cx, Trust::Diverged);
+    Err(decline(zab, cx, format!("the leader lacks this member's znode {path}")))
+}

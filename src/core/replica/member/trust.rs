@@ -1,0 +1,66 @@
+//! The transitions of a member's trust state. The protocol guide has the table.
+//!
+//! A recovering member becomes complete when everything that the leader sent before UPTODATE is durable. The committed
+//! records alone would not be enough. The member may have acknowledged a proposal that is still uncommitted, and the
+//! leader may still count that acknowledgment. The leader resends such proposals before UPTODATE.
+
+use super::advice::names;
+use super::context::Context;
+use super::disk::Disk;
+use super::options::MemberOptions;
+use crate::ids::{Epoch, Zxid};
+use crate::storage::epochs::EpochChange;
+use crate::wire::trust::Trust;
+
+/// The state of a member whose log ends at `log_end`. A worse state applies at once, and a better one once it is saved.
+pub(super) fn of(options: &MemberOptions, disk: &Disk, log_end: Zxid) -> Trust {
+    // Ignore acceptedEpoch: even an empty member may have accepted an epoch, from a leader that then failed to start.
+    let is_empty = disk.epochs().current == Epoch(0) && log_end == Zxid::ZERO && !options.is_new();
+    disk.epochs().trust.max(disk.pending_epochs().trust).max(if is_empty { Trust::Empty } else { Trust::Complete })
+}
+
+pub(super) fn current(cx: &Context<'_>) -> Trust {
+    of(cx.options, cx.disk, cx.common.log_end())
+}
+
+/// Applies the file `initialize`, or reminds the operator of a divergence.
+pub(super) fn at_start(cx: &mut Context<'_>) {
+    match cx.disk.epochs().trust {
+        Trust::Recovering | Trust::Diverged if cx.options.is_new() => enter(cx, Trust::Complete),
+        Trust::Diverged => log(cx, Trust::Diverged),
+        Trust::Complete | Trust::Empty | Trust::Recovering => {}
+    }
+}
+
+/// Call this when a vote or a snapshot shows that the ensemble has a history. An empty member must remember that, or it
+/// could help to elect an empty leader after a restart (S2).
+pub(super) fn note_history(cx: &mut Context<'_>) {
+    if current(cx) == Trust::Empty && !cx.disk.is_rebuilding() {
+        enter(cx, Trust::Recovering);
+    }
+}
+
+/// Saves and logs a new state.
+pub(super) fn enter(cx: &mut Context<'_>, trust: Trust) {
+    log(cx, trust);
+    cx.disk.save_epochs(cx.common, EpochChange { trust: Some(trust), ..EpochChange::default() });
+}
+
+fn log(cx: &Context<'_>, trust: Trust) {
+    match trust {
+        Trust::Complete => tracing::info!(target: "ensemble", "this member's vote now counts in elections"),
+        Trust::Empty | Trust::Recovering => tracing::warn!(
+            target: "ensemble",
+            "this member has no data but the ensemble does; its vote does not count in elections until it has \
+             synchronized with the leader"
+        ),
+        Trust::Diverged => tracing::error!(
+            target: "ensemble",
+            last_zxid = %cx.common.log_end(), folder = names(cx.options.data_folders()),
+            "this member has diverged: it has committed writes that the ensemble lacks, for example from before a \
+             restore. It keeps them, and neither votes nor serves. To take the ensemble's data: stop this member, run \
+             `zoo-server discard` with its zoo.cfg, and start it. To keep this member's data: stop all members, discard \
+             the data of the others, create the file `initialize` in this member's dataDir, and start it first"
+        ),
+    }
+}
