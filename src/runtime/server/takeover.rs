@@ -49,7 +49,7 @@ pub enum TakeoverError {
 }
 
 /// The result of comparing this server's data folder with Apache's.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Comparison {
     /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
     /// file.

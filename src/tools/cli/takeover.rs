@@ -171,7 +171,7 @@ fn both_have_changed(config: &Config, comparison: &Comparison) -> Failure {
         Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
         None => zxid.to_string(),
     };
-    let own = comparison.own.map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    let own = comparison.own.as_ref().map_or_else(String::new, |own| end(own.zxid, own.time_ms));
     let apache = end(comparison.apache.last(), comparison.apache.log_end.map(|end| end.time_ms));
     let problem =
         format!("{APACHE_FOLDER} and {FOLDER} have diverged: {APACHE_FOLDER} ends at {apache}, {FOLDER} at {own}");
