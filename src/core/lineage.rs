@@ -148,18 +148,13 @@ impl Lineage {
         if is_established { shown.max(Zxid::new(last.epoch(), 0)) } else { Zxid::ZERO }
     }
 
-    /// The lineage that a learner saves when it accepts a leader's epoch. It must be right for the learner's history at
-    /// every step of the synchronization, because a crash can interrupt that. `relation` is the result of `compare`.
-    #[must_use]
-    pub fn while_joining(&self, position: StateSummary, leaders: &Self, relation: Relation) -> Self {
-        let (own, current) = (self.up_to(position), position.end().epoch());
-        let is_behind = leaders.terms.iter().rev().nth(1).is_some_and(|previous| current < previous.epoch);
-        match relation {
-            Relation::Shared if is_behind || own.id(current) == leaders.id(current) => leaders.clone(),
-            // The leader may fail, and this learner's current epoch may turn out to be established.
-            Relation::Shared => own,
-            _ => Self::default(),
-        }
+    /// The current epoch that a learner saves together with the lineage of a leader whose history is `Shared`. It is
+    /// lower than before only if the leader lacks the learner's current epoch. That leader has passed discovery, so the
+    /// epoch can never be established.
+    pub fn last_shared_epoch(&self, position: StateSummary, leaders: &Self) -> Epoch {
+        let own = self.up_to(position);
+        let shared = own.terms.iter().rfind(|term| term.id != NO_ID && leaders.id(term.epoch) == Some(term.id));
+        shared.map_or(Epoch(0), |term| term.epoch)
     }
 
     /// Appends the lineage: the origin, the number of epochs, and for each its number, its id and its record count.

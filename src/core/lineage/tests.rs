@@ -122,17 +122,16 @@ fn restored_histories() {
 }
 
 #[test]
-fn a_saved_lineage_is_right_wherever_a_synchronization_ends() {
+fn a_leaders_lineage_is_right_wherever_a_synchronization_ends() {
     let first = |records| Data::empty().then(1, 10, records);
-    let (learner, leader) = (first(3), first(5).then(2, 20, 4).then(3, 30, 0));
-    let saved = learner.lineage.while_joining(learner.position, &leader.sent(), Relation::Shared);
-    for expected in [first(3), first(5), first(5).then(2, 20, 1), leader] {
-        assert_eq!(saved.up_to(expected.position), expected.sent());
+    let leader = first(5).then(2, 20, 4).then(4, 40, 0);
+    for learner in [first(3), first(5), first(5).then(2, 20, 1), leader.clone()] {
+        assert_eq!(leader.sent().up_to(learner.position), learner.sent());
+        assert_eq!(learner.lineage.last_shared_epoch(learner.position, &leader.sent()), learner.position.current);
     }
-    let ahead = first(5).then(2, 20, 0);
-    let saved = ahead.lineage.while_joining(ahead.position, &first(5).then(3, 30, 0).sent(), Relation::Shared);
-    assert_eq!(saved, ahead.sent(), "the candidate may fail");
-    assert_eq!(saved.up_to(Data::plain(2, zxid(3, 1)).position), Lineage::unknown(zxid(3, 1)));
+    for learner in [first(5).then(3, 30, 0), first(5).then(2, 21, 0)] {
+        assert_eq!(learner.lineage.last_shared_epoch(learner.position, &leader.sent()), Epoch(1));
+    }
 }
 
 #[test]

@@ -8,15 +8,10 @@
 //! so a crash can tear only one of them. It is reported as complete when both files are durable.
 //!
 //! A crash during a save may leave one copy with the old value and one with the new value. Either value is safe,
-//! because the save was not reported as complete. The server uses the greater value, because epochs normally only grow.
+//! because the save was not reported as complete. The server uses the first, unless the second has accepted more.
 //!
 //! A corrupted or missing copy is repaired from the other. Reading fails if epoch files exist but none of them is
 //! valid.
-//!
-//! Recovery lowers the current epoch when it finds that records are lost ([`Epochs::after_loss`]). If the server
-//! crashes after saving only one copy, the next start reads the old, greater epoch. This is safe, because recovery
-//! repairs the log only after it has saved both copies. The next start therefore finds the same loss in the log, and
-//! lowers the epoch again.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -306,7 +301,7 @@ pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
 
 /// The contents of the two epoch files.
 struct Copies {
-    /// The highest epochs found in the valid copies, or `None` if neither file exists.
+    /// The epochs in the valid copies, or `None` if neither file exists.
     newest: Option<Epochs>,
     /// Whether both copies exist, are valid and agree.
     are_both_sound: bool,
@@ -369,11 +364,10 @@ impl Copies {
     }
 }
 
-/// Combines two copies that a crash has left different. The first one is written first, so it wins a tie.
+/// Chooses between two copies that a crash has left different. The first one is written first, so it wins a tie.
 fn merged(first: Epochs, second: Epochs) -> Epochs {
-    let (current, trust) = (first.current.max(second.current), first.trust.max(second.trust));
-    let is_second_newer = (second.accepted, second.current) > (first.accepted, first.current);
-    Epochs { current, trust, ..if is_second_newer { second } else { first } }
+    let trust = first.trust.max(second.trust);
+    Epochs { trust, ..if second.accepted > first.accepted { second } else { first } }
 }
 
 fn write_block(disk: &mut dyn Disk, file: FileId, epochs: &Epochs) -> Result<(), DiskError> {

@@ -105,8 +105,8 @@ impl Disk {
         let (before, change) = (self.pending_epochs(), EpochChange { committed: Some(self.committed), ..change });
         let epochs = before.clone().changed(change.clone());
         assert!(
-            epochs.accepted >= before.accepted && epochs.current >= before.current && epochs.accepted >= epochs.current,
-            "epochs must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
+            epochs.accepted >= before.accepted && epochs.accepted >= epochs.current,
+            "acceptedEpoch must not decrease, and currentEpoch must not exceed acceptedEpoch: {before:?}, then {epochs:?}"
         );
         self.pending.push_back((Work::Save(epochs), self.role_number));
         common.emit(Action::Log(Command::SaveEpochs(change)));

@@ -198,20 +198,20 @@ impl Leader {
 
     /// Starts to synchronize the learners that have sent ACKEPOCH. Does nothing until a quorum has accepted the epoch.
     ///
-    /// A voter that a pending reconfiguration adds must wait until a quorum of the old voters has synchronized.
-    /// Otherwise it could be the only server that saves the new epoch before a crash. It would then be ahead of every
-    /// old voter, and could block all elections in the way that [`Leader::must_defer`] describes.
+    /// A server that is no voter yet waits until a quorum of the old voters has synchronized, because a reconfiguration may add it,
+    /// even one that this leader does not know. Otherwise it could be the only server that saves the new epoch before a
+    /// crash. It would then be ahead of every old voter, and could block all elections ([`Leader::must_defer`]).
     pub(super) fn synchronize_waiting(&mut self, now: Instant, history: &History) {
         if self.phase <= LeaderPhase::CollectingAcks {
             return;
         }
         for id in self.links_in(Handshake::AwaitEpochQuorum) {
             let server = self.links[&id].server;
-            let is_new_voter = self.options.is_participant(server) && !self.options.membership.is_participant(server);
+            let may_be_new = !self.options.membership.is_participant(server);
             let has_old_quorum = || self.options.membership.contains_quorum(self.new_leader_acks.iter().copied());
-            if self.phase == LeaderPhase::Established || !is_new_voter || has_old_quorum() {
+            if self.phase == LeaderPhase::Established || !may_be_new || has_old_quorum() {
                 self.synchronize(now, id, history);
-                if is_new_voter {
+                if may_be_new {
                     // The old voters may have used up most of the leader's time for this phase.
                     self.sync_progress(now, id);
                 }

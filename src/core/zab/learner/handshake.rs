@@ -58,7 +58,7 @@ impl Learner {
         }
         let epoch = packet.zxid.max(Zxid::ZERO).epoch();
         self.epoch = epoch;
-        let relation = self.compare_histories(&info)?;
+        self.compare_histories(&info)?;
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
             let why = format!("the leader's epoch {:#x} is below the accepted {:#x}", epoch.0, self.accepted.0);
             return Err(AbandonReason::protocol(why));
@@ -71,8 +71,7 @@ impl Learner {
             )));
         }
         self.check_epoch_jump(epoch)?;
-        let lineage = self.options.lineage.while_joining(self.position(), &self.leaders_lineage, relation);
-        if self.adopt_lineage(lineage) || epoch > self.accepted {
+        if epoch > self.accepted {
             self.phase = LearnerPhase::SavingAccepted;
             self.act(LearnerAction::SaveEpochs { accepted: Some(epoch), current: None });
         } else {
@@ -100,7 +99,7 @@ impl Learner {
     }
 
     /// Applies the rule for histories, and fails if this server must not follow the leader.
-    fn compare_histories(&mut self, info: &LeaderInfo) -> Result<Relation, AbandonReason> {
+    fn compare_histories(&mut self, info: &LeaderInfo) -> Result<(), AbandonReason> {
         // An Apache leader tells how far its history reaches only later, in TRUNC or SNAP.
         let mut leaders = Lineage::unknown(Zxid::new(self.epoch, Zxid::COUNTER_MAX));
         if !self.has_apache_leader() {
@@ -114,7 +113,8 @@ impl Learner {
         if relation == Relation::Diverged || self.options.trust == Trust::Diverged && relation != Relation::Shared {
             return Err(self.decline());
         }
-        Ok(*self.relation.insert(relation))
+        self.relation = Some(relation);
+        Ok(())
     }
 
     /// Notes that the leader lacks a committed record.
@@ -123,17 +123,27 @@ impl Learner {
         AbandonReason::protocol("the leader's history does not contain this member's".to_owned())
     }
 
-    /// Replaces the lineage, and returns whether it must be saved. The record count of its last epoch need not be.
+    /// Saves a lineage that is right at every step of the synchronization, which a crash may interrupt. Call this before
+    /// the log changes. Unless the history is shared, the ids are unknown until the leader's history is complete.
+    pub(super) fn prepare_lineage(&mut self) {
+        let is_shared = self.relation == Some(Relation::Shared);
+        let shared = self.options.lineage.last_shared_epoch(self.position(), &self.leaders_lineage);
+        if self.adopt_lineage(if is_shared { self.leaders_lineage.clone() } else { Lineage::default() }) {
+            let current = (is_shared && shared < self.current).then_some(shared);
+            self.current = current.unwrap_or(self.current);
+            self.act(LearnerAction::SaveEpochs { accepted: None, current });
+        }
+    }
+
+    /// Replaces the lineage, and returns whether it has changed.
     pub(super) fn adopt_lineage(&mut self, lineage: Lineage) -> bool {
-        let start = StateSummary { current: self.epoch, last: Zxid::new(self.epoch, 0) };
-        let before = std::mem::replace(&mut self.options.lineage, lineage);
-        before.up_to(start) != self.options.lineage.up_to(start)
+        std::mem::replace(&mut self.options.lineage, lineage) != self.options.lineage
     }
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {
-        let is_new = std::mem::replace(&mut self.accepted, self.epoch) < self.epoch;
+        self.accepted = self.epoch;
         self.last_received = now;
-        self.acknowledge_epoch(is_new.then_some(self.current));
+        self.acknowledge_epoch(Some(self.current));
     }
 
     /// Sends ACKEPOCH with the current epoch. Sends -1 instead if this learner must not count toward the quorum that

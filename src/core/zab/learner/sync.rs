@@ -39,6 +39,7 @@ impl Learner {
                 Err(self.decline())
             }
             PacketType::SNAP => {
+                self.prepare_lineage();
                 self.phase = LearnerPhase::ReceivingSnapshot;
                 self.base = zxid;
                 self.send_keepalive(INSTALLING);
@@ -59,6 +60,7 @@ impl Learner {
                 Err(AbandonReason::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
             PacketType::DIFF => {
+                self.prepare_lineage();
                 self.phase = LearnerPhase::Synchronizing;
                 self.adopt(self.last_logged);
                 Ok(())
@@ -68,6 +70,7 @@ impl Learner {
                 Err(AbandonReason::gap(why))
             }
             PacketType::TRUNC => {
+                self.prepare_lineage();
                 self.phase = LearnerPhase::Truncating;
                 self.base = zxid;
                 self.act(LearnerAction::Truncate { to: zxid });
