@@ -179,6 +179,15 @@ impl Lineage {
         terms.is_sorted_by(|one, next| one.epoch < next.epoch).then_some(Self { origin, terms })
     }
 
+    /// The position of the leader that has sent this lineage, without its own epoch, which may not be established.
+    pub fn leaders_position(&self) -> StateSummary {
+        let last = self.terms.iter().rfind(|term| term.records > 0);
+        StateSummary {
+            current: self.terms.iter().rev().nth(1).map_or(Epoch(0), |term| term.epoch),
+            last: last.map_or(Zxid::ZERO, |term| Zxid::new(term.epoch, term.records)),
+        }
+    }
+
     /// The epoch and the record count of the last epoch, as a zxid.
     pub fn end(&self) -> Option<Zxid> {
         self.terms.last().map(|term| Zxid::new(term.epoch, term.records))

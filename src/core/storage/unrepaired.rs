@@ -28,7 +28,7 @@ pub(super) enum EpochRepair {
     /// The epoch files are missing, corrupted or out of date, so they must be rewritten with these epochs. If the disk
     /// is full, the rewrite may be skipped, because the next startup would derive the same epochs again.
     Rewrite(Epochs),
-    /// The member has lost records, and these epochs mark it as in doubt. They must be saved before the log is
+    /// The member has lost records, and these epochs mark it as recovering. They must be saved before the log is
     /// repaired. After the repair, the log no longer shows that records were lost.
     RecordLoss(Epochs),
 }

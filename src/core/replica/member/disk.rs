@@ -64,9 +64,9 @@ impl Disk {
         self.committed
     }
 
-    /// Notes that the member has shown this zxid to clients.
-    pub(super) const fn note_committed(&mut self, zxid: Zxid) {
-        self.committed = zxid;
+    /// Notes what a serving member has shown to clients. The start of an epoch is no record, so it does not count.
+    pub(super) fn note_committed(&mut self, common: &Common) {
+        self.committed = common.published().zxid().min(common.log_end());
     }
 
     /// The epochs that will be on disk once all pending saves have completed.

@@ -229,7 +229,7 @@ impl Member {
     /// Saves how far the history is known to be committed (S3).
     pub(crate) fn prepare_to_stop(&mut self, common: &mut Common) {
         if self.role.has_leader() && self.serving_state() != ServingState::Looking {
-            self.disk.note_committed(common.published().zxid());
+            self.disk.note_committed(common);
         }
         if self.disk.is_idle() && !self.disk.has_lost_files() && self.disk.committed() != self.disk.epochs().committed {
             self.disk.save_epochs(common, EpochChange::default());

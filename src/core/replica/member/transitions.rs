@@ -78,7 +78,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     let (why, rejected) = decision.into_parts();
     let had_clients = role.serving_state() != ServingState::Looking;
     if had_clients {
-        cx.disk.note_committed(cx.common.published().zxid());
+        cx.disk.note_committed(cx.common);
     }
     let next = match cx.carryover.designated() {
         Some(leader) => format!("server {} is the leader without an election", leader.0),

@@ -1,8 +1,8 @@
 //! The transitions of a member's trust state. The protocol guide has the table.
 //!
-//! A recovering member becomes complete when everything that the leader sent before UPTODATE is durable. The committed
-//! records alone would not be enough. The member may have acknowledged a proposal that is still uncommitted, and the
-//! leader may still count that acknowledgment. The leader resends such proposals before UPTODATE.
+//! A recovering member becomes complete once it has the leader's committed history. With an Apache leader, it also needs
+//! everything else that came before UPTODATE. It may have acknowledged a proposal that is still uncommitted, and that
+//! leader still counts the acknowledgment.
 
 use super::advice::names;
 use super::context::Context;

@@ -50,7 +50,7 @@ pub enum ExportError {
     /// There is nothing to export.
     #[error("this server has no data")]
     Empty,
-    /// This member's history is in doubt: it may lack acknowledged writes. Apache's files have no way to mark a history
+    /// This member is recovering: it may lack acknowledged writes. Apache's files have no way to mark a history
     /// as doubtful, so an Apache server would vote in elections with the incomplete history.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,

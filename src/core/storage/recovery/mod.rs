@@ -11,7 +11,7 @@
 //! a copy can appear after a restore from backups, or if `dataLogDir` is on another device.
 //!
 //! An outdated or missing log loses the writes that the server acknowledged after the snapshot. An ensemble member
-//! therefore marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote.
+//! therefore marks itself as recovering ([`Epochs::after_loss`]), and elections ignore its vote.
 //!
 //! The member's vote counts again once the member has received a leader's history. It also counts once all other voters
 //! have reported their histories to the member. Without this second rule, an ensemble could never elect a leader after
@@ -46,6 +46,7 @@ use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
 use crate::ids::{SessionId, Zxid};
+use crate::lineage::Lineage;
 use crate::tree::Tree;
 
 /// The result of recovery.
@@ -113,7 +114,10 @@ pub fn recover(
         let log = if snapshot.is_some() { epochs::Log::Own } else { epochs::Log::MayBeForeign };
         member_epochs(disk, tail.end.zxid, log, has_lost_records)?
     } else {
-        (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
+        (
+            Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() },
+            forget_lineage(disk),
+        )
     };
     let snapshots = SnapshotRepairs { installed, damaged, obsolete };
     let Applied { tree, sessions, transactions, digest_mismatches, .. } = applied;
@@ -131,6 +135,13 @@ pub fn recover(
     })
 }
 
+/// A standalone server continues the last epoch of a former member's data. That epoch's id would then name two different
+/// histories, so the lineage must go.
+fn forget_lineage(disk: &mut dyn Disk) -> Option<EpochRepair> {
+    let saved = epochs::read(disk, Zxid::ZERO).ok()?.epochs;
+    (saved.lineage != Lineage::default()).then(|| EpochRepair::Rewrite(Epochs { lineage: Lineage::default(), ..saved }))
+}
+
 /// Reads the epochs of an ensemble member, and decides whether they must be saved again. `last` is the last zxid in the
 /// member's data. `has_lost_records` is true if recovery found a snapshot without a log, or a log that ends before the
 /// snapshot.
@@ -142,7 +153,7 @@ fn member_epochs(
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
     let found = epochs::read_beside(disk, last, log)?;
     if found.is_outdated {
-        // The member may have forgotten a promise to a later leader, so it is in doubt as well.
+        // The member may have forgotten a promise to a later leader, so it is recovering as well.
         tracing::warn!(
             target: "storage",
             last_zxid = %last,

@@ -43,6 +43,13 @@ impl Leader {
             self.recovering.insert(server);
         }
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
+        // An empty server that accepted a new epoch would later take that history for a failed first leader's (S2).
+        let (trust, own_accepted) = (self.options.trust, Epoch(self.own_epoch.0 - 1));
+        let seen = info.summary.map_or(trust, |theirs| trust.after_seeing(theirs.current, theirs.last, own_accepted));
+        if is_collecting && has_vote && seen != trust {
+            self.step_down(format!("this server is empty, and server {} is not", server.0));
+            return Ok(());
+        }
         if is_collecting && self.options.is_member(server) {
             // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
             Self::check_epoch_jump(server, accepted, self.own_epoch)?;
@@ -194,6 +201,17 @@ impl Leader {
             return Err(format!("server {} is ahead of the leader: {theirs:?}, leader: {:?}", server.0, self.summary));
         }
         Ok(())
+    }
+
+    /// Gives up if a learner has left without accepting the epoch, and the rest are no quorum. If this candidate waited,
+    /// that learner could meanwhile elect the next one, and the members that agree would never meet in an election (L1).
+    pub(super) fn step_down_if_declined(&mut self) {
+        let linked = self.links.values().map(|link| &link.server);
+        if self.phase == LeaderPhase::CollectingAcks
+            && !self.has_quorum(linked.chain(&self.electing).chain(&self.ahead))
+        {
+            self.step_down("too few servers accept this candidate".to_owned());
+        }
     }
 
     /// Starts to synchronize the learners that have sent ACKEPOCH. Does nothing until a quorum has accepted the epoch.

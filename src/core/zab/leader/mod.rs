@@ -370,8 +370,12 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
+        let has_left = self.links.get(&link).is_some_and(|link| link.stage == Handshake::AwaitAckEpoch);
         self.on_learner_disconnected(link);
         self.forget_link(link);
+        if has_left {
+            self.step_down_if_declined();
+        }
     }
 
     fn forget_link(&mut self, link: LinkId) {

@@ -329,6 +329,26 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
+#[test]
+fn a_candidate_gives_up_at_once_if_too_few_learners_are_left_to_accept_it() {
+    let mut leader = decided();
+    leader.link_opened(NOW, B);
+    feed(&mut leader, B, follower_info(3, 4));
+    leader.epochs_saved(NOW, EPOCH, Epoch(4));
+    for (link, gives_up) in [(A, false), (B, true)] {
+        leader.link_closed(link);
+        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
+    }
+}
+
+#[test]
+fn an_empty_candidate_accepts_no_epoch_once_it_has_seen_a_history() {
+    let mut leader = Leader::new(Options { trust: Trust::Empty, ..options() }, NOW, Epoch(0), Epoch(0), Zxid::ZERO);
+    leader.link_opened(NOW, A);
+    let caused = feed(&mut leader, A, info_with_history(PacketType::FOLLOWERINFO, 2, 1, 1, Zxid::ZERO));
+    assert!(caused.len() == 1 && steps_down(&caused, "is empty"), "{caused:?}");
+}
+
 /// Whether a leader with these options passes discovery. Each learner is a server id and its trust state.
 fn passes_discovery(options: Options, learners: &[(u32, Trust)]) -> bool {
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));

@@ -106,6 +106,8 @@ impl Learner {
             let is_valid = |sent: &Lineage| sent.end().is_some_and(|end| end.epoch() == self.epoch);
             let sent = Lineage::decode(&mut Reader::new(&info.lineage)).filter(is_valid);
             leaders = sent.ok_or_else(|| AbandonReason::protocol("LEADERINFO has an invalid lineage".to_owned()))?;
+            let StateSummary { current, last } = leaders.leaders_position();
+            self.options.trust = self.options.trust.after_seeing(current, last, self.accepted);
             self.leaders_lineage = leaders.clone();
         }
         let relation = self.options.lineage.compare(self.position(), self.options.committed, &leaders);

@@ -36,6 +36,7 @@ use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
+use crate::wire::trust::Trust;
 
 /// Maximum total size of the packets and uncommitted records that the learner buffers while it waits for the disk or
 /// for UPTODATE. If the total exceeds this limit, the learner reconnects. [`Learner::is_full`] applies back-pressure
@@ -479,6 +480,11 @@ impl Learner {
     /// The leader's epoch; 0 until it is known.
     pub const fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// This server's trust state when it began to join, with what LEADERINFO has shown.
+    pub const fn trust(&self) -> Trust {
+        self.options.trust
     }
 
     /// The lineage to save with the epochs.

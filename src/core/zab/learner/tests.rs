@@ -192,6 +192,19 @@ fn an_epoch_that_was_accepted_before_is_not_counted_and_an_older_one_is_refused(
 }
 
 #[test]
+fn an_empty_learner_sees_in_the_lineage_whether_the_ensemble_has_a_history() {
+    let first = lineage(Zxid::ZERO, 1, 10);
+    let written = first.up_to(StateSummary { current: Epoch(1), last: zxid(1, 1) });
+    for (leaders, expected) in [(first, Trust::Empty), (written, Trust::Recovering)] {
+        let options = Options { trust: Trust::Empty, ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(0), Epoch(0), Zxid::ZERO);
+        learner.connected(NOW);
+        learner.packet(NOW, info_of(1, Some(&leaders)));
+        assert_eq!(learner.trust(), expected);
+    }
+}
+
+#[test]
 fn a_leader_before_zab_1_0_is_refused_clearly() {
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));
     learner.connected(NOW);

@@ -100,7 +100,7 @@ impl Following {
 
     /// Starts serving clients. By now, the leader's initial history is durable on this server and on a quorum.
     fn serve(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        let complete_at = (trust::current(cx) != Trust::Complete).then(|| self.zab.appended());
+        let complete_at = (cx.disk.pending_epochs().trust != Trust::Complete).then(|| self.zab.appended());
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { complete_at }) else {
             panic!("a learner starts serving once");
         };
@@ -113,7 +113,7 @@ impl Following {
         cx.common.publish_head();
         cx.note_serving(epoch);
         self.zab.renew_lease(cx.now());
-        if complete_at.is_none() {
+        if trust::current(cx) == Trust::Complete {
             self.zab.ack_up_to_date();
         }
         tracing::info!(
@@ -353,10 +353,7 @@ impl Following {
 
     fn perform(&mut self, cx: &mut Context<'_>, action: LearnerAction) -> Step {
         match action {
-            LearnerAction::SaveEpochs { accepted, current } => {
-                let lineage = Some(self.zab.lineage().clone());
-                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
-            }
+            LearnerAction::SaveEpochs { accepted, current } => self.save_epochs(cx, accepted, current),
             LearnerAction::Send(packet) => self.uplink.send(&packet),
             LearnerAction::Append(zxid, record) => {
                 self.backlog.push(zxid, &record);
@@ -408,6 +405,18 @@ impl Following {
             LearnerAction::Abandon { why, .. } => return Err(StepDown::because(why)),
         }
         Ok(())
+    }
+
+    fn save_epochs(&self, cx: &mut Context<'_>, accepted: Option<Epoch>, current: Option<Epoch>) {
+        if accepted.is_some() && self.zab.trust() == Trust::Recovering {
+            trust::note_history(cx);
+        }
+        let lineage = Some(self.zab.lineage().clone());
+        cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
+        // Our leaders forget a learner's acknowledgments when it reconnects, so the committed history is enough.
+        if current == Some(self.zab.epoch()) && !self.zab.has_apache_leader() && trust::current(cx) > Trust::Empty {
+            trust::enter(cx, Trust::Complete);
+        }
     }
 
     const fn note_synchronization(&mut self, kind: &'static str) {

@@ -121,16 +121,16 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
 /// doubt, so that elections do not count its vote. Recovery must also lower the member's current epoch to the epoch of
 /// the remaining data. Both changes must survive a power failure at any point during the repair of the log.
 #[test]
-fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
+fn a_member_that_has_lost_records_is_recovering_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
     // Three cases: an older copy replaces the log; the log is lost but snapshots remain; the log is lost and no
     // snapshot exists yet.
     for (log, snapshots) in [(&states[&120].0, 200), (&Files::new(), 200), (&Files::new(), 49)] {
-        stays_in_doubt(&after_joining(mixed(log, &states[&snapshots].0)));
+        stays_recovering(&after_joining(mixed(log, &states[&snapshots].0)));
     }
 }
 
-fn stays_in_doubt(old: &SimDisk) {
+fn stays_recovering(old: &SimDisk) {
     let expected = Epochs { current: Epoch(0), trust: Trust::Recovering, ..joined() };
     for operations in 0.. {
         let mut disk = old.restart();
@@ -205,4 +205,13 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     disk.lose(&segment_name(segments[1]));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss");
     assert!(matches!(&error, StorageError::Missing { file, .. } if *file == segment_name(segments[1])), "{error}");
+}
+
+#[test]
+fn a_standalone_server_forgets_the_lineage_of_a_former_member() {
+    let mut disk = SimDisk::new(1);
+    let lineage = Lineage::unknown(Zxid(7));
+    epochs::save(&mut disk, Epochs { lineage, ..joined() }.into()).expect("disk space");
+    let recovered = recover(&mut disk, &Options::default(), &mut |_| {}).expect("recovery succeeds");
+    assert_eq!(recovered.log.epochs, Some(EpochRepair::Rewrite(joined())));
 }
