@@ -123,7 +123,6 @@ write_config_to_volume() (
     # The text may contain passwords.
     umask 077
     write "$folder/zoo.cfg" "$1"
-    rm -f "$folder/zoo.cfg.dynamic.next"
     write "$folder/zoo.cfg.generated" "$1"
 )
 

@@ -26,14 +26,10 @@
 //! If zoo.cfg is a symbolic link, the server always saves a copy of the committed configuration in `dataDir`. The
 //! reason is that the link's target may be replaced at any time. Kubernetes does this when it updates a ConfigMap.
 //!
-//! An operator may copy a data volume to another machine and start a server from it. That server must not connect to
-//! the original ensemble, so it has to detect the copy.
+//! # An operator's edit
 //!
-//! For this purpose, each dynamic file in `dataDir` contains two member lists. The first is the saved configuration.
-//! The second holds the members that zoo.cfg listed when the file was written ([`IN_ZOO_CFG`]).
-//!
-//! At startup, the server compares both lists with the addresses in the current zoo.cfg. If neither list matches, the
-//! server treats the file as a copy and ignores it.
+//! A saved file must not overrule a later edit of the members. So `.next` and the files in `dataDir` also record the
+//! list that zoo.cfg had when they were written ([`IN_ZOO_CFG`]). `members` compares that list with the current one.
 //!
 //! # A crash between two operations
 //!
@@ -48,7 +44,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Member, Membership};
 use zoo_runtime::server::options::ConfigStore;
 
@@ -81,8 +76,8 @@ impl ConfigFiles {
 /// in the configuration. The server still needs the addresses from that line at startup.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Prefix of the comment lines in a dynamic file that hold a copy of zoo.cfg's `server.N` lines. The copy is made when
-/// the dynamic file is written. At startup, it helps to detect a data volume that came from another machine.
+/// Prefix of the comment lines in a dynamic file that hold a copy of zoo.cfg's member list, with its version. The copy
+/// is made when the dynamic file is written. At startup, it shows whether the operator has edited the list since.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
 /// The line in zoo.cfg that takes the place of a wildcard host.
@@ -99,10 +94,9 @@ pub(super) struct DynamicFiles {
     /// The base path of the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`. Each file's path is this path
     /// plus a suffix.
     in_data_dir: PathBuf,
-    /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, to
-    /// record what zoo.cfg said when the file was written. `is_foreign` later compares these comments with the current
-    /// zoo.cfg. That is how it detects a `dataDir` that was copied from another machine.
-    comments: String,
+    /// The list that the copy in `dataDir` records if zoo.cfg is a symbolic link. It is the operator's last list, not
+    /// one that the server has written, because a new target of the link would have that list again.
+    in_link_target: Option<Membership>,
     /// The result of [`has_wildcard`] at startup.
     has_wildcard: bool,
     saved: Mutex<Saved>,
@@ -116,6 +110,16 @@ struct Saved {
     own: Member,
     committed: i64,
     last_seen: Option<i64>,
+    /// The members in zoo.cfg, or in the dynamic file that it names.
+    in_zoo_cfg: Option<Membership>,
+}
+
+impl Saved {
+    /// Whether `committed` replaces a hand-written list that names this server, and changes that list.
+    fn overrules_zoo_cfg(&self, committed: &Membership) -> bool {
+        let differs = |list: &Membership| list.members.contains_key(&self.own.id) && !list.agrees_with(committed);
+        self.committed == 0 && self.in_zoo_cfg.as_ref().is_some_and(differs)
+    }
 }
 
 /// The path of zoo.cfg with `suffix` appended.
@@ -137,6 +141,11 @@ pub(super) fn next_file(static_file: &Path) -> PathBuf {
     beside(static_file, ".dynamic.next")
 }
 
+/// The path of the file that holds the committed configuration with this version.
+fn committed_file(static_file: &Path, version: i64) -> PathBuf {
+    beside(static_file, &format!(".dynamic.{version:x}"))
+}
+
 /// Lists the dynamic configuration files in the folder of `static_file`, each with the version from its file name.
 pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     let prefix = beside(Path::new(static_file.file_name().unwrap_or_default()), ".dynamic.");
@@ -149,14 +158,17 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this dynamic configuration file came with a volume that was copied from another machine. The file lists two
-/// sets of members: those of the saved configuration, and those that zoo.cfg had when the file was written. The file
-/// counts as copied if the addresses in the current zoo.cfg match neither set.
-pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
-    let Ok(text) = fs::read_to_string(file) else { return false };
-    let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
-    let has_moved = |text: &str| Membership::parse_text(text).is_ok_and(|other| in_zoo_cfg.has_moved(my_id, &other));
-    has_moved(&before.join("\n")) && has_moved(&text)
+/// The list that zoo.cfg had when this dynamic file was written. `None` if the file does not say, as with Apache's.
+pub(super) fn recorded_list(file: &Path) -> Option<Membership> {
+    let text = fs::read_to_string(file).ok()?;
+    let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
+    Membership::parse_text(&lines.join("\n")).ok().filter(|_| !lines.is_empty())
+}
+
+/// The content of a dynamic file: `text`, followed by the comments that [`recorded_list`] reads.
+fn with_list(text: &str, in_zoo_cfg: Option<&Membership>) -> Vec<u8> {
+    let list = in_zoo_cfg.map(Membership::to_text).unwrap_or_default();
+    list.lines().fold(text.to_owned(), |text, line| text + "\n" + IN_ZOO_CFG + line).into_bytes()
 }
 
 /// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
@@ -180,24 +192,19 @@ impl DynamicFiles {
         last_seen: Option<&Membership>,
         in_zoo_cfg: Option<&Membership>,
     ) -> Self {
-        let members = in_zoo_cfg.map(Membership::to_text).unwrap_or_default();
-        let members = members.lines().filter(|line| line.starts_with("server."));
-        let comments = members.map(|line| format!("\n{IN_ZOO_CFG}{line}")).collect();
         let static_file = files.path().map(Path::to_owned);
         let last_seen = last_seen.map(|last_seen| last_seen.version);
         let has_wildcard = has_wildcard(&own, in_zoo_cfg);
-        let saved = Saved { own, committed: committed.version, last_seen };
+        let saved = Saved { own, committed: committed.version, last_seen, in_zoo_cfg: in_zoo_cfg.cloned() };
         let in_data_dir = in_data_dir(data_dir, static_file.as_deref());
-        Self { static_file, in_data_dir, comments, has_wildcard, saved: Mutex::new(saved) }
+        let in_link_target =
+            recorded_list(&committed_file(&in_data_dir, committed.version)).or_else(|| in_zoo_cfg.cloned());
+        Self { static_file, in_data_dir, in_link_target, has_wildcard, saved: Mutex::new(saved) }
     }
 
-    fn save_last_seen(&self, last_seen: &Membership) -> Result<(), String> {
-        let text = lines_of(last_seen, true);
-        self.save_somewhere(|static_file, is_zoo_cfg| {
-            let comments = if is_zoo_cfg { "" } else { &self.comments };
-            write(&next_file(static_file), format!("{text}{comments}").as_bytes())
-        })
-        .map(drop)
+    fn save_last_seen(&self, last_seen: &Membership, saved: &Saved) -> Result<(), String> {
+        let content = with_list(&lines_of(last_seen, true), saved.in_zoo_cfg.as_ref());
+        self.save_somewhere(|static_file, _| write(&next_file(static_file), &content)).map(drop)
     }
 
     /// Removes the file of the proposed configuration. A failure is only logged, because a leftover file does little
@@ -224,21 +231,25 @@ impl DynamicFiles {
         }
     }
 
-    fn save_committed(&self, membership: &Membership, own: &mut Member) -> Result<(), String> {
+    fn save_committed(&self, membership: &Membership, saved: &mut Saved) -> Result<(), String> {
+        let Saved { own, in_zoo_cfg, .. } = saved;
         let is_member = membership.members.get(&own.id).map(|member| own.clone_from(member)).is_some();
         let mut text = lines_of(membership, false);
         if !is_member {
             text.push_str(&format!("\n{NOT_A_MEMBER}server.{}={}", own.id.0, own));
         }
-        let dynamic = |static_file: &Path| beside(static_file, &format!(".dynamic.{:x}", membership.version));
+        let dynamic = |static_file: &Path| committed_file(static_file, membership.version);
         let unchanged = self.save_somewhere(|static_file, is_zoo_cfg| {
             let file = dynamic(static_file);
             if !is_zoo_cfg {
-                return write(&file, format!("{text}{}", self.comments).as_bytes());
+                return write(&file, &with_list(&text, in_zoo_cfg.as_ref()));
             }
             write(&file, text.as_bytes())?;
             point_to(static_file, &file, is_member.then_some(&*own), self.has_wildcard)
         })?;
+        if unchanged.is_none() {
+            *in_zoo_cfg = Some(membership.clone());
+        }
         let copy = dynamic(&self.in_data_dir);
         if let Some(reason) = unchanged {
             tracing::warn!(
@@ -248,7 +259,7 @@ impl DynamicFiles {
                  read it from there on restart"
             );
         } else if self.static_file.as_deref().is_some_and(Path::is_symlink)
-            && let Err(error) = write(&copy, format!("{text}{}", self.comments).as_bytes())
+            && let Err(error) = write(&copy, &with_list(&text, self.in_link_target.as_ref()))
         {
             tracing::warn!(
                 target: "ensemble",
@@ -258,9 +269,11 @@ impl DynamicFiles {
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);
-        let older = versions(&self.in_data_dir).into_iter().filter(|(version, _)| *version < membership.version);
-        for (_, file) in older.filter(|_| !is_beside) {
-            // A failure is harmless: the next start ignores this file, because a newer configuration exists.
+        // A file with a higher version is from before an edit. It would hide the new file at the next start.
+        let needed = [Some(membership.version), in_zoo_cfg.as_ref().map(|list| list.version)];
+        let others = versions(&self.in_data_dir).into_iter().filter(|(version, _)| !needed.contains(&Some(*version)));
+        for (_, file) in others.filter(|_| !is_beside) {
+            // After a failure, the next start reports the file if it is in the way.
             let _ = remove(&file);
         }
         Ok(())
@@ -291,11 +304,21 @@ impl ConfigStore for DynamicFiles {
         if let Some(last_seen) = last_seen
             && version != saved.last_seen
         {
-            self.save_last_seen(last_seen)?;
+            self.save_last_seen(last_seen, &saved)?;
             saved.last_seen = version;
         }
         if committed.version > saved.committed {
-            self.save_committed(committed, &mut saved.own)?;
+            let is_overruled = saved.overrules_zoo_cfg(committed);
+            self.save_committed(committed, &mut saved)?;
+            if is_overruled {
+                tracing::warn!(
+                    target: "ensemble",
+                    members = %committed.to_text().replace('\n', " "),
+                    "the ensemble's member list differs from the one in zoo.cfg, using the ensemble's. This is normal \
+                     for a server that joins. To change the list, use reconfig, or stop all members and edit every \
+                     zoo.cfg"
+                );
+            }
             saved.committed = committed.version;
         }
         if version.is_none() {

@@ -186,7 +186,7 @@ impl Basics {
 fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Path>) -> Result<Basics, ConfigError> {
     let storage = StorageConfig::read(settings)?;
     let my_id = data_dir::read_my_id(&storage.data_dir)?;
-    let lines = MemberLines::read(settings, lines, &storage.data_dir, file, my_id)?;
+    let lines = MemberLines::read(settings, lines, &storage.data_dir, file)?;
     let (static_listen, secure_listen) = listen::read(settings)?;
     let session = SessionConfig::read(settings)?;
     let Participation { quorum, own_address } = quorum::read(settings, &lines, file, my_id, session.tick_ms)?;

@@ -2,6 +2,10 @@
 //! zoo.cfg names. A reconfiguration may also have saved them in `dataDir` (see [`dynamic`]).
 //!
 //! The server uses the newest committed configuration. It also loads a newer proposed configuration, if there is one.
+//!
+//! A saved file never overrules an edit. It applies only while the operator's list is the one that the file has
+//! recorded, or has the same members as the file. This also keeps a server whose volume was copied to another machine
+//! away from the original ensemble.
 
 use std::path::{Path, PathBuf};
 
@@ -30,6 +34,23 @@ pub(super) struct MemberLines {
     has_overrides: bool,
 }
 
+/// The members in zoo.cfg, in the dynamic file that it names, or on the command line.
+struct OperatorList {
+    members: Membership,
+    /// Whether the list says that this server is not a member. It then only tells the server whom to ask, so a change
+    /// is not an edit of the membership. The Helm chart writes such a list at every start.
+    is_seeds: bool,
+}
+
+impl OperatorList {
+    fn is_unedited_since(&self, file: &Path) -> bool {
+        self.is_seeds || dynamic::recorded_list(file).is_some_and(|list| list.to_text() == self.members.to_text())
+    }
+}
+
+/// The notice for a saved file that loses against the operator's list.
+const EDITED: &str = "ignored, because this file was not saved with the member list that zoo.cfg has now";
+
 /// This server's own `server.N` entry. It normally comes from the committed configuration. If that configuration does
 /// not list this server, the entry comes from the proposed configuration or from a comment in the dynamic file.
 #[derive(Clone, Debug)]
@@ -50,46 +71,57 @@ impl MemberLines {
         lines: Vec<MemberLine>,
         data_dir: &Path,
         zoo_cfg: Option<&Path>,
-        my_id: Option<i64>,
     ) -> Result<Self, ConfigError> {
         let has_overrides =
             lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment));
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
-        let mut read = Self { committed, in_zoo_cfg, file, has_overrides, ..Self::default() };
-        let in_data_dir = dynamic::in_data_dir(data_dir, zoo_cfg);
+        let mut read = Self { committed, in_zoo_cfg: in_zoo_cfg.clone(), file, has_overrides, ..Self::default() };
         let is_enabled = settings.boolean("reconfigEnabled", false)?;
-        let is_foreign = |file: &Path| read.is_foreign(file, my_id);
-        let is_next_foreign = is_foreign(&dynamic::next_file(&in_data_dir));
-        let version = ensemble::version_of(&read.committed)?;
-        if !read.committed.is_empty()
-            && let Some((newer, file)) = saved_in_data_dir(settings, &in_data_dir, version, is_enabled, is_foreign)
-        {
-            settings.notices.push(Notice {
-                kind: NoticeKind::Different,
-                key: "server.N".to_owned(),
-                place: Some(Location::File(file.clone())),
-                text: format!(
-                    "the server uses the members in this file, which has a newer version than zoo.cfg. If zoo.cfg \
-                     lists the current members, add the line version={newer:x} after the server.N lines in zoo.cfg \
-                     to use them instead"
-                ),
-            });
-            read.committed = of_dynamic_file(&file, Some(newer))?;
-            (read.file, read.is_in_data_dir) = (Some(file), true);
+        let Some(members) = in_zoo_cfg else { return Ok(read) };
+        let list = OperatorList { members, is_seeds: read.file.as_deref().and_then(dynamic::own_line).is_some() };
+        let in_data_dir = dynamic::in_data_dir(data_dir, zoo_cfg);
+        let newer = dynamic::versions(&in_data_dir).into_iter().max().filter(|newest| newest.0 > list.members.version);
+        if !is_enabled {
+            let text = "ignored because reconfigEnabled is false, although this file has newer members than zoo.cfg";
+            newer.iter().for_each(|(_, file)| notice(settings, file, text));
+            return Ok(read);
         }
-        if is_enabled {
-            let places = zoo_cfg.into_iter().chain((!is_next_foreign).then_some(in_data_dir.as_path()));
-            read.proposed = proposed(&read.committed, places)?;
+        if let Some((version, file)) = &newer {
+            read.use_unless_edited(settings, &list, *version, file)?;
         }
+        // A save writes `.next` first, and may then move zoo.cfg on to a later version. Apache records no list, and
+        // reads `.next` only if zoo.cfg names a dynamic file.
+        let is_from_earlier_version = |file: &Path| {
+            newer.is_none() && dynamic::recorded_list(file).map_or(0, |list| list.version) < list.members.version
+        };
+        let applies =
+            |file: &Path| read.is_in_data_dir || list.is_unedited_since(file) || is_from_earlier_version(file);
+        read.proposed = proposed(settings, &read.committed, zoo_cfg.into_iter().chain([&*in_data_dir]), applies)?;
         Ok(read)
     }
 
-    /// Whether this dynamic configuration file in `dataDir` came with a volume that was copied from another machine.
-    fn is_foreign(&self, file: &Path, my_id: Option<i64>) -> bool {
-        let (Some(now), Some(my_id)) = (&self.in_zoo_cfg, my_id) else { return false };
-        dynamic::is_foreign(file, ServerId(my_id), now)
+    /// Takes the committed configuration from a `file` in `dataDir`, unless that would overrule an edit of `list`.
+    fn use_unless_edited(
+        &mut self,
+        settings: &mut Settings,
+        list: &OperatorList,
+        version: i64,
+        file: &Path,
+    ) -> Result<(), ConfigError> {
+        let lines = of_dynamic_file(file, Some(version))?;
+        if !list.is_seeds && !ensemble::parse(&lines, true)?.agrees_with(&list.members) {
+            if !list.is_unedited_since(file) {
+                notice(settings, file, EDITED);
+                return Ok(());
+            }
+            let text = "the server uses the members in this file, because the list in zoo.cfg has not changed since \
+                        it was saved. To use zoo.cfg instead, stop all members and remove this file on each";
+            notice(settings, file, text);
+        }
+        (self.committed, self.file, self.is_in_data_dir) = (lines, Some(file.to_owned()), true);
+        Ok(())
     }
 
     /// The proposed configuration, if there is one that is newer than the committed one.
@@ -189,55 +221,30 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest usable dynamic configuration file in `dataDir` that is newer than `version`, the configuration
-/// version of zoo.cfg. Adds a notice to `settings` if it has to skip a newer file, for example because reconfiguration
-/// is disabled.
-fn saved_in_data_dir(
-    settings: &mut Settings,
-    in_data_dir: &Path,
-    version: i64,
-    is_enabled: bool,
-    is_foreign: impl Fn(&Path) -> bool,
-) -> Option<(i64, PathBuf)> {
-    let mut files = dynamic::versions(in_data_dir);
-    files.retain(|(saved, _)| *saved > version);
-    files.sort_unstable();
-    while let Some((newest, file)) = files.pop() {
-        let text = if !is_enabled {
-            "ignored because reconfigEnabled is false, although this file has newer members than zoo.cfg"
-        } else if is_foreign(&file) {
-            "ignored because zoo.cfg had other addresses when this file was saved; remove it"
-        } else {
-            return Some((newest, file));
-        };
-        settings.notices.push(Notice {
-            kind: NoticeKind::Different,
-            key: "server.N".to_owned(),
-            place: Some(Location::File(file)),
-            text: text.to_owned(),
-        });
-        if !is_enabled {
-            break;
-        }
-    }
-    None
+fn notice(settings: &mut Settings, file: &Path, text: &str) {
+    settings.notices.push(Notice {
+        kind: NoticeKind::Different,
+        key: "server.N".to_owned(),
+        place: Some(Location::File(file.to_owned())),
+        text: text.to_owned(),
+    });
 }
 
-/// Returns the newest proposed configuration, if it is newer than the committed one.
+/// Returns the newest proposed configuration that `applies`, if it is newer than the committed one.
 ///
-/// Old Apache servers can leave behind a `.dynamic.next` file that does not come from a reconfiguration. Before
-/// ZOOKEEPER-3829, they wrote this file at the start of an epoch, even without `reconfigEnabled`, and never removed it.
-/// Such a leftover file changes no members. It can be recognized by its version, which is a zxid with counter 0.
-///
-/// If the committed configuration has no version, this function ignores such a leftover file. Otherwise, the file
-/// counts as a normal proposed configuration.
+/// Ignores the proposal that gives a hand-written list its first version, because it changes no members. That version
+/// is a zxid with counter 0.
 fn proposed<'a>(
+    settings: &mut Settings,
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,
+    applies: impl Fn(&Path) -> bool,
 ) -> Result<Vec<MemberLine>, ConfigError> {
     let committed_version = ensemble::version_of(committed)?;
     let mut newest = (committed_version, Vec::new());
-    for file in places.map(dynamic::next_file).filter(|file| file.exists()) {
+    let mut files: Vec<_> = places.map(dynamic::next_file).filter(|file| file.exists()).collect();
+    files.dedup();
+    for file in files {
         let (entries, _) = read_properties(&file)?;
         let lines = entries.into_iter().map(|entry| MemberLine {
             key: entry.key.trim().to_owned(),
@@ -246,10 +253,22 @@ fn proposed<'a>(
         });
         let lines: Vec<_> = lines.filter(|line| is_member_key(&line.key)).collect();
         let version = ensemble::version_of(&lines)?;
-        let is_change = committed_version != 0 || Membership::is_reconfiguration(version);
-        if version > newest.0 && is_change {
-            newest = (version, lines);
+        let is_change = Membership::is_reconfiguration(version);
+        if version <= newest.0 || committed_version == 0 && !is_change {
+            continue;
         }
+        if !applies(&file) {
+            notice(settings, &file, EDITED);
+            continue;
+        }
+        if is_change {
+            notice(
+                settings,
+                &file,
+                "a reconfiguration is pending, so an election also needs a quorum of these members",
+            );
+        }
+        newest = (version, lines);
     }
     Ok(newest.1)
 }

@@ -27,7 +27,7 @@ pub struct QuorumConfig {
     /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
     /// The members that zoo.cfg lists, even if the server runs with a newer configuration from a dynamic file. The
-    /// server uses this list to detect a dynamic file that was copied from another machine.
+    /// server records this list in the files that it saves, so that a later start can detect an edit.
     pub in_zoo_cfg: Option<Membership>,
     /// This server's id.
     pub my_id: i64,

@@ -123,9 +123,7 @@ impl Home {
         let home = Self { folder: tempfile::tempdir().unwrap() };
         fs::create_dir(home.data_dir()).unwrap();
         fs::write(home.data_dir().join("myid"), my_id.to_string()).unwrap();
-        let data_dir = home.data_dir();
-        let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nreconfigEnabled=true\n{first}", data_dir.display());
-        fs::write(home.cfg(), text).unwrap();
+        home.write_cfg(first);
         if is_read_only {
             // Make writes fail by putting a folder at each temporary file's path. Read-only permissions would not work,
             // because the test may run as root.
@@ -134,6 +132,23 @@ impl Home {
             }
         }
         home
+    }
+
+    fn write_cfg(&self, lines: &str) {
+        let data_dir = self.data_dir();
+        let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nreconfigEnabled=true\n{lines}", data_dir.display());
+        fs::write(self.cfg(), text).unwrap();
+    }
+
+    /// Replaces the members in zoo.cfg. Returns the versions with which the server would then start.
+    fn edited(&self, lines: &str) -> (i64, Option<i64>) {
+        self.write_cfg(lines);
+        let (committed, proposed, _) = self.start();
+        (committed, proposed)
+    }
+
+    fn notices(&self) -> String {
+        self.load().notices.lines().join("\n")
     }
 
     fn cfg(&self) -> PathBuf {
@@ -151,7 +166,11 @@ impl Home {
     /// Simulates a server start. Returns the versions of the active and the proposed configuration, and the
     /// `DynamicFiles` with which to save later configurations.
     fn start(&self) -> (i64, Option<i64>, DynamicFiles) {
-        let quorum = self.load().quorum.unwrap();
+        self.start_with(self.load())
+    }
+
+    fn start_with(&self, config: Config) -> (i64, Option<i64>, DynamicFiles) {
+        let quorum = config.quorum.unwrap();
         let files = DynamicFiles::new(
             &quorum.config_files,
             &self.data_dir(),
@@ -170,32 +189,113 @@ fn line(id: i64, role: &str) -> String {
 
 /// Builds a configuration with these voters and this version.
 fn voters(ids: &[i64], version: i64) -> Membership {
-    let lines: String = ids.iter().map(|id| line(*id, "participant")).collect();
-    membership(&format!("{lines}version={version:x}"))
+    membership(&format!("{}version={version:x}", lines(ids)))
+}
+
+fn lines(ids: &[i64]) -> String {
+    ids.iter().map(|id| line(*id, "participant")).collect()
 }
 
 #[test]
-fn a_copied_volume_does_not_name_the_servers_of_the_original() {
-    let three = line(1, "participant") + &line(2, "participant") + &line(3, "participant");
+fn a_file_in_data_dir_applies_only_until_the_list_is_edited() {
+    let three = lines(&[1, 2, 3]);
     let home = Home::new(2, &three, true);
-    let original = fs::read_to_string(home.cfg()).unwrap();
-    let started = |cfg: &str| {
-        fs::write(home.cfg(), cfg).unwrap();
-        let (committed_version, proposed, _) = home.start();
-        (committed_version, proposed)
+    let (first, four) = (voters(&[1, 2, 3], 0), voters(&[1, 2, 3, 4], 1));
+    let edits = [
+        lines(&[1, 2]),
+        three.replace("127.0.0.1", "127.0.0.9"),
+        three.replace("127.0.0.1:2883", "elsewhere:2883"),
+        three.replace("3883:participant", "3883:observer"),
+        three.clone() + "group.1=1:2:3\n",
+    ];
+    let files = home.start().2;
+    for (committed, proposed) in [(&first, Some(&four)), (&four, None), (&four, Some(&voters(&[1, 2, 4], 2)))] {
+        files.save(committed, proposed).unwrap();
+        for edit in &edits {
+            assert_eq!(home.edited(edit), (0, None), "{edit}");
+            assert!(home.notices().contains("ignored, because this file was not saved with"), "{}", home.notices());
+        }
+        let saved = (committed.version, proposed.map(|proposed| proposed.version));
+        assert_eq!(home.edited(&format!("tickTime=500\n{}", lines(&[3, 2, 1]))), saved, "the same list");
+        assert!(!home.notices().contains("ignored") && !home.notices().is_empty(), "{}", home.notices());
+    }
+    assert_eq!(home.edited(&lines(&[1, 2, 3, 4])), (1, Some(2)), "the list has caught up with the reconfiguration");
+    home.write_cfg(&(three + "server.4=nonsense"));
+    assert!(load(&Source::File(home.cfg()), &[], &Machine::with_cores([0])).is_err(), "an invalid edit is reported");
+}
+
+#[test]
+fn a_list_on_the_command_line_can_be_edited_too() {
+    let home = Home::new(1, "", false);
+    let start = |ids: &[i64]| {
+        let setting = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let settings: Vec<_> = lines(ids).lines().filter_map(setting).collect();
+        home.start_with(load(&Source::File(home.cfg()), &settings, &Machine::with_cores([0])).unwrap())
     };
-    let copied = original.replace("127.0.0.1", "127.0.0.9");
-    let (first, two) = (voters(&[1, 2, 3], 0), voters(&[1, 2], 1));
-    let (_, _, files) = home.start();
-    files.save(&first, Some(&two)).unwrap();
-    assert_eq!(started(&original), (0, Some(1)));
-    assert_eq!(started(&copied), (0, None));
-    files.save(&two, None).unwrap();
-    assert_eq!(started(&original), (1, None));
-    assert_eq!(started(&copied), (0, None));
-    // Above, changing every address in zoo.cfg made the server treat its data as a copy from another ensemble. Changing
-    // only one other server's address must not have that effect.
-    assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
+    start(&[1, 2, 3]).2.save(&voters(&[1, 2, 3, 4], 1), None).unwrap();
+    assert_eq!([start(&[1, 2, 3]).0, start(&[1, 2]).0], [1, 0]);
+}
+
+/// The first version after an edit is lower than the old one if the operator has also removed the data.
+#[test]
+fn a_file_from_before_an_edit_does_not_hide_a_later_one() {
+    let home = Home::new(1, &lines(&[1, 2, 3]), true);
+    home.start().2.save(&voters(&[1, 2, 3, 4], 3), None).unwrap();
+    home.write_cfg(&lines(&[1, 2]));
+    home.start().2.save(&voters(&[1, 2, 5], 1), None).unwrap();
+    assert_eq!(home.start().0, 1);
+}
+
+#[test]
+fn a_proposal_does_not_survive_an_edit_of_a_writable_list() {
+    let three = lines(&[1, 2, 3]);
+    let home = Home::new(1, &three, false);
+    let (files, committed) = (home.start().2, voters(&[1, 2, 3], 1));
+    files.save(&committed, None).unwrap();
+    files.save(&committed, Some(&voters(&[1, 2, 3, 4], 2))).unwrap();
+    assert_eq!(home.start().1, Some(2));
+    fs::write(committed_file(&home.cfg(), 1), lines(&[1, 2])).unwrap();
+    assert_eq!(home.start().1, None, "the dynamic file was edited");
+    assert_eq!(home.edited(&three), (0, None), "the first zoo.cfg was put back");
+}
+
+#[test]
+fn the_servers_own_changes_of_zoo_cfg_are_no_edit() {
+    let home = Home::new(1, &lines(&[1, 2, 3]), false);
+    let files = home.start().2;
+    files.save(&voters(&[1, 2], 1), Some(&voters(&[1, 2, 4], 2))).unwrap();
+    assert_eq!(home.start().1, Some(2));
+    fs::create_dir(beside(&home.cfg(), ".dynamic.2.tmp")).unwrap();
+    files.save(&voters(&[1, 2, 4], 2), None).unwrap();
+    assert_eq!(home.start().0, 2, "zoo.cfg has become read-only");
+}
+
+#[test]
+fn a_new_target_of_a_link_is_an_edit_only_if_its_list_is_new() {
+    let three = lines(&[1, 2, 3]);
+    let home = Home::new(1, &three, false);
+    fs::rename(home.cfg(), beside(&home.cfg(), ".target")).unwrap();
+    std::os::unix::fs::symlink("zoo.cfg.target", home.cfg()).unwrap();
+    home.start().2.save(&voters(&[1, 2, 3, 4], 1), None).unwrap();
+    home.start().2.save(&voters(&[1, 2, 4], 2), None).unwrap();
+    assert_eq!([home.edited(&three), home.edited(&lines(&[1, 2]))], [(2, None), (0, None)]);
+}
+
+/// The Helm chart lists the other pods at every start, and writes the first membership into `dataDir` itself.
+#[test]
+fn changed_seeds_are_no_edit() {
+    let home = Home::new(1, "", true);
+    let seeds = home.folder.path().join("seeds");
+    home.write_cfg(&format!("standaloneEnabled=false\ndynamicConfigFile={}\n", seeds.display()));
+    let start = |others: &[i64]| {
+        fs::write(&seeds, lines(others) + NOT_A_MEMBER + &lines(&[1])).unwrap();
+        home.start()
+    };
+    fs::write(home.data_dir().join("zoo.cfg.dynamic.1"), lines(&[1, 2, 3])).unwrap();
+    let (version, _, files) = start(&[2, 3]);
+    assert_eq!((version, home.notices()), (1, String::new()));
+    files.save(&voters(&[1, 2, 3, 4], 2), Some(&voters(&[1, 2], 3))).unwrap();
+    assert!(matches!(start(&[2, 3, 4, 5]), (2, Some(3), _)));
 }
 
 /// Saves each entry of `saves`, and simulates one crash along the way. The crash happens after `operations` file

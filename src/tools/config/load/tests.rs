@@ -496,8 +496,9 @@ fn newest_membership_is_used_from_any_file() {
     };
     // If zoo.cfg is not writable, a reconfiguration saves the members in `dataDir`, in files like the ones below. The
     // client port in such a file overrides the one in zoo.cfg.
-    let saved =
-        [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
+    let recorded: String = THREE.lines().map(|line| format!("\n# in zoo.cfg: {line}")).collect();
+    let newest = format!("server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999{recorded}");
+    let saved = [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", &newest)];
     let (notices, port, quorum) = load("", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 2, 2999));
     assert!(notices.contains("zoo.cfg.dynamic.1a: server.N: the server uses the members in this file"), "{notices}");
@@ -507,8 +508,10 @@ fn newest_membership_is_used_from_any_file() {
     assert_eq!(notices, "");
     // zoo.cfg has no version yet, but a `.next` file already holds a proposed configuration.
     let next = |text: &str| ("zoo.cfg.dynamic.next".to_owned(), text.to_owned());
-    let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
+    let (_, _, quorum) = load("", &[next(&format!("server.2=b:1:2\nserver.4=d:1:2\nversion=7{recorded}"))]);
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));
+    let (notices, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
+    assert!(quorum.last_seen.is_none() && notices.contains("next: server.N: ignored"), "Apache's file: {notices}");
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!(quorum.last_seen, None, "the proposed configuration is already active");
     // Old Apache servers can leave behind a `.next` file that does not come from a reconfiguration. The version in such
