@@ -80,7 +80,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::call::Call;
-pub use self::folder::{Durability, LOCK_FILE, OpenError, Options};
+pub use self::folder::{Durability, LOCK_FILE, OpenError, Options, lock_folder};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
     UNDER_WAY_MAX,

@@ -89,7 +89,9 @@ fn storage(error: &StorageError, config: &Config) -> String {
     );
     text += match &config.quorum {
         None => "Restore the folder from a backup",
-        Some(_) => "Move the folder away: an empty server gets all data from the others if they have a quorum",
+        Some(_) => {
+            "Run `zoo-server discard ZOO_CFG`: the member then gets all data from the others if they have a quorum"
+        }
     };
     if !config.storage.force_sync {
         text += ". With forceSync=no, a power failure can cause this; acknowledged writes after the damage are lost";

@@ -59,6 +59,8 @@ pub(super) enum Command {
     Import(ImportArgs),
     /// Write the data in Apache ZooKeeper's format. Stop this server first.
     Export(ExportArgs),
+    /// Set a stopped member's data aside, so that it takes the leader's data at its next start.
+    Discard(DiscardArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
     /// Inspect and verify the transaction log.
@@ -306,7 +308,27 @@ pub(super) struct ExportArgs {
     pub(super) config: ConfigArgs,
 }
 
-/// The arguments that select the server's configuration for `import` and `export`.
+/// Options of `discard`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Use it on a member that has diverged, or whose data is corrupted. It deletes nothing: zoo-1, Apache's version-2 and a
+staged restore get the suffix .discarded. The file myid and the member list stay. You can repeat the command.
+
+If you cannot keep the server stopped, as in a pod, create the file `discard` in dataDir and restart the server.
+
+Example:
+  zoo-server discard /etc/zookeeper/zoo.cfg
+
+Exit codes:
+  0  success, also if there was nothing to move
+  2  invalid command line or configuration, or the server is standalone
+  3  the server is running, or its data cannot be moved")]
+pub(super) struct DiscardArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+}
+
+/// The arguments that select the server's configuration for `import`, `export` and `discard`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConfigArgs {
     /// The server's zoo.cfg.

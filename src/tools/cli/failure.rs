@@ -1,4 +1,4 @@
-//! The errors of the subcommands `run`, `import`, `export` and `purge`. An error is printed in up to three parts: the
+//! The errors of the subcommands `run`, `import`, `export`, `discard` and `purge`. An error is printed in up to three parts: the
 //! problem, its location, and advice on what to do.
 
 use std::fmt::{Display, Write as _};

@@ -7,6 +7,7 @@ mod client_tls;
 mod configure;
 mod dashboard;
 mod describe;
+mod discard;
 mod failure;
 mod fault;
 mod folder;
@@ -82,6 +83,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Discard(args) => discard::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),

@@ -22,7 +22,7 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, takeover};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard, takeover};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 
@@ -102,11 +102,12 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
+    let mut options = server_options(&config)?;
+    discard::finish(&config, &options)?;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     takeover::finish_setting_aside(&config)?;
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
-    let mut options = server_options(&config)?;
     // `check_log` must run before `before_start`, because it stops the startup if this server's log is missing. Without
     // that log, Apache's data would look newer than this server's, and `before_start` would import it.
     takeover::before_start(&config, &options)?;

@@ -4,7 +4,7 @@
 //! Apache's files are in the folder `version-2`. This server's files are in `zoo-1`, next to that folder. When an
 //! import or export replaces one of these folders, it renames the old folder and never deletes it.
 
-mod files;
+pub(super) mod files;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -32,11 +32,11 @@ use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::failure::Failure;
 use super::logging::print_line;
 use super::{EXIT_DATA, EXIT_FAILED, advice, configure};
-use crate::config::{self, APACHE_FOLDER, Config, FOLDER, Source};
+use crate::config::{self, APACHE_FOLDER, Config, DISCARD, FOLDER, Source};
 
 /// A marker file in `dataDir`. It exists if this server has written to `zoo-1` since the last import or export.
 /// Apache's `version-2` folder is then outdated.
-const USED: &str = "zoo-1.used";
+pub(super) const USED: &str = "zoo-1.used";
 
 /// The name of a marker file that exists while the server sets its outdated data aside. The server first writes the
 /// marker, then renames the folder `zoo-1` in both `dataDir` and `dataLogDir`. If the process crashes before both
@@ -49,7 +49,7 @@ const SET_ASIDE: &str = "set-aside";
 /// and is not in doubt.
 ///
 /// The file is needed from the time the old `zoo-1` is renamed until the new `zoo-1` is complete.
-const PROMISED: &str = "zoo-1.promised";
+pub(super) const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
@@ -125,7 +125,7 @@ fn promised(data_dir: &Path) -> io::Result<(Epoch, bool)> {
     Ok(text.split_once(' ').and_then(parse).unwrap_or((Epoch(0), true)))
 }
 
-fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+pub(super) fn write_durably(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     let path = folder.join(name);
     // Remove any existing file instead of overwriting it: it may belong to another user, or be a symbolic link.
     let _ = fs::remove_file(&path);
@@ -406,12 +406,12 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
+pub(super) fn folder_failed(action: &str, folder: &Path, error: &io::Error) -> Failure {
     let problem = format!("{}: {action} failed: {error}", folder.display());
     Failure::new(EXIT_DATA, problem, None, Some("check free disk space, and that the server's user may write there"))
 }
 
-fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
+pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     let config = configure::load(&Source::File(args.file.clone()), &args.settings)?;
     // Warn about unknown keys: if `dataLogDir` is misspelled, the command looks for the log in the wrong folder.
     configure::log_notices(&config);
@@ -419,7 +419,7 @@ fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
     Ok((config, options))
 }
 
-fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
+pub(super) fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
     result.unwrap_or_else(|failure| {
         failure.print_error();
         ExitCode::from(failure.code)
@@ -449,10 +449,21 @@ fn with_folders(
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
 ) -> Result<ExitCode, Failure> {
     let (config, options) = configured(args)?;
+    check_no_discard(&config)?;
     check_no_restore(&options)?;
     let result = command(&config, &options);
     restore_ownership(&config);
     result
+}
+
+/// Fails if the next start will set the data aside. A part of it may be gone already.
+fn check_no_discard(config: &Config) -> Result<(), Failure> {
+    let marker = config.storage.data_dir.join(DISCARD);
+    if !marker.exists() {
+        return Ok(());
+    }
+    let advice = "run `zoo-server discard ZOO_CFG` to complete it";
+    Err(Failure::new(EXIT_DATA, "a discard is incomplete", Some(&marker.display()), Some(advice)))
 }
 
 /// Fails if a restore is staged but not yet installed. In that state, an export would contain the data from before the

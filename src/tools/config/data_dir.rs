@@ -19,7 +19,10 @@ pub const FOLDER: &str = "zoo-1";
 pub const APACHE_FOLDER: &str = "version-2";
 
 /// Marker file that the operator creates to confirm that the server may start although its data is missing.
-const INITIALIZE: &str = "initialize";
+pub const INITIALIZE: &str = "initialize";
+
+/// Marker file in `dataDir` that makes a member set its data aside before it starts.
+pub const DISCARD: &str = "discard";
 
 /// What to do if the server must write to a folder that is read-only. systemd's sandbox has that effect on some folders.
 pub const READ_ONLY_ADVICE: &str =

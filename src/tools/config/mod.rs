@@ -66,7 +66,10 @@ pub use access::AccessConfig;
 pub use audit::AuditConfig;
 pub use client::ClientConfig;
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
-pub use data_dir::{APACHE_FOLDER, FOLDER, READ_ONLY_ADVICE, check_log, check_voter, folder, prepare, take_initialize};
+pub use data_dir::{
+    APACHE_FOLDER, DISCARD, FOLDER, INITIALIZE, READ_ONLY_ADVICE, check_log, check_voter, folder, prepare,
+    take_initialize,
+};
 pub use disclosure::Disclosure;
 pub use dynamic::ConfigFiles;
 pub use env_file::Variables;

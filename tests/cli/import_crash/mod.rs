@@ -2,6 +2,7 @@
 //! start with the complete state.
 
 mod decisions;
+mod discard;
 mod site;
 mod trace;
 

@@ -298,7 +298,11 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     }
 }
 
-fn lock_folder(folder: &Path) -> Result<File, OpenError> {
+/// Locks a data folder until the returned file is closed.
+///
+/// # Errors
+/// If another process holds the lock, or the lock file cannot be opened.
+pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
     let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "locking it", source };
     let mut lock = OpenOptions::new()
         .read(true)

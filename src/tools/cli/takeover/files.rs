@@ -13,7 +13,7 @@ use zoo_runtime::rt::exchange::exchange;
 use crate::config::{APACHE_FOLDER, FOLDER};
 
 /// Returns an unused path in `parent`: `name`, or `name` with a number appended if `name` already exists.
-pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
+pub(in crate::cli) fn free_name(parent: &Path, name: &str) -> PathBuf {
     let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
     let mut names = std::iter::once(parent.join(name)).chain(numbered);
     names.find(|path| !path.exists()).expect("there is always another number")
@@ -21,7 +21,7 @@ pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
 
 /// If root owns `path`, gives `path` the same owner and group as the path `like`. Does nothing if the process is not
 /// permitted to change the owner.
-pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
+pub(in crate::cli) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
     }
@@ -37,7 +37,7 @@ pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
 ///
 /// Also checks the snapshot and log files in `like`. If the group cannot read one of those files, the group loses all
 /// access to `folder`. The same rule applies to the permission class "others".
-pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
+pub(in crate::cli) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
     if !like.exists() {
