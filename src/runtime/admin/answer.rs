@@ -15,6 +15,7 @@ use zoo_core::wire::op::OpCode;
 
 use super::catalog::{self, Metric, Value};
 use super::command::NOT_SERVING;
+use super::diagnosis::Diagnosis;
 use super::four_letter::FourLetterCommand;
 use super::java;
 use super::metrics::Tally;
@@ -86,6 +87,10 @@ pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String
         | FourLetterCommand::TelnetClose => answer(command, status),
         FourLetterCommand::Isro => "null".to_owned(),
         FourLetterCommand::Hash => NOT_SERVING.to_owned(),
+        // Tools for Apache look at the first line, or skip the lines that they do not know.
+        FourLetterCommand::Mntr => {
+            format!("{NOT_SERVING}\n{}", status.diagnosis.as_ref().map(Diagnosis::to_mntr).unwrap_or_default())
+        }
         _ => format!("{NOT_SERVING}\n"),
     }
 }
@@ -385,6 +390,7 @@ fn mntr(out: &mut String, status: &Status) {
     if let Some(ensemble) = &status.ensemble {
         mntr_ensemble(&mut print, &server.mode, ensemble);
     }
+    out.extend(status.diagnosis.as_ref().map(Diagnosis::to_mntr));
     for Metric { name, values, .. } in catalog::of_role(status).into_iter().chain(catalog::of_process(status)) {
         for (key, value) in values {
             metric(out, &key.map_or_else(|| name.to_owned(), |key| format!("{key}_{name}")), &value);

@@ -4,6 +4,8 @@
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 
+use super::diagnosis::{Diagnosis, Explanation};
+
 /// Whether a server serves clients, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -13,9 +15,8 @@ pub enum State {
     Electing,
     /// A leader was elected, and the members synchronize their data.
     Synchronizing,
-    /// The server refuses to follow the leader, because it has data that the leader lacks. Following the leader would
-    /// discard that data.
-    LeaderRefused,
+    /// An established leader lacks committed writes of this member. The member stays out until an operator decides.
+    Diverged,
     /// The server has no leader, and serves only read-only clients.
     ReadOnly,
     /// The server still has its role, but its leader or its quorum has stopped responding. It therefore holds back all
@@ -43,7 +44,7 @@ impl State {
         Self::Starting,
         Self::Electing,
         Self::Synchronizing,
-        Self::LeaderRefused,
+        Self::Diverged,
         Self::ReadOnly,
         Self::LeaseExpired,
         Self::LeaderOnly,
@@ -75,7 +76,7 @@ impl State {
             Self::Starting => ("starting", "the server is loading its data"),
             Self::Electing => ("electing", "the server has no leader"),
             Self::Synchronizing => ("synchronizing", "a leader was elected and the members are synchronizing"),
-            Self::LeaderRefused => ("leader_refused", "the leader lacks this server's data; see the log"),
+            Self::Diverged => ("diverged", "the leader lacks committed writes of this server"),
             Self::ReadOnly => ("read_only", "the server has no leader and serves only read-only clients"),
             Self::LeaseExpired => ("lease_expired", "the leader or the quorum does not respond, so clients wait"),
             Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
@@ -152,6 +153,8 @@ pub struct Health {
     pub io: Option<String>,
     /// Problems that need an operator, whether or not the server is ready.
     pub warnings: Vec<String>,
+    /// On a member: its trust state, and why it waits.
+    pub diagnosis: Option<Diagnosis>,
 }
 
 impl Health {
@@ -168,12 +171,25 @@ impl Health {
             connections: None,
             io: None,
             warnings: Vec::new(),
+            diagnosis: None,
         }
+    }
+
+    /// The member's own explanation. `None` in a state that has another cause, such as a hanging disk.
+    pub fn explanation(&self) -> Option<&Explanation> {
+        use State::{Diverged, Electing, NotServing, ReadOnly, Synchronizing};
+        let is_waiting = matches!(self.state, Electing | Synchronizing | Diverged | ReadOnly | NotServing);
+        self.diagnosis.as_ref()?.explanation.as_ref().filter(|_| is_waiting)
+    }
+
+    /// The best explanation of the state for an operator.
+    pub fn reason(&self) -> &str {
+        self.explanation().map_or(self.state.reason(), |explanation| &explanation.reason)
     }
 
     /// The health as a JSON object, which has the same keys in every state.
     pub fn to_json(&self) -> Value {
-        json!({
+        let mut object = json!({
             "live": self.state.is_live(),
             "ready": self.state.is_ready(),
             "state": self.state.name(),
@@ -187,7 +203,11 @@ impl Health {
             "connections": self.connections,
             "io": self.io,
             "warnings": self.warnings,
-        })
+        });
+        let explanation = self.explanation().cloned();
+        let diagnosis = self.diagnosis.clone().map(|diagnosis| Diagnosis { explanation, ..diagnosis });
+        Diagnosis::add_to_json(diagnosis.as_ref(), &mut object);
+        object
     }
 
     /// The reverse of [`Health::to_json`]. Returns `None` if the object has no known state.
@@ -204,6 +224,7 @@ impl Health {
             connections: object["connections"].as_u64(),
             io: object["io"].as_str().map(str::to_owned),
             warnings: warnings.filter_map(Value::as_str).map(str::to_owned).collect(),
+            diagnosis: Diagnosis::from_json(object),
         })
     }
 }
@@ -231,6 +252,7 @@ mod tests {
                 connections: Some(6),
                 io: Some("epoll".to_owned()),
                 warnings: vec!["full".to_owned()],
+                diagnosis: Some(Diagnosis::default()),
             };
             assert_eq!(Health::from_json(&health.to_json()), Some(health));
             assert_eq!(Health::from_json(&Health::new(state).to_json()), Some(Health::new(state)));

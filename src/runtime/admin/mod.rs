@@ -17,6 +17,7 @@ mod answer;
 mod catalog;
 pub mod command;
 pub mod dashboard;
+pub mod diagnosis;
 pub mod four_letter;
 pub mod health;
 mod java;

@@ -16,6 +16,7 @@ use crate::rt::backend::Choice;
 
 use super::disk_monitor::DiskActivity;
 use super::options::Options;
+use crate::admin::diagnosis::Diagnosis;
 use crate::admin::health::{Health, Role, State};
 
 /// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
@@ -87,6 +88,11 @@ impl HealthMonitor {
         self.replica.try_lock().map(|mut published| *published = (condition, now)).is_ok()
     }
 
+    /// A member's diagnosis, as of the last published condition.
+    pub(super) fn diagnosis(&self) -> Option<Diagnosis> {
+        self.replica.lock().unwrap_or_else(PoisonError::into_inner).0.ensemble.as_ref().map(Diagnosis::of)
+    }
+
     /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
     /// ensemble member may serve clients (see `shard::lease`).
     pub(super) fn health(&self, lease: Instant, now: Instant) -> Health {
@@ -111,21 +117,19 @@ impl HealthMonitor {
             synced_voters: condition.synced_voters,
             io: Some(self.io_backend().to_owned()),
             warnings: warnings(&condition),
+            diagnosis: ensemble.map(Diagnosis::of),
             ..Health::new(state)
         }
     }
 
     fn state_in_role(&self, condition: &Condition, has_lease: bool) -> State {
         let has_leader = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.leader.is_some());
+        let has_diverged = condition.ensemble.as_ref().is_some_and(|it| it.history.trust == Trust::Diverged);
         match condition.serving_state() {
             ServingState::Standalone => State::Serving,
+            ServingState::Looking | ServingState::ReadOnly if has_diverged => State::Diverged,
             ServingState::ReadOnly => State::ReadOnly,
             ServingState::Looking if has_leader => State::Synchronizing,
-            ServingState::Looking
-                if condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.history.trust == Trust::Diverged) =>
-            {
-                State::LeaderRefused
-            }
             ServingState::Looking => State::Electing,
             ServingState::Leading | ServingState::Following | ServingState::Observing if !has_lease => {
                 State::LeaseExpired
@@ -149,11 +153,11 @@ const fn role(serving_state: ServingState) -> Option<Role> {
 /// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
 /// can still read. If memory is low, clients also need to reach the server to delete znodes.
 fn warnings(condition: &Condition) -> Vec<String> {
-    let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
+    let has_differed = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [
         (condition.is_disk_full, "the disk is full"),
         (condition.is_memory_low, "memory is nearly full"),
-        (has_diverged, "the tree differs from the leader's"),
+        (has_differed, "the tree has differed from the leader's"),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
@@ -163,7 +167,7 @@ mod tests {
     use std::path::Path;
 
     use zoo_core::ids::Epoch;
-    use zoo_core::replica::message::{EnsembleReport, SyncCounts};
+    use zoo_core::replica::message::{EnsembleReport, HistoryReport, SyncCounts};
 
     use super::*;
 
@@ -193,7 +197,7 @@ mod tests {
             pending_syncs: 0,
             digest_mismatches: 0,
             syncs: SyncCounts::default(),
-            history: Default::default(),
+            history: HistoryReport::default(),
         };
         Condition { ensemble: Some(ensemble), ..Condition::default() }
     }
@@ -222,11 +226,18 @@ mod tests {
 
     #[test]
     fn a_member_without_a_leader_reports_why() {
-        let looking = member(ServingState::Looking, None);
-        let mut refusing = Condition { is_memory_low: true, ..looking.clone() };
-        refusing.ensemble.as_mut().unwrap().history.trust = Trust::Diverged;
-        assert_eq!(health_monitor(10, looking).health(START, START).state, State::Electing);
-        let health = health_monitor(10, refusing).health(START, START);
-        assert_eq!((health.state, health.warnings), (State::LeaderRefused, vec!["memory is nearly full".to_owned()]));
+        let looking = Condition { is_memory_low: true, ..member(ServingState::Looking, None) };
+        let health = health_monitor(10, looking).health(START, START);
+        assert_eq!((health.state, health.reason()), (State::Electing, "the member has no leader"));
+        assert_eq!(health.warnings, ["memory is nearly full"]);
+        for serving_state in [ServingState::Looking, ServingState::ReadOnly] {
+            let mut diverged = member(serving_state, Some(ServerId(2)));
+            diverged.ensemble.as_mut().unwrap().history.trust = Trust::Diverged;
+            let health_monitor = health_monitor(10, diverged);
+            let health = health_monitor.health(START, START);
+            assert!(health.state == State::Diverged && health.reason().contains("has diverged"), "{health:?}");
+            let stuck = health_monitor.health(START, after(100)).to_json();
+            assert!(stuck["reason"] == State::Stuck.reason() && stuck["remedy"].is_null(), "{stuck}");
+        }
     }
 }

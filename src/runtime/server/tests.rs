@@ -174,7 +174,6 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
     for (command, answer) in [
         ("srvr", format!("{not_serving}\n")),
         ("stat", format!("{not_serving}\n")),
-        ("mntr", format!("{not_serving}\n")),
         ("conf", format!("{not_serving}\n")),
         ("dump", format!("{not_serving}\n")),
         ("isro", "null".to_owned()),
@@ -182,6 +181,9 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
     ] {
         assert_eq!(ask(&server, command), answer, "{command}");
     }
+    let mntr = ask(&server, "mntr");
+    assert!(mntr.starts_with(&format!("{not_serving}\nzk_trust_state\t")), "{mntr}");
+    assert!(mntr.lines().skip(1).all(|line| line.starts_with("zk_") && line.split('\t').count() == 2), "{mntr}");
     let stream = TcpStream::connect(server.address()).expect("connects");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");
     let request = ConnectRequest {

@@ -48,7 +48,18 @@ groups:
           summary: "The server {{ $labels.instance }} remains in the state {{ $labels.role }}."
           description: >-
             It accepts no writes. A starting server is loading its data. In the other states, it cannot reach a leader
-            or is still synchronizing with one. The log target `ensemble` gives the reason.
+            or is still synchronizing with one. `zoo-server status` on its admin port gives the reason and the remedy.
+
+      - alert: ZooMemberDiverged
+        expr: zoo_trust_state{state="diverged"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The member {{ $labels.instance }} has diverged from its ensemble."
+          description: >-
+            It has committed writes that the leader lacks, so it neither serves nor votes. Decide which data is right.
+            If the ensemble's is, stop the member and run `zoo-server discard`. See "Resolve a diverged member" in the
+            operating guide.
 
       - alert: ZooFrequentElections
         expr: max by (job, namespace) (changes(zoo_epoch[30m])) > 5
@@ -77,10 +88,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The data of {{ $labels.instance }} differs from the leader's."
+          summary: "The data of {{ $labels.instance }} has differed from the leader's."
           description: >-
-            Its clients may read wrong data. Compare the members with the command `hash`. Stop the member that differs,
-            and keep its data for a bug report. Then follow the operating guide's steps for corrupted data.
+            Its clients may have read wrong data. The member replaces its tree with a snapshot. Compare the members
+            with the command `hash`, and keep the files `*.replaced` for a bug report. A restart clears this alert.
 
   - name: zoo-server-performance
     rules:

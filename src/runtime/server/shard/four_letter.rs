@@ -123,7 +123,10 @@ impl State {
         let status = || self.local_status(shard, command);
         match command {
             FourLetterCommand::Envi => None,
-            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(command, &status())),
+            _ if !self.serves(&shard.options) => {
+                let diagnosis = shard.shared.health_monitor.diagnosis();
+                Some(admin::answer_not_serving(command, &Status { diagnosis, ..status() }))
+            }
             _ if kind(command).is_none() && !needs_helper_thread(command) => Some(admin::answer(command, &status())),
             _ => None,
         }

@@ -8,6 +8,7 @@ use zoo_core::replica::message::{EnsembleReport, LearnerReport, QueryResult, Rep
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::Version;
 
+use crate::admin::diagnosis::Diagnosis;
 use crate::admin::keyed::{self, Keyed};
 use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::recorded::Recorded;
@@ -195,6 +196,7 @@ impl StatusReports {
                 // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
             }
+            status.diagnosis = Some(Diagnosis::of(ensemble));
             status.ensemble = Some(ensemble_status(ensemble, &query_result.replica, self.since));
         }
     }

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Membership;
+use zoo_core::wire::trust::Trust;
+use zoo_runtime::admin::diagnosis::Diagnosis;
 use zoo_runtime::admin::health::{Health, Role, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
 use zoo_runtime::client::{self, HostPort};
@@ -82,9 +84,8 @@ impl Server {
             // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());
         }
-        if health.role == Some(Role::Leader) {
-            let mntr = self.send("mntr").unwrap_or_default();
-            health.synced_voters = synced_voters(field(&mntr, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
+        if health.role != Some(Role::Standalone) {
+            add_mntr(&mut health, &self.send("mntr").unwrap_or_default());
         }
         Ok((Port::Client, health))
     }
@@ -153,6 +154,16 @@ fn add_conf(health: &mut Health, text: &str) {
     health.id = field(text, "serverId=").and_then(|id| id.parse().ok()).map(ServerId);
     let membership = text.split_once("membership: \n").and_then(|(_, lines)| Membership::parse_text(lines).ok());
     health.voters = membership.map(|membership| membership.participants().count() as u64);
+}
+
+fn add_mntr(health: &mut Health, text: &str) {
+    if health.role == Some(Role::Leader) {
+        health.synced_voters = synced_voters(field(text, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
+    }
+    health.diagnosis = Diagnosis::from_mntr(text);
+    if health.role.is_none() && health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Diverged) {
+        health.state = State::Diverged;
+    }
 }
 
 fn parse_server_stats(object: &Value) -> Option<Health> {

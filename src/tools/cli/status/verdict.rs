@@ -74,7 +74,7 @@ fn outage(answers: &[Answer], voters: Option<u64>) -> String {
     let responding = answers.iter().filter_map(Answer::health).count();
     match (answers, voters) {
         _ if responding == 0 => "no server responds".to_owned(),
-        ([Answer { report: Ok((_, health)), .. }], _) => health.state.reason().to_owned(),
+        ([Answer { report: Ok((_, health)), .. }], _) => health.reason().to_owned(),
         (_, Some(voters)) if (answers.len() as u64) < voters => {
             format!("none of these servers is in a quorum; the ensemble has {voters} voters")
         }
@@ -86,6 +86,7 @@ fn problem(answer: &Answer) -> Option<String> {
     let address = &answer.address;
     match answer.health() {
         None => Some(format!("{address} is unreachable")),
+        Some(health) if health.state == State::Diverged => Some(format!("{address} has diverged")),
         Some(health) if !works(health) => Some(format!("{address} is not ready")),
         Some(health) => health.warnings.first().map(|warning| format!("{address} reports that {warning}")),
     }

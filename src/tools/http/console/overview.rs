@@ -148,6 +148,7 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
         io: health.io.clone(),
         disk: sample.disk,
         is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
+        diagnosis: health.diagnosis.clone(),
         warnings: warnings(health),
         learners: ensemble.filter(|_| role == Role::Leader).map(|report| report.learners.iter().map(learner).collect()),
     })
@@ -156,8 +157,8 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
 /// Returns the problems that the health checks have found. Omits any health state that is already clear from the
 /// member's role, such as a running election.
 fn warnings(health: Health) -> Vec<String> {
-    use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
-    let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);
+    use State::{DiskHanging, LeaseExpired, Stuck, Unresponsive};
+    let is_abnormal = matches!(health.state, DiskHanging | LeaseExpired | Stuck | Unresponsive);
     is_abnormal.then(|| health.state.reason().to_owned()).into_iter().chain(health.warnings).collect()
 }
 

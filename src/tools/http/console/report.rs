@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::MEMBERS_MAX;
+use zoo_runtime::admin::diagnosis::Diagnosis;
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr};
 
 /// Maximum number of characters of a string in a member's report. Longer strings are truncated.
@@ -115,6 +116,8 @@ pub(super) struct Report {
     pub(super) is_disk_slow: bool,
     /// The member's other problems, each worded as a clause that can be inserted into a sentence.
     pub(super) warnings: Vec<String>,
+    /// The member's trust state, and why it waits.
+    pub(super) diagnosis: Option<Diagnosis>,
     /// The leader's learners. Only a leader's report has this list.
     pub(super) learners: Option<Vec<Learner>>,
 }
@@ -122,7 +125,7 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn to_json(&self) -> Value {
         let learner = |one: &Learner| json!({ "id": one.id.0, "role": one.role.name(), "lag": one.lag });
-        json!({
+        let mut object = json!({
             "id": self.id.map(|id| id.0),
             "role": self.role.name(),
             "version": self.version,
@@ -139,7 +142,9 @@ impl Report {
             "isDiskSlow": self.is_disk_slow,
             "warnings": self.warnings,
             "learners": self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()),
-        })
+        });
+        Diagnosis::add_to_json(self.diagnosis.as_ref(), &mut object);
+        object
     }
 
     pub(super) fn from_json(value: &Value) -> Option<Self> {
@@ -163,6 +168,7 @@ impl Report {
             disk: disk.map(|(free, total)| Space { free, total }),
             is_disk_slow: value["isDiskSlow"] == true,
             warnings: warnings.filter_map(Value::as_str).map(short).take(WARNINGS_MAX).collect(),
+            diagnosis: Diagnosis::from_json(value),
             learners: value["learners"]
                 .as_array()
                 .map(|all| all.iter().take(MEMBERS_MAX).filter_map(learner).collect()),

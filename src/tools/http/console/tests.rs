@@ -15,6 +15,8 @@ use zoo_core::pipeline::auth;
 use zoo_core::quorum::{HostPort, Membership};
 use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
+use zoo_core::wire::trust::Trust;
+use zoo_runtime::admin::diagnosis::{Diagnosis, Explanation};
 use zoo_runtime::server::inspector::ClientPort;
 use zoo_runtime::server::{self, ServerSummary};
 
@@ -44,6 +46,10 @@ fn ensemble(count: i64) -> Membership {
 }
 
 fn verdict(roles: &[Role]) -> Verdict {
+    Verdict::of(&members(roles), Some(&ensemble(roles.len() as i64)))
+}
+
+fn members(roles: &[Role]) -> Vec<MemberState> {
     let member = |(id, &role): (i64, &Role)| MemberState {
         id,
         is_voter: true,
@@ -51,7 +57,7 @@ fn verdict(roles: &[Role]) -> Verdict {
         report: Report { role, ..Report::default() },
         ..MemberState::default()
     };
-    Verdict::of(&(1..).zip(roles).map(member).collect::<Vec<_>>(), Some(&ensemble(roles.len() as i64)))
+    (1..).zip(roles).map(member).collect()
 }
 
 #[test]
@@ -135,6 +141,22 @@ fn the_verdict_names_the_cause() {
         Verdict::of(&[MemberState { report, ..MemberState::default() }], None).level
     };
     assert_eq!([with_disk(1 << 30, 20 << 30), with_disk(20 << 30, 1 << 40)], [Level::Degraded, Level::Healthy]);
+}
+
+#[test]
+fn the_verdict_repeats_why_a_member_waits() {
+    use Role::{Down, Follower, Leader, Looking};
+    let explanation = Some(Explanation { reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
+    let diagnosis = Some(Diagnosis { trust: Trust::Diverged, waits_for: Vec::new(), explanation });
+    let report = Report { role: Looking, diagnosis, ..Report::default() };
+    for roles in [[Looking, Leader, Follower], [Looking, Looking, Down], [Looking, Down, Down]] {
+        let mut members = members(&roles);
+        members[0].report = Report::from_json(&report.to_json()).unwrap();
+        let verdict = Verdict::of(&members, Some(&ensemble(3)));
+        let text = format!("{} {}", verdict.headline, verdict.advice.join(" "));
+        assert!(text.contains("Server 1 reports that it is odd. Mend it."), "{text}");
+        assert!(!text.contains("election"), "no election will help: {text}");
+    }
 }
 
 #[test]

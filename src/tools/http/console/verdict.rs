@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Membership, Quorums};
+use zoo_runtime::admin::diagnosis::Explanation;
 
 use super::ensemble::MemberState;
 use super::report::{Role, Space};
@@ -82,7 +83,10 @@ impl Verdict {
         } else {
             "Clients can neither read nor write here until a leader is elected."
         };
-        let (title, headline, advice) = if has_quorum(|member| member.is_running) {
+        let is_election = members.iter().all(|member| explanation(member).is_none() || is_ordinary(member));
+        let (title, headline, mut advice) = if has_quorum(|member| member.is_running) && !is_election {
+            ("No leader", "Enough servers are running, but some of them wait.".into(), Vec::new())
+        } else if has_quorum(|member| member.is_running) {
             let advice = "An election takes seconds. If this lasts, check the logs, and that the servers can reach \
                           each other's quorum and election ports.";
             ("No leader", "Enough servers are running, and an election is in progress.".into(), vec![advice.into()])
@@ -98,12 +102,14 @@ impl Verdict {
             };
             let needed = needed.map(|needed| format!(", and {needed} are needed")).unwrap_or_default();
             let advice = vec![
-                format!("Start {goal}. The election then completes by itself."),
+                format!("Start {goal}.{}", if is_election { " The election then completes by itself." } else { "" }),
                 "If they are running, this server is cut off from them. Check the network and their consoles.".into(),
                 "Do not delete any data directory. It may hold the only copy of recent writes.".into(),
             ];
             ("No quorum", format!("Only {running} of {all} voting servers {verb} reachable{needed}."), advice)
         };
+        let waits = members.iter().filter(|member| !is_ordinary(member)).filter_map(wait_problem);
+        advice.extend(waits.map(|(problem, remedy)| format!("{}. {remedy}", capitalized(&problem))));
         Self { level: Level::Critical, title, headline, detail: detail.to_owned(), advice }
     }
 
@@ -158,7 +164,25 @@ fn name(member: &MemberState) -> String {
     if member.is_self { "this server".to_owned() } else { format!("server {}", member.id) }
 }
 
+fn explanation(member: &MemberState) -> Option<&Explanation> {
+    member.report.diagnosis.as_ref()?.explanation.as_ref()
+}
+
+/// Whether the member only lacks votes. The verdict knows more about that than the member, because it sees who runs.
+fn is_ordinary(member: &MemberState) -> bool {
+    explanation(member).is_some_and(Explanation::is_ordinary_election)
+}
+
+/// The member's own explanation of why it does not serve.
+fn wait_problem(member: &MemberState) -> Option<Problem> {
+    let Explanation { reason, remedy } = explanation(member).filter(|_| !member.report.role.is_in_service())?;
+    Some((format!("{} reports that {reason}", name(member)), remedy.clone()))
+}
+
 fn role_problem(member: &MemberState) -> Option<Problem> {
+    if let Some(problem) = wait_problem(member).filter(|_| !is_ordinary(member)) {
+        return Some(problem);
+    }
     let (name, host) = (name(member), &member.host);
     let (problem, advice) = match member.report.role {
         Role::Down => ("is down", format!("Start {name} on {host}. If it is running, check the network to it.")),

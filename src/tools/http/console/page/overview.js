@@ -20,18 +20,20 @@ const memberName = (member) => (model.state.server.isStandalone ? "Server" : `Se
 
 function memberCard(member) {
   const { report } = member;
-  const [role, level] = ROLES[report.role];
+  const [role, level] = report.trust === "diverged" ? ["Diverged", "critical"] : ROLES[report.role];
   const { disk } = report;
   // If the report has no epoch, use the epoch of its last transaction.
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
+  const reason = report.reason && `${report.reason[0].toUpperCase()}${report.reason.slice(1)}.`;
   // Show the version only if the members differ, as during a migration or an upgrade.
   const versions = new Set(model.state.members.map((other) => other.report.version).filter(Boolean));
-  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source].filter(Boolean).join(" ");
+  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source, reason].filter(Boolean).join(" ");
   const pairs = [
     ["Last zxid", report.zxid && h("span.code", null, report.zxid)],
     report.role === "leader" ? ["Learners", count(report.learners?.length)] : ["Lag", lag],
     ["Epoch", count(epoch)],
+    ["Trust", report.trust],
     ["Elections", count(report.elections)],
     ["Connections", count(report.connections)],
     ["Uptime", duration(report.uptimeMs)],
