@@ -275,7 +275,7 @@ def test_ensemble_restore(start_admin, new_ensemble):
     ensemble.kill(first)
     logged = ensemble[first].log_length()
     ensemble.spawn([first])
-    ensemble.wait("the member refuses its leader", lambda: "not restored from the same snapshot" in ensemble[first].log(logged))
+    ensemble.wait("the member refuses its leader", lambda: "lacks committed" in ensemble[first].log(logged))
     assert ensemble[first].mode() is None and "/new" in tree(ensemble[leader])
     assert command(ensemble[first], "snapshot", headers=SUPER).status == 503, "curl -f must not save the error"
     for identity in second, leader, 4:
@@ -296,6 +296,6 @@ def test_ensemble_restore(start_admin, new_ensemble):
     ensemble.wait_settled()
     logged = ensemble[3].log_length()
     ensemble.spawn([3])
-    ensemble.wait("the member refuses its leader", lambda: "not restored from the same snapshot" in ensemble[3].log(logged))
+    ensemble.wait("the member refuses its leader", lambda: "lacks committed" in ensemble[3].log(logged))
     restored(ensemble[3], *foreign[1:])
     assert_all_have(foreign[0])

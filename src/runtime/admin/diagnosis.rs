@@ -19,7 +19,7 @@ pub struct Diagnosis {
     pub trust: Trust,
     /// The voters whose votes are missing or do not count.
     pub waits_for: Vec<ServerId>,
-    /// `None` if the member serves, or has nothing to add to its state.
+    /// `None` if the member has a leader and is up to date.
     pub explanation: Option<Explanation>,
 }
 
@@ -33,9 +33,9 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    /// Whether the member only lacks votes, and its history is not the reason.
+    /// Whether the member only waits for votes or for a synchronization, which need no decision from the operator.
     pub fn is_ordinary_election(&self) -> bool {
-        self.remedy == START_VOTERS
+        [START_VOTERS, AWAIT_LEADER].contains(&self.remedy.as_str())
     }
 }
 
@@ -52,7 +52,7 @@ impl Diagnosis {
     fn of_waiting(history: &HistoryReport, leader: Option<ServerId>) -> Self {
         // No vote helps a diverged member. It waits for the operator.
         let waits_for = if history.trust == Trust::Diverged { Vec::new() } else { history.waits_for.clone() };
-        Self { trust: history.trust, explanation: explain(history, leader, &waits_for), waits_for }
+        Self { trust: history.trust, explanation: Some(explain(history, leader, &waits_for)), waits_for }
     }
 
     /// Sets the keys `trust`, `waits_for` and `remedy` of a JSON object, and `reason` if there is an explanation.
@@ -116,7 +116,8 @@ const CHOOSE_A_SIDE: &str = "Start the voters that are down. If the others are b
     here. If no leader is elected, decide which members have the right data, and run `zoo-server discard ZOO_CFG` on \
     the others.";
 
-const AWAIT_LEADER: &str = "Wait. If this lasts, start the voters that are down, and read the leader's log.";
+const AWAIT_LEADER: &str = "Wait. If this lasts, ask the other members for their status. They may be down, or may have \
+    declined the elected server.";
 
 const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
     write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
@@ -126,39 +127,41 @@ const START_VOTERS: &str = "Start the voters that are down. If they run, check t
     quorum ports, and ask them for their status.";
 
 /// Explains the state of a member that does not serve. `leader` is the server that it has elected, if any.
-fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[ServerId]) -> Option<Explanation> {
+fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[ServerId]) -> Explanation {
     let lacks = |name: &str| format!("{name} lacks some of its committed writes");
     let declined = history.declined.map(|id| servers(&[id]));
     // An earlier refusal says nothing about the leader that the member is joining now.
-    let is_joining = leader.is_some() && leader != history.declined;
-    let (cause, remedy) = match (history.trust, &declined) {
-        (Trust::Diverged, _) if history.is_newly_restored => {
+    let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
+    let (cause, remedy) = match (history.trust, elected, &declined) {
+        (Trust::Diverged, ..) if history.is_newly_restored => {
             ("has diverged: it was restored from a snapshot, and the leader was not".to_owned(), RESTORE_OR_UNDO)
         }
-        (Trust::Diverged, _) => {
+        (Trust::Diverged, ..) => {
             (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), DISCARD_OR_KEEP)
         }
         _ if history.has_wrong_tree => {
             ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), AWAIT_SNAPSHOT)
         }
-        (Trust::Complete, _) if is_joining => return None,
-        (Trust::Empty, _) if is_joining => ("has no data yet, and is synchronizing".to_owned(), AWAIT_LEADER),
-        (Trust::Recovering, _) if is_joining => ("may lack writes, and is synchronizing".to_owned(), AWAIT_LEADER),
+        (Trust::Complete, Some(name), _) => (format!("has elected {name}, and is synchronizing"), AWAIT_LEADER),
+        (Trust::Empty, Some(name), _) => (format!("has no data yet, and is synchronizing with {name}"), AWAIT_LEADER),
+        (Trust::Recovering, Some(name), _) => {
+            (format!("may lack writes, and is synchronizing with {name}"), AWAIT_LEADER)
+        }
         _ if history.is_newly_restored => {
             ("was restored from a snapshot, and has met no leader with the same data".to_owned(), RESTORE_OR_UNDO)
         }
-        (_, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), CHOOSE_A_SIDE),
-        (Trust::Empty, None) => ("has no data, so its vote does not count yet".to_owned(), START_OR_INITIALIZE),
-        (Trust::Recovering, None) => {
+        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), CHOOSE_A_SIDE),
+        (Trust::Empty, None, None) => ("has no data, so its vote does not count yet".to_owned(), START_OR_INITIALIZE),
+        (Trust::Recovering, None, None) => {
             ("may have lost writes, so its vote does not count yet".to_owned(), START_OR_INITIALIZE)
         }
-        (Trust::Complete, None) => ("has no leader".to_owned(), START_VOTERS),
+        (Trust::Complete, None, None) => ("has no leader".to_owned(), START_VOTERS),
     };
     let reason = match waits_for {
         [] => format!("the member {cause}"),
         voters => format!("the member {cause}; it waits for {}", servers(voters)),
     };
-    Some(Explanation { reason, remedy: remedy.to_owned() })
+    Explanation { reason, remedy: remedy.to_owned() }
 }
 
 /// Names servers in a sentence: "server 2", or "servers 2, 3 and 5".
@@ -197,6 +200,7 @@ mod tests {
             (history(Diverged, &[]), None, "has diverged: the leader lacks", DISCARD_OR_KEEP),
             (restored(Complete), None, "was restored from a snapshot, and has met no leader", RESTORE_OR_UNDO),
             (restored(Diverged), None, "has diverged: it was restored", RESTORE_OR_UNDO),
+            (restored(Complete), three, "has elected server 3, and is synchronizing", AWAIT_LEADER),
             (wrong_tree, two, "differs from the leader's", AWAIT_SNAPSHOT),
         ] {
             let diagnosis = Diagnosis::of_waiting(&history, leader);
@@ -211,7 +215,6 @@ mod tests {
             assert_eq!(Diagnosis::from_json(&object), diagnosis);
             assert_eq!(Diagnosis::from_mntr(&diagnosis.as_ref().unwrap().to_mntr()), diagnosis);
         }
-        assert_eq!(explain(&restored(Complete), three, &[]), None, "an ordinary synchronization");
         assert_eq!(Diagnosis::of_waiting(&history(Diverged, &[2]), None).waits_for, []);
     }
 

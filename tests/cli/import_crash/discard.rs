@@ -80,10 +80,16 @@ fn the_marker_file_discards_the_data_at_the_next_start() {
 fn a_power_cut_leaves_all_data_or_none() {
     let site = member("log");
     let (before, apache) = (site.start(), site.folders("version-2"));
+    fs::write(site.path("data/initialize"), "").expect("written");
     after_each_cut("discard", &site, "discard", || {
         let state = site.start();
         let is_whole = state == before && site.folders("zoo-1.discarded").is_empty();
         let is_empty = state.zxid == Zxid::ZERO && site.folders("zoo-1.discarded").len() == 2;
+        assert_eq!(
+            site.path("data/initialize.discarded").exists(),
+            is_empty,
+            "an emptied member must not vote at once"
+        );
         assert!(is_whole || is_empty, "{state:?}");
         assert!(site.folders("version-2") == apache, "Apache's data is lost");
     });

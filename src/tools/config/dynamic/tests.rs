@@ -81,7 +81,7 @@ fn saves_proposed_and_committed_configurations() {
 
     // If a proposed configuration is abandoned, its file is removed.
     files.save(&second, Some(&Membership { version: 0x1_0000_0007, ..second.clone() })).unwrap();
-    assert!(read("zoo.cfg.dynamic.next").unwrap().ends_with("version=100000007"));
+    assert!(read("zoo.cfg.dynamic.next").unwrap().contains("\nversion=100000007\n# in zoo.cfg: "));
     files.save(&second, None).unwrap();
     assert_eq!(read("zoo.cfg.dynamic.next"), None);
     let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();

@@ -168,7 +168,7 @@ fn explanation(member: &MemberState) -> Option<&Explanation> {
     member.report.diagnosis.as_ref()?.explanation.as_ref()
 }
 
-/// Whether the member only lacks votes. The verdict knows more about that than the member, because it sees who runs.
+/// Whether the member is in an ordinary election. The verdict explains that better, because it sees who runs.
 fn is_ordinary(member: &MemberState) -> bool {
     explanation(member).is_some_and(Explanation::is_ordinary_election)
 }
