@@ -117,6 +117,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
     }
     config::back_up(&config);
+    config::record_member_list(&config);
     if let Some(ensemble) = &mut options.ensemble {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }

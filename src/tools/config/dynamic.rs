@@ -171,6 +171,19 @@ fn with_list(text: &str, in_zoo_cfg: Option<&Membership>) -> Vec<u8> {
     list.lines().fold(text.to_owned(), |text, line| text + "\n" + IN_ZOO_CFG + line).into_bytes()
 }
 
+/// Records the current list in the files in `dataDir` from which the server has started. The operator may have changed
+/// the list to agree with them. A later return to the old list would otherwise not look like an edit.
+pub(super) fn record_list(in_data_dir: &Path, version: i64, in_zoo_cfg: &Membership) -> Result<(), String> {
+    for file in [next_file(in_data_dir), committed_file(in_data_dir, version)] {
+        if recorded_list(&file).is_some_and(|list| list.to_text() != in_zoo_cfg.to_text()) {
+            let text = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+            let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with(IN_ZOO_CFG)).collect();
+            write(&file, &with_list(&lines.join("\n"), Some(in_zoo_cfg)))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
 /// The file has such a comment (`# not a member:`) only while this server is not part of the configuration.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {

@@ -28,8 +28,8 @@ pub(super) struct MemberLines {
     pub(super) in_zoo_cfg: Option<Membership>,
     /// The dynamic file that `committed` is from.
     file: Option<PathBuf>,
-    /// Whether `file` is in `dataDir`. If so, the members in zoo.cfg are out of date.
-    is_in_data_dir: bool,
+    /// The base path of `file` if that is in `dataDir`. If so, the members in zoo.cfg are out of date.
+    pub(super) in_data_dir: Option<PathBuf>,
     /// Whether any members are listed on the command line or in the environment.
     has_overrides: bool,
 }
@@ -46,7 +46,27 @@ impl OperatorList {
     fn is_unedited_since(&self, file: &Path) -> bool {
         self.is_seeds || dynamic::recorded_list(file).is_some_and(|list| list.to_text() == self.members.to_text())
     }
+
+    /// Reads the committed configuration from a `file` in `dataDir`. `None` if it would overrule an edit of this list.
+    fn saved_unless_edited(
+        &self,
+        settings: &mut Settings,
+        version: i64,
+        file: &Path,
+    ) -> Result<Option<Vec<MemberLine>>, ConfigError> {
+        let lines = of_dynamic_file(file, Some(version))?;
+        if self.is_seeds || ensemble::parse(&lines, true)?.agrees_with(&self.members) {
+            return Ok(Some(lines));
+        }
+        let is_unedited = self.is_unedited_since(file);
+        notice(settings, file, if is_unedited { UNEDITED } else { EDITED });
+        Ok(is_unedited.then_some(lines))
+    }
 }
+
+/// The notice for a saved file that wins against the operator's list.
+const UNEDITED: &str = "the server uses the members in this file, because the list in zoo.cfg has not changed since it \
+    was saved. To use zoo.cfg instead, stop all members and remove this file on each";
 
 /// The notice for a saved file that loses against the operator's list.
 const EDITED: &str = "ignored, because this file was not saved with the member list that zoo.cfg has now";
@@ -88,8 +108,10 @@ impl MemberLines {
             newer.iter().for_each(|(_, file)| notice(settings, file, text));
             return Ok(read);
         }
-        if let Some((version, file)) = &newer {
-            read.use_unless_edited(settings, &list, *version, file)?;
+        if let Some((version, file)) = &newer
+            && let Some(saved) = list.saved_unless_edited(settings, *version, file)?
+        {
+            (read.committed, read.file, read.in_data_dir) = (saved, Some(file.clone()), Some(in_data_dir.clone()));
         }
         // A save writes `.next` first, and may then move zoo.cfg on to a later version. Apache records no list, and
         // reads `.next` only if zoo.cfg names a dynamic file.
@@ -97,31 +119,9 @@ impl MemberLines {
             newer.is_none() && dynamic::recorded_list(file).map_or(0, |list| list.version) < list.members.version
         };
         let applies =
-            |file: &Path| read.is_in_data_dir || list.is_unedited_since(file) || is_from_earlier_version(file);
+            |file: &Path| read.is_in_data_dir() || list.is_unedited_since(file) || is_from_earlier_version(file);
         read.proposed = proposed(settings, &read.committed, zoo_cfg.into_iter().chain([&*in_data_dir]), applies)?;
         Ok(read)
-    }
-
-    /// Takes the committed configuration from a `file` in `dataDir`, unless that would overrule an edit of `list`.
-    fn use_unless_edited(
-        &mut self,
-        settings: &mut Settings,
-        list: &OperatorList,
-        version: i64,
-        file: &Path,
-    ) -> Result<(), ConfigError> {
-        let lines = of_dynamic_file(file, Some(version))?;
-        if !list.is_seeds && !ensemble::parse(&lines, true)?.agrees_with(&list.members) {
-            if !list.is_unedited_since(file) {
-                notice(settings, file, EDITED);
-                return Ok(());
-            }
-            let text = "the server uses the members in this file, because the list in zoo.cfg has not changed since \
-                        it was saved. To use zoo.cfg instead, stop all members and remove this file on each";
-            notice(settings, file, text);
-        }
-        (self.committed, self.file, self.is_in_data_dir) = (lines, Some(file.to_owned()), true);
-        Ok(())
     }
 
     /// The proposed configuration, if there is one that is newer than the committed one.
@@ -150,7 +150,7 @@ impl MemberLines {
     /// Whether the committed configuration was saved in `dataDir` because zoo.cfg could not be updated. If so,
     /// `clientPort` in zoo.cfg may be outdated and contradict this server's `server.N` line.
     pub(super) const fn is_in_data_dir(&self) -> bool {
-        self.is_in_data_dir
+        self.in_data_dir.is_some()
     }
 
     /// Returns the files in which the server saves the member list after a reconfiguration. If the command line lists
@@ -262,11 +262,8 @@ fn proposed<'a>(
             continue;
         }
         if is_change {
-            notice(
-                settings,
-                &file,
-                "a reconfiguration is pending, so an election also needs a quorum of these members",
-            );
+            let text = "a reconfiguration is pending, so an election also needs a quorum of these members";
+            notice(settings, &file, text);
         }
         newest = (version, lines);
     }

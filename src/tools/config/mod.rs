@@ -134,3 +134,17 @@ pub fn back_up(config: &Config) {
         );
     }
 }
+
+/// Notes the members that zoo.cfg lists at this start, so that a later start can detect an edit. A failure is only
+/// logged.
+pub fn record_member_list(config: &Config) {
+    if let Some(QuorumConfig { ensemble, in_data_dir: Some(base), in_zoo_cfg: Some(list), .. }) = &config.quorum
+        && let Err(error) = dynamic::record_list(base, ensemble.version, list)
+    {
+        tracing::warn!(
+            target: "ensemble",
+            %error,
+            "cannot record the changed member list in dataDir; the server would not notice a return to the old list"
+        );
+    }
+}

@@ -1,6 +1,6 @@
 //! The settings of an ensemble member, and the decision whether the server runs as a member or standalone.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use zoo_core::quorum::{HostPort, Member, Membership, PeerType};
 use zoo_core::zab;
@@ -29,6 +29,8 @@ pub struct QuorumConfig {
     /// The members that zoo.cfg lists, even if the server runs with a newer configuration from a dynamic file. The
     /// server records this list in the files that it saves, so that a later start can detect an edit.
     pub in_zoo_cfg: Option<Membership>,
+    /// If `ensemble` is from a file in `dataDir`: the path of such files, without their suffix.
+    pub in_data_dir: Option<PathBuf>,
     /// This server's id.
     pub my_id: i64,
     /// The settings for ZAB, including `initLimit` and `syncLimit`.
@@ -291,6 +293,7 @@ pub(super) fn read(
         standalone_enabled: keys.standalone_enabled,
         config_files: members.files(settings, file),
         in_zoo_cfg: members.in_zoo_cfg.clone(),
+        in_data_dir: members.in_data_dir.clone(),
         my_id,
         zab: keys.zab,
         connect_to_learner_master_limit: keys.connect_limit,

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use zoo_core::ids::ServerId;
 
 use super::*;
-use crate::config::{Config, Machine, Source, load};
+use crate::config::{Config, Machine, Source, load, record_member_list};
 
 thread_local! {
     /// The number of file operations that still succeed. `None` means no limit.
@@ -170,6 +170,7 @@ impl Home {
     }
 
     fn start_with(&self, config: Config) -> (i64, Option<i64>, DynamicFiles) {
+        record_member_list(&config);
         let quorum = config.quorum.unwrap();
         let files = DynamicFiles::new(
             &quorum.config_files,
@@ -220,6 +221,7 @@ fn a_file_in_data_dir_applies_only_until_the_list_is_edited() {
         assert!(!home.notices().contains("ignored") && !home.notices().is_empty(), "{}", home.notices());
     }
     assert_eq!(home.edited(&lines(&[1, 2, 3, 4])), (1, Some(2)), "the list has caught up with the reconfiguration");
+    assert_eq!(home.edited(&three), (0, None), "a return to the first list is an edit now");
     home.write_cfg(&(three + "server.4=nonsense"));
     assert!(load(&Source::File(home.cfg()), &[], &Machine::with_cores([0])).is_err(), "an invalid edit is reported");
 }
