@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 
 use super::diagnosis::{Diagnosis, Explanation};
+use super::srvr::parse_zxid;
 
 /// Whether a server serves clients, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,11 +228,6 @@ impl Health {
             diagnosis: Diagnosis::from_json(object),
         })
     }
-}
-
-/// Parses a zxid such as `0x1f`.
-pub fn parse_zxid(text: &str) -> Option<Zxid> {
-    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(|bits| Zxid(bits.cast_signed()))
 }
 
 #[cfg(test)]

@@ -2,8 +2,6 @@
 
 use zoo_core::ids::Zxid;
 
-use super::health::parse_zxid;
-
 /// A server's response to `srvr` contains this text while the server has no role, for example during an election.
 pub const NOT_SERVING: &str = "not currently serving requests";
 
@@ -41,4 +39,9 @@ impl<'a> Srvr<'a> {
 /// four-letter command.
 pub fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(label))
+}
+
+/// Parses a zxid such as `0x1f`.
+pub(super) fn parse_zxid(text: &str) -> Option<Zxid> {
+    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(|bits| Zxid(bits.cast_signed()))
 }

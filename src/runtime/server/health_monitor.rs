@@ -14,6 +14,7 @@ use zoo_core::wire::trust::Trust;
 
 use crate::rt::backend::Choice;
 
+use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
 use super::options::Options;
 use crate::admin::diagnosis::Diagnosis;
@@ -90,7 +91,7 @@ impl HealthMonitor {
 
     /// A member's diagnosis, as of the last published condition.
     pub(super) fn diagnosis(&self) -> Option<Diagnosis> {
-        self.replica.lock().unwrap_or_else(PoisonError::into_inner).0.ensemble.as_ref().map(Diagnosis::of)
+        self.replica.lock().unwrap_or_else(PoisonError::into_inner).0.ensemble.as_ref().map(diagnose)
     }
 
     /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
@@ -117,7 +118,7 @@ impl HealthMonitor {
             synced_voters: condition.synced_voters,
             io: Some(self.io_backend().to_owned()),
             warnings: warnings(&condition),
-            diagnosis: ensemble.map(Diagnosis::of),
+            diagnosis: ensemble.map(diagnose),
             ..Health::new(state)
         }
     }

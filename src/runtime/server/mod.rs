@@ -21,6 +21,7 @@
 //! | `log_thread` | the thread that owns the disk |
 //! | [`disk_monitor`] | warnings about a slow or hanging disk |
 //! | `health_monitor` | the progress of the threads, for health checks |
+//! | [`diagnosis`] | why a member waits, and the remedy |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
@@ -30,6 +31,7 @@ mod acceptor;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
+pub mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;
 mod health_monitor;

@@ -8,7 +8,6 @@ use zoo_core::replica::message::{EnsembleReport, LearnerReport, QueryResult, Rep
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::Version;
 
-use crate::admin::diagnosis::Diagnosis;
 use crate::admin::keyed::{self, Keyed};
 use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::recorded::Recorded;
@@ -18,6 +17,7 @@ use crate::admin::status::{
 };
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::{clock, process};
+use crate::server::diagnosis::diagnose;
 use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservation, TooLarge, path_bytes};
 use crate::server::options::ServerInfo;
 
@@ -196,7 +196,7 @@ impl StatusReports {
                 // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
             }
-            status.diagnosis = Some(Diagnosis::of(ensemble));
+            status.diagnosis = Some(diagnose(ensemble));
             status.ensemble = Some(ensemble_status(ensemble, &query_result.replica, self.since));
         }
     }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Membership, Quorums};
 use zoo_runtime::admin::diagnosis::Explanation;
+use zoo_runtime::server::diagnosis::is_ordinary_election;
 
 use super::ensemble::MemberState;
 use super::report::{Role, Space};
@@ -170,7 +171,7 @@ fn explanation(member: &MemberState) -> Option<&Explanation> {
 
 /// Whether the member is in an ordinary election. The verdict explains that better, because it sees who runs.
 fn is_ordinary(member: &MemberState) -> bool {
-    explanation(member).is_some_and(Explanation::is_ordinary_election)
+    explanation(member).is_some_and(is_ordinary_election)
 }
 
 /// The member's own explanation of why it does not serve.

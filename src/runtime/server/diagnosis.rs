@@ -1,0 +1,143 @@
+//! Explains why a member does not serve, and what the operator can do. The health checks, `mntr`, the metrics, the
+//! console and `zoo-server status` all show these texts.
+
+use zoo_core::ids::ServerId;
+use zoo_core::replica::message::{EnsembleReport, HistoryReport, ServingState};
+use zoo_core::wire::trust::Trust;
+
+use crate::admin::diagnosis::{Diagnosis, Explanation};
+
+const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
+    and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the operating guide.";
+
+const RESTORE_OR_UNDO: &str = "Restore the same file on every other member, and start those that are down. To undo \
+    the restore, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
+
+const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot, and start the voters that are down. Then keep \
+    the files `*.replaced` in zoo-1, and report a bug.";
+
+const CHOOSE_A_SIDE: &str = "Start the voters that are down. If the others are being restored, restore the same file \
+    here. If no leader is elected, decide which members have the right data, and run `zoo-server discard ZOO_CFG` on \
+    the others.";
+
+const AWAIT_LEADER: &str = "Wait. If this lasts, ask the other members for their status. They may be down, or may have \
+    declined the elected server.";
+
+const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
+    write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
+    lose acknowledged writes.";
+
+const START_VOTERS: &str = "Start the voters that are down. If they run, check the network between the election and \
+    quorum ports, and ask them for their status.";
+
+/// The diagnosis of the member that has made this report.
+pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {
+    match report.serving_state {
+        ServingState::Looking | ServingState::ReadOnly => of_waiting(&report.history, report.leader),
+        _ => Diagnosis { trust: report.history.trust, ..Diagnosis::default() },
+    }
+}
+
+/// Whether a member only waits for votes or for a synchronization, which need no decision from the operator.
+pub fn is_ordinary_election(explanation: &Explanation) -> bool {
+    [START_VOTERS, AWAIT_LEADER].contains(&explanation.remedy.as_str())
+}
+
+fn of_waiting(history: &HistoryReport, leader: Option<ServerId>) -> Diagnosis {
+    // No vote helps a diverged member. It waits for the operator.
+    let waits_for = if history.trust == Trust::Diverged { Vec::new() } else { history.waits_for.clone() };
+    Diagnosis { trust: history.trust, explanation: Some(explain(history, leader, &waits_for)), waits_for }
+}
+
+/// Explains the state of a member that does not serve. `leader` is the server that it has elected, if any.
+fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[ServerId]) -> Explanation {
+    let lacks = |name: &str| format!("{name} lacks some of its committed writes");
+    let declined = history.declined.map(|id| servers(&[id]));
+    // An earlier refusal says nothing about the leader that the member is joining now.
+    let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
+    let (cause, remedy) = match (history.trust, elected, &declined) {
+        (Trust::Diverged, ..) if history.is_newly_restored => {
+            ("has diverged: it was restored from a snapshot, and the leader was not".to_owned(), RESTORE_OR_UNDO)
+        }
+        (Trust::Diverged, ..) => {
+            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), DISCARD_OR_KEEP)
+        }
+        _ if history.has_wrong_tree => {
+            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), AWAIT_SNAPSHOT)
+        }
+        (Trust::Complete, Some(name), _) => (format!("has elected {name}, and is synchronizing"), AWAIT_LEADER),
+        (Trust::Empty, Some(name), _) => (format!("has no data yet, and is synchronizing with {name}"), AWAIT_LEADER),
+        (Trust::Recovering, Some(name), _) => {
+            (format!("may lack writes, and is synchronizing with {name}"), AWAIT_LEADER)
+        }
+        _ if history.is_newly_restored => {
+            ("was restored from a snapshot, and has met no leader with the same data".to_owned(), RESTORE_OR_UNDO)
+        }
+        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), CHOOSE_A_SIDE),
+        (Trust::Empty, None, None) => ("has no data, so its vote does not count yet".to_owned(), START_OR_INITIALIZE),
+        (Trust::Recovering, None, None) => {
+            ("may have lost writes, so its vote does not count yet".to_owned(), START_OR_INITIALIZE)
+        }
+        (Trust::Complete, None, None) => ("has no leader".to_owned(), START_VOTERS),
+    };
+    let reason = match waits_for {
+        [] => format!("the member {cause}"),
+        voters => format!("the member {cause}; it waits for {}", servers(voters)),
+    };
+    Explanation { reason, remedy: remedy.to_owned() }
+}
+
+/// Names servers in a sentence: "server 2", or "servers 2, 3 and 5".
+fn servers(ids: &[ServerId]) -> String {
+    let ids: Vec<_> = ids.iter().map(|id| id.0.to_string()).collect();
+    match &ids[..] {
+        [rest @ .., last] if !rest.is_empty() => format!("servers {} and {last}", rest.join(", ")),
+        _ => format!("server {}", ids.concat()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history(trust: Trust, waits_for: &[i64]) -> HistoryReport {
+        HistoryReport { trust, waits_for: waits_for.iter().copied().map(ServerId).collect(), ..Default::default() }
+    }
+
+    #[test]
+    fn each_cause_has_its_reason_and_its_remedy() {
+        use Trust::{Complete, Diverged, Empty, Recovering};
+        let (two, three) = (Some(ServerId(2)), Some(ServerId(3)));
+        let declined = |trust| HistoryReport { declined: two, ..history(trust, &[]) };
+        let restored = |trust| HistoryReport { is_newly_restored: true, ..declined(trust) };
+        let wrong_tree = HistoryReport { has_wrong_tree: true, ..history(Complete, &[]) };
+        for (history, leader, reason, remedy) in [
+            (history(Complete, &[2, 3, 5]), None, "has no leader; it waits for servers 2, 3 and 5", START_VOTERS),
+            (history(Empty, &[2, 3]), None, "no data, so its vote does not count yet; it waits", START_OR_INITIALIZE),
+            (history(Recovering, &[3]), None, "count yet; it waits for server 3", START_OR_INITIALIZE),
+            (history(Empty, &[]), two, "no data yet, and is synchronizing", AWAIT_LEADER),
+            (declined(Recovering), three, "may lack writes, and is synchronizing", AWAIT_LEADER),
+            (declined(Complete), None, "declined a candidate: server 2 lacks", CHOOSE_A_SIDE),
+            (declined(Complete), two, "declined a candidate: server 2 lacks", CHOOSE_A_SIDE),
+            (declined(Diverged), three, "has diverged: server 2 lacks", DISCARD_OR_KEEP),
+            (history(Diverged, &[]), None, "has diverged: the leader lacks", DISCARD_OR_KEEP),
+            (restored(Complete), None, "was restored from a snapshot, and has met no leader", RESTORE_OR_UNDO),
+            (restored(Diverged), None, "has diverged: it was restored", RESTORE_OR_UNDO),
+            (restored(Complete), three, "has elected server 3, and is synchronizing", AWAIT_LEADER),
+            (wrong_tree, two, "differs from the leader's", AWAIT_SNAPSHOT),
+        ] {
+            let explanation = of_waiting(&history, leader).explanation.unwrap();
+            assert!(
+                explanation.reason.contains(reason) && explanation.remedy == remedy,
+                "{history:?}: {explanation:?}"
+            );
+        }
+        assert_eq!(of_waiting(&history(Diverged, &[2]), None).waits_for, []);
+    }
+
+    #[test]
+    fn the_operating_guide_has_the_section_that_a_remedy_names() {
+        let section = DISCARD_OR_KEEP.split('"').nth(1).unwrap();
+        assert!(include_str!("../../guide/operating.md").contains(&format!("### {section}\n")));
+    }
+}
