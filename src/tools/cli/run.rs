@@ -102,6 +102,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     let storage = &config.storage;
+    config::record_member_list(&config);
     let mut options = server_options(&config)?;
     discard::finish(&config, &options)?;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
@@ -117,7 +118,6 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
     }
     config::back_up(&config);
-    config::record_member_list(&config);
     if let Some(ensemble) = &mut options.ensemble {
         ensemble.replica.is_new = is_marked && !has_lost_log;
     }
