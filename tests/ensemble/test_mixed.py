@@ -283,18 +283,9 @@ def proposed_alone(ensemble, marker):
     ensemble.kill(1, 2)
     ensemble.wait("the leader has stepped down", lambda: ensemble[3].mode() is None)
     ensemble.kill(3)
-    at_followers = any(on_disk(ensemble[identity].data_folder, marker) for identity in (1, 2))
+    at_followers = any(ensemble[identity].has_on_disk(marker) for identity in (1, 2))
     assert not acknowledged or at_followers, "a leader without followers has acknowledged a write"
-    return not at_followers and on_disk(ensemble[3].data_folder, marker)
-
-
-def on_disk(folder, marker):
-    for parent, _, names in os.walk(folder):
-        for name in names:
-            with open(os.path.join(parent, name), "rb") as file:
-                if marker in file.read():
-                    return True
-    return False
+    return not at_followers and ensemble[3].has_on_disk(marker)
 
 
 # --- closing large sessions -----------------------------------------------------------------------------------

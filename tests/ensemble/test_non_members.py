@@ -41,9 +41,7 @@ def test_non_members(ensemble, load):
 def test_grow_rolling(ensemble, load):
     """Three members become five without reconfig: the new ones start, then the old ones restart, the leader last"""
     leader = ensemble.leader()
-    ensemble.initial = None
-    for identity, member in ensemble.members.items():
-        member.extra_lines = ensemble.member_lines(identity)
+    ensemble.edit(ensemble.ids, ensemble.ids)
     back(ensemble, load, 4, 5)
     if ensemble[leader].kind == "zoo":
         assert "not in this leader's configuration" in ensemble[leader].log()

@@ -7,6 +7,7 @@
         ensemble.pause(1); ensemble.resume(1)             # SIGSTOP, SIGCONT
         ensemble.replace(2, "zoo")                        # the same myid and ports, another kind, an empty data folder
         ensemble.wipe(3)                                  # its data is gone (of a server that does not run)
+        ensemble.restore(3, ensemble.back_up(2))          # it gets a copy of the data of 2
     with Ensemble([...], network="namespaces") as ensemble:                 # each server in a network namespace of its own
         ensemble.cut({1}, {2, 3})                         # nothing goes from 1 to 2 and 3, and back; clients reach all
         ensemble.cut({1}, {2, 3}, one_way=True)           # only what 1 sends is lost
@@ -29,9 +30,12 @@ import socket
 import subprocess
 import tempfile
 import time
+from pathlib import Path
 
 from tests.lib import servers
+from tests.lib.commands import zoo_server
 from tests.lib.dns import NameServer
+from tests.lib.relay import Relay
 from tests.lib.servers import Server, four_letters, free_port, zoo_binary
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
@@ -267,6 +271,11 @@ def namespaces_permitted():
 
 # --- members -------------------------------------------------------------------------------------------
 
+def copy_folder(source, target):
+    # Logs are preallocated, so most of their bytes are zero.
+    subprocess.run(["cp", "-a", "--sparse=always", f"{source}/.", target], check=True)
+
+
 class Member(Server):
     """One server of an ensemble."""
 
@@ -319,10 +328,9 @@ class Member(Server):
         """Returns the output of `mntr` as a map from name to text."""
         return dict(line.split("\t", 1) for line in self.ask("mntr").splitlines() if "\t" in line)
 
-    def is_in_doubt(self):
-        """Whether this member started without data, and its vote does not count yet. It may already serve clients."""
-        log = self.log(self.log_start) if self.kind == "zoo" else ""
-        return log.rfind("its vote does not count") > max(log.rfind("vote now counts"), log.rfind("now leads although"))
+    def trust(self):
+        """The trust state, or None without a response. A member may serve before it is complete. Apache's always are."""
+        return self.figures().get("zk_trust_state") if self.kind == "zoo" else "complete"
 
     def kill(self):
         self.paused = False
@@ -348,6 +356,7 @@ class Ensemble:
         self.retired = []
         self.may_end = set()                        # servers that are allowed to exit
         self.hidden_owners = {}                     # path to the owner of a remaining TTL znode, see compare.digest
+        self.relays = {}                            # by the ids of the learner and the leader
         self._numbers = itertools.count(1)
         self.data_folders = dict(folders or {})     # id to a custom data folder, for example on a small disk
         self.members = {identity: self._member(identity, kind) for identity, kind in zip(self.ids, kinds)}
@@ -369,6 +378,8 @@ class Ensemble:
 
     def peer_address(self, identity, reader=None):
         _, quorum, election = self.network.ports[identity]
+        if (reader, identity) in self.relays:
+            quorum = self.relays[reader, identity].port
         return f"{self.network.peer_host(identity, reader)}:{quorum}:{election}"
 
     def __enter__(self):
@@ -386,6 +397,8 @@ class Ensemble:
         """Stops all servers and removes everything that the ensemble created."""
         for member in [*self.members.values(), *self.retired]:
             member.close()
+        for relay in self.relays.values():
+            relay.close()
         self.network.close()
         shutil.rmtree(self.folder, ignore_errors=True)
 
@@ -458,15 +471,15 @@ class Ensemble:
             return leader if leader not in but else None
         return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 
-    def wait_settled(self, seconds_max=WAIT_SECONDS_MAX):
-        """Waits until all running members serve clients and agree on one leader, and until all their votes count.
-        Returns the leader's id."""
+    def wait_settled(self, seconds_max=WAIT_SECONDS_MAX, but=()):
+        """Waits until all running members that are not in `but` serve clients and agree on one leader, and until all
+        their votes count. Returns the leader's id."""
         def settled():
-            modes = self.modes()
+            modes = {identity: self.members[identity].mode() for identity in self.running() if identity not in but}
             leading = [identity for identity, mode in modes.items() if mode == "leader"]
             if len(leading) != 1 or None in modes.values() or not all(self.members[each].is_started() for each in modes):
                 return None
-            if any(self.members[each].is_in_doubt() for each in modes):
+            if any(self.members[each].trust() != "complete" for each in modes):
                 return None
             due = {identity: "observer" if identity in self.observers else "follower" for identity in modes}
             due[leading[0]] = "leader"
@@ -520,6 +533,11 @@ class Ensemble:
         self.note(f"stop {self.members[identity].name}")
         return self.members[identity].stop()
 
+    def shut_down(self, *ids):
+        """Stops these members cleanly. The leader comes last, so that they start no further epoch."""
+        for identity in sorted(ids, key=lambda identity: self.members[identity].mode() == "leader"):
+            self.stop(identity)
+
     def pause(self, *ids):
         for identity in ids:
             self.note(f"SIGSTOP {self.members[identity].name}")
@@ -553,9 +571,52 @@ class Ensemble:
         member = self.members[identity]
         assert not member.alive(), f"{member.name} runs"
         self.note(f"wipe {member.name}")
+        os.makedirs(member.data_folder, exist_ok=True)
         for name in os.listdir(member.data_folder):
             path = os.path.join(member.data_folder, name)
             shutil.rmtree(path) if os.path.isdir(path) else os.remove(path)
+
+    def back_up(self, identity):
+        """Copies the data of a stopped member, and returns the copy's path. The copy ends with the ensemble."""
+        member = self.members[identity]
+        assert not member.alive(), f"{member.name} runs"
+        copy = os.path.join(self.folder, f"copy-{self.sequence()}")
+        self.note(f"copy the data of {member.name} to {copy}")
+        copy_folder(member.data_folder, copy)
+        return copy
+
+    def restore(self, identity, copy):
+        """Replaces the data of a stopped member with a copy, which may be from any member of any ensemble."""
+        self.wipe(identity)
+        self.note(f"{self.members[identity].name} gets {copy}")
+        copy_folder(copy, self.members[identity].data_folder)
+
+    def discard(self, identity):
+        """Stops a member, and runs `zoo-server discard` on its data."""
+        self.stop(identity)
+        self.note(f"discard the data of {self.members[identity].name}")
+        done = zoo_server("discard", self.members[identity].config_file)
+        assert done.returncode == 0, done
+
+    def initialize(self, identity):
+        """Stops a member, and declares its data valid."""
+        self.stop(identity)
+        self.note(f"initialize {self.members[identity].name}")
+        Path(self.members[identity].data_folder, "initialize").touch()
+
+    def edit(self, ids, members):
+        """Gives the servers `ids` a new zoo.cfg that lists `members`. The others among them get an observer's line."""
+        self.note(f"the zoo.cfg of {sorted(ids)} lists {sorted(members)}")
+        self.initial = sorted(members)
+        for identity in ids:
+            self.members[identity].extra_lines = self.member_lines(identity)
+            self.members[identity].write_config()
+
+    def relay(self, learner, leader):
+        """Puts a relay on the way from one member to another's quorum port, and returns it. Call it before the start."""
+        self.relays[learner, leader] = Relay(self.network.ports[leader][1])
+        self.members[learner].extra_lines = self.member_lines(learner)
+        return self.relays[learner, leader]
 
     def move(self, identity):
         """Gives a stopped member a new address, on the network "pods"."""

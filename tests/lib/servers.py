@@ -31,6 +31,8 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 from tests import ROOT
 from tests.lib.client import OK, Client
@@ -184,15 +186,18 @@ class Server:
             return ["java", *self.jvm_flags, *properties, "-cp", class_path, APACHE_MAIN, self.config_file]
         return [self.binary or zoo_binary(), "run", self.config_file]
 
+    def write_config(self):
+        written = {k: v for k, v in self.keys.items() if self.kind != "apache" or k not in PROPERTY_ONLY}
+        with open(self.config_file, "w") as file:
+            file.writelines(f"{key}={value}\n" for key, value in written.items())
+            file.writelines(f"{line}\n" for line in self.extra_lines)
+
     def spawn(self):
         """Starts the process and does not wait for it to serve."""
         assert self.process is None, f"{self.name} runs already"
         os.makedirs(self.data_folder, exist_ok=True)
-        written = {k: v for k, v in self.keys.items() if self.kind != "apache" or k not in PROPERTY_ONLY}
         if not self.keeps_config or not os.path.exists(self.config_file):
-            with open(self.config_file, "w") as file:
-                file.writelines(f"{key}={value}\n" for key, value in written.items())
-                file.writelines(f"{line}\n" for line in self.extra_lines)
+            self.write_config()
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
             self.process = spawn_child(launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
@@ -294,6 +299,14 @@ class Server:
 
     def log_tail(self, bytes_max=4000):
         return self.log(max(self.log_length() - bytes_max, 0))
+
+    def has_on_disk(self, content, pattern="*"):
+        """Whether a data file whose name matches `pattern` contains these bytes."""
+        for path in Path(self.data_folder).rglob(pattern):
+            with suppress(FileNotFoundError, IsADirectoryError):     # a running server renames and deletes files
+                if content in path.read_bytes():
+                    return True
+        return False
 
     def four_letters(self, word):
         """The response to a four-letter command, as text."""
