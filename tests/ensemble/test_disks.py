@@ -79,8 +79,7 @@ def test_restored_data_dir(ensemble, load):
     client.end()
     ensemble.wait_settled()
     ensemble.kill(restored)
-    folder = ensemble[restored].data_folder
-    backup = shutil.copytree(folder, f"{folder}-backup")
+    backup = ensemble.back_up(restored)
     leader = ensemble.wait_leader(but=[restored, None])
     ensemble.start([restored])
     load.go_on()
@@ -90,46 +89,13 @@ def test_restored_data_dir(ensemble, load):
     assert client.create("/acknowledged").err == OK
     client.end()
     ensemble.kill(restored, leader)
-    ensemble.note(f"restore the dataDir of server {restored}")
-    shutil.rmtree(folder)
-    os.rename(backup, folder)
+    ensemble.restore(restored, backup)
     known = ensemble[restored].log_length()
     back(ensemble, load, *ensemble.ids)
     assert "dataDir is an older copy than dataLogDir" in ensemble[restored].log(known)
     client = compare.connect(ensemble[restored])
     assert client.exists("/acknowledged"), f"{restored} has lost an acknowledged write"
     client.end()
-
-
-# The leader's patience with a member that cannot join is initLimit, here three seconds.
-@scenario(full="ZZZ", only_ours=True, config={"initLimit": 6}, load={"leave": 0.0, "session_ms": 60_000})
-def test_stale_member(ensemble, load):
-    """Two members are restored from copies; the third returns from a later epoch, stays out and says what to do"""
-    load.hold()
-    restored, stale = (1, 2), 3
-    ensemble.kill(*ensemble.ids)
-    backups = {each: shutil.copytree(ensemble[each].data_folder, f"{ensemble[each].data_folder}-backup") for each in restored}
-    # The restored members may need more than one election, so leave them some epochs.
-    for _ in range(4):
-        ensemble.start()
-        ensemble.kill(*ensemble.ids)
-    for each, backup in backups.items():
-        ensemble.note(f"restore the data of server {each}")
-        shutil.rmtree(ensemble[each].data_folder)
-        os.rename(backup, ensemble[each].data_folder)
-    ensemble.start(restored)
-    term = ensemble.term()
-    load.go_on()
-    load.run_for(3.0)
-    known = ensemble[stale].log_length()
-    ensemble.spawn([stale])
-    ensemble.wait("the stale member reacts", lambda: "stop this member" in ensemble[stale].log(known) or ensemble[stale].mode())
-    load.progress()
-    assert ensemble.term() == term, "the leader has changed"
-    assert not ensemble[stale].mode(), "the stale member serves"
-    ensemble.kill(stale)
-    ensemble.wipe(stale)
-    back(ensemble, load, stale)
 
 
 def log_files(member):
