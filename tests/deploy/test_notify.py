@@ -89,7 +89,7 @@ def test_member_without_a_quorum(managed):
     with open(f"{server.data_folder}/myid", "w") as file:
         file.write("1")
     server.spawn()
-    assert "STATUS=the server has no leader" in manager.expect("READY=1")
+    assert any(line.startswith("STATUS=the member has no data") for line in manager.expect("READY=1"))
     assert manager.receive() == ["WATCHDOG=1"]
 
 

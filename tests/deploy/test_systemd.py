@@ -206,7 +206,7 @@ def test_ensemble_member(m):
         for i in 1 2; do echo "server.$i=127.0.0.1:288$i:388$i;218$i" >>zoo.cfg; done
         mkdir /srv/2; cp zoo.cfg /srv/2; echo 2 >/srv/2/myid; echo 1 >/var/lib/zoo-server/myid
         systemctl start zoo-server""")
-    assert m.show("StatusText") == "the server has no leader"
+    assert m.show("StatusText").startswith("the member has no data, so its vote does not count yet")
     m.run("systemd-run zoo-server run /srv/2/zoo.cfg -DdataDir=/srv/2")
     for id, folder in ((3, "/var/lib/zoo-server"), (4, "/etc/zoo-server")):
         line = f"server.{id}=127.0.0.1:288{id}:388{id}:observer"

@@ -185,7 +185,7 @@ impl Health {
 
     /// The best explanation of the state for an operator.
     pub fn reason(&self) -> &str {
-        self.explanation().map_or(self.state.reason(), |explanation| &explanation.reason)
+        self.explanation().map_or_else(|| self.state.reason(), |explanation| &explanation.reason)
     }
 
     /// The health as a JSON object, which has the same keys in every state.

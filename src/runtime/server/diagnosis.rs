@@ -56,9 +56,6 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
     // An earlier refusal says nothing about the leader that the member is joining now.
     let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
     let (cause, remedy) = match (history.trust, elected, &declined) {
-        (Trust::Diverged, ..) if history.is_newly_restored => {
-            ("has diverged: it was restored from a snapshot, and the leader was not".to_owned(), RESTORE_OR_UNDO)
-        }
         (Trust::Diverged, ..) => {
             (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), DISCARD_OR_KEEP)
         }
@@ -122,7 +119,6 @@ mod tests {
             (declined(Diverged), three, "has diverged: server 2 lacks", DISCARD_OR_KEEP),
             (history(Diverged, &[]), None, "has diverged: the leader lacks", DISCARD_OR_KEEP),
             (restored(Complete), None, "was restored from a snapshot, and has met no leader", RESTORE_OR_UNDO),
-            (restored(Diverged), None, "has diverged: it was restored", RESTORE_OR_UNDO),
             (restored(Complete), three, "has elected server 3, and is synchronizing", AWAIT_LEADER),
             (wrong_tree, two, "differs from the leader's", AWAIT_SNAPSHOT),
         ] {
