@@ -123,6 +123,10 @@ def require(name):
 
 # --- hooks ---------------------------------------------------------------------------------------------
 
+def pytest_addoption(parser):
+    parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/ensemble/test_walk.py")
+
+
 def pytest_configure(config):
     for name, need in NEEDS.items():
         config.addinivalue_line("markers", f"{name}: skipped unless you {need.advice}")
