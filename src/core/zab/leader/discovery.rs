@@ -76,7 +76,6 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            && info.trust != Trust::Diverged
             // Any other member gets LEADERINFO in the branch below, and refuses to join.
             && info.summary.is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {

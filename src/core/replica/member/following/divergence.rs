@@ -19,7 +19,8 @@ pub(super) fn decline(zab: &Learner, cx: &mut Context<'_>, why: String) -> StepD
             "the elected server lacks committed writes of this member, which therefore does not follow it. If no leader \
              is elected, decide whose data is right, and run `zoo-server discard` on the other members"
         );
-        if is_repeated {
+        // The operator restores one member after the other, and the next one may need this member's vote.
+        if is_repeated && !cx.disk.epochs().lineage.is_newly_restored() {
             trust::enter(cx, Trust::Diverged);
         }
     }
