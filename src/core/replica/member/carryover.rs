@@ -18,7 +18,7 @@ pub(crate) struct Carryover {
     /// The last leader that this member has declined since it served, with its epoch if it was established.
     declined: Option<(ServerId, Option<Epoch>)>,
     /// Whether the tree's digest has differed from a leader's. A snapshot ends this, and so does leading.
-    pub(super) has_wrong_tree: bool,
+    has_wrong_tree: bool,
     last_dial: u32,
 }
 
@@ -63,6 +63,15 @@ impl Carryover {
 
     pub(super) fn declined(&self) -> Option<ServerId> {
         self.declined.map(|(leader, _)| leader)
+    }
+
+    pub(super) const fn has_wrong_tree(&self) -> bool {
+        self.has_wrong_tree
+    }
+
+    /// Returns the previous value.
+    pub(super) const fn set_wrong_tree(&mut self, is_wrong: bool) -> bool {
+        std::mem::replace(&mut self.has_wrong_tree, is_wrong)
     }
 
     pub(super) const fn note_serving(&mut self) {

@@ -109,13 +109,6 @@ impl Configurations {
             members = %membership.to_text().replace('\n', " "),
             "ensemble configuration activated"
         );
-        if before.version == 0 && !before.agrees_with(membership) {
-            tracing::warn!(
-                target: "ensemble",
-                "the ensemble's members replace the list in this server's files. This is normal for a new server. To \
-                 change the members, use `reconfig`, or stop all of them and edit the list on each"
-            );
-        }
         self.announce_and_save(common, election);
         is_changed.then_some(before)
     }

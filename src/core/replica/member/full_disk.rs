@@ -37,7 +37,7 @@ const ABSTENTION_ELECTIONS: u32 = 5;
 /// The number of ticks for which a member stays out of the ensemble after running out of memory.
 const MEMORY_TICKS: u32 = 2;
 
-/// The backoff state of a member whose disk or memory is full.
+/// The backoff state of a member whose disk or memory is full. A member whose data is disputed sits out in the same way.
 #[derive(Debug, Default)]
 pub(crate) struct FullDisk {
     /// When the disk became full.
@@ -48,8 +48,6 @@ pub(crate) struct FullDisk {
     abstained: u32,
     /// The time until which this server does not take part in elections.
     abstains_until: Option<Instant>,
-    /// The time until which this server stays out of the ensemble because it is low on memory.
-    lacks_memory_until: Option<Instant>,
     /// Whether a full log is the only reason why this server sits out elections. If so, it takes part again as soon as
     /// the log has space.
     is_for_log: bool,
@@ -82,9 +80,9 @@ impl FullDisk {
         self.step_downs = self.step_downs.saturating_add(1);
     }
 
-    /// The time until which this server sits out elections because it lacks disk space or memory.
-    pub(super) fn abstains_until(&self) -> Option<Instant> {
-        self.abstains_until.max(self.lacks_memory_until)
+    /// The time until which this server sits out elections.
+    pub(super) const fn abstains_until(&self) -> Option<Instant> {
+        self.abstains_until
     }
 
     /// Makes this server sit out elections for a while. The period runs to its end, even if the log has free space
@@ -110,7 +108,7 @@ impl FullDisk {
 
     /// Stays out of the ensemble for a while, because memory is almost exhausted.
     pub(super) fn abstain_for_memory(&mut self, now: Instant, options: &MemberOptions) {
-        self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
+        (self.abstains_until, self.is_for_log) = (Some(now + options.ticks(MEMORY_TICKS)), false);
     }
 
     /// Resets the backoff. The next time that this server sits out elections, it waits only for the initial duration.
@@ -119,10 +117,8 @@ impl FullDisk {
         self.abstained = 0;
     }
 
-    /// Clears the expired timers that keep this member out of the ensemble: one for a full disk, one for lack of
-    /// memory.
+    /// Ends an abstention that has expired.
     pub(super) fn tick(&mut self, now: Instant) {
         self.abstains_until.take_if(|until| now >= *until);
-        self.lacks_memory_until.take_if(|until| now >= *until);
     }
 }

@@ -359,7 +359,7 @@ impl Member {
             waits_for: self.election.waits_for().collect(),
             declined: self.carryover.declined(),
             is_newly_restored: self.disk.epochs().lineage.is_newly_restored(),
-            has_wrong_tree: self.carryover.has_wrong_tree,
+            has_wrong_tree: self.carryover.has_wrong_tree(),
         };
         let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {

@@ -59,7 +59,7 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.trust = trust::current(cx);
     options.epoch_id = cx.options.random(cx.common.now());
     options.committed = cx.disk.committed();
-    options.has_wrong_tree = cx.carryover.has_wrong_tree;
+    options.has_wrong_tree = cx.carryover.has_wrong_tree();
     options.want_snapshot = want_snapshot;
     options.key = cx.common.pipeline().key_use();
     options.record_bytes_max = cx.common.pipeline().record_len_max();

@@ -41,7 +41,7 @@ impl Digests {
             *self = Self::Reported;
             return Ok(());
         }
-        cx.carryover.has_wrong_tree = true;
+        cx.carryover.set_wrong_tree(true);
         if zab.has_apache_leader() {
             // Apache's digest is wrong more often than its tree, so that is no reason to depose it.
             cx.carryover.request_snapshot_from(zab.leader());

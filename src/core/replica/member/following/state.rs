@@ -447,7 +447,7 @@ impl Following {
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
         divergence::check_standalone_data(&self.zab, cx, &tree)?;
-        if std::mem::take(&mut cx.carryover.has_wrong_tree) {
+        if cx.carryover.set_wrong_tree(false) {
             self.digests = Digests::Excused;
         }
         let is_foreign = self.digests == Digests::Excused || self.zab.relation() == Some(Relation::Unverified);
