@@ -62,7 +62,7 @@ fn unneeded() -> Vec<String> {
 
 fn needed(rig: &Rig) -> Vec<String> {
     let needed: Vec<String> = rig.disk.files().into_keys().filter(|name| !unneeded().contains(name)).collect();
-    assert_eq!(needed.len(), 9, "{needed:?}");
+    assert_eq!(needed.len(), 8, "{needed:?}");
     needed
 }
 
