@@ -30,6 +30,7 @@
 //! - Only looking servers are answered. Otherwise two servers that do not know each other as voters would answer each
 //!   other forever.
 
+mod invariants;
 mod listening;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

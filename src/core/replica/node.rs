@@ -271,6 +271,17 @@ impl Replica {
         self.member().map_or(LearnerRank::Unknown, |member| member.learner_rank(link))
     }
 
+    /// Checks the relations between the fields of a member, its election, and its leader or learner. The simulator and
+    /// the unit tests call this after every event.
+    ///
+    /// # Panics
+    /// If an invariant is broken, which is a bug.
+    pub fn check_invariants(&self) {
+        if let Some(member) = self.member() {
+            member.check_invariants(&self.common);
+        }
+    }
+
     /// How far this server's history is trusted. That of a standalone server is complete.
     pub fn trust(&self) -> Trust {
         self.member().map_or(Trust::Complete, |member| member.trust(&self.common))

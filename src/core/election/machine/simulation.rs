@@ -157,6 +157,7 @@ impl World {
     /// Performs the pending actions of one server's election.
     fn perform(&mut self, place: usize) {
         self.servers[place].election.try_decide_early();
+        self.servers[place].election.check_invariants();
         while let Some(action) = self.servers[place].election.poll() {
             match action {
                 ElectionAction::Send { to, notification } => {

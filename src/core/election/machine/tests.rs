@@ -52,6 +52,7 @@ fn notification_of(state: ServerState, leader: i64, counter: u32, round: i64) ->
 }
 
 fn actions(election: &mut Election) -> Vec<ElectionAction> {
+    election.check_invariants();
     std::iter::from_fn(|| election.poll()).collect()
 }
 
@@ -759,6 +760,25 @@ fn both_configurations_decide_while_one_is_proposed() {
     election.tick(at(301));
     election.tick(at(600));
     assert!(is_decided(&mut election));
+}
+
+/// The leader cannot complete its quorum of the proposed configuration without this server (seed 332 of the simulator).
+#[test]
+fn a_quorum_of_one_configuration_is_enough_to_join_a_leader() {
+    let mut election = looking(1);
+    let next = members("server.1=h1:2888:3888\nserver.3=h3:2888:3888\nversion=100000005");
+    election.set_membership(at(0), plain(3, 1), Some(next));
+    election.handle(at(1), ServerId(2), &notification_of(Following, 3, 5, 7));
+    election.handle(at(2), ServerId(3), &notification_of(Leading, 3, 5, 7));
+    assert_eq!(outcome(&mut election), Some((3, Following)));
+}
+
+#[test]
+#[should_panic = "round 1 counts"]
+fn a_vote_of_another_round_breaks_an_invariant() {
+    let mut election = looking(1);
+    election.votes.insert(ServerId(2), Vote::of(&notification_of(Looking, 1, 5, 0)));
+    election.check_invariants();
 }
 
 /// Starts the election on server `my_id`, in an ensemble that is growing from one member to two.

@@ -97,3 +97,18 @@ impl Lease {
         now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.zab().tick_ms / 2)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seed 30066 of the simulator: the shards kept serving a session whose end was held back.
+    #[test]
+    fn a_lease_can_end_but_not_grow_while_commits_wait_for_a_configuration() {
+        let mut lease = Lease::new(Instant(1));
+        for (confirmed, is_waiting, until) in [(Some(5), false, 5), (Some(9), true, 5), (None, true, 0)] {
+            lease.update(confirmed.map(Instant), || is_waiting);
+            assert_eq!(lease.until(), Instant(until));
+        }
+    }
+}

@@ -1,6 +1,8 @@
 //! The top-level state of an ensemble member. [`Member`] runs the current role: looking, leading or following. It also
 //! owns all state that survives a change of role.
 
+mod invariants;
+
 use std::sync::Arc;
 use std::time::Duration;
 

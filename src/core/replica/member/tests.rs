@@ -261,6 +261,7 @@ impl World {
     fn perform(&mut self, id: i64) {
         let now = self.now();
         self.servers.get_mut(&id).unwrap().end_turn(now);
+        self.servers[&id].check_invariants();
         while let Some(action) = self.servers.get_mut(&id).unwrap().poll_action() {
             match action {
                 Action::Log(command) => self.perform_log(id, command),
@@ -623,6 +624,16 @@ fn a_snapshot_waits_until_its_records_are_durable_in_the_local_log() {
 
 /// A paused or partitioned leader does not know whether it was replaced. A `sync` must return the newest state, so the
 /// leader first asks a quorum, even if nothing was written.
+#[test]
+#[should_panic = "a leader tells its peers that it is Looking"]
+fn a_leader_that_takes_part_in_an_election_breaks_an_invariant() {
+    let mut world = World::new();
+    world.run(2_000);
+    let leader = world.servers.get_mut(&3).unwrap();
+    split(leader).1.election.abstain();
+    leader.check_invariants();
+}
+
 #[test]
 fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     let mut world = World::new();

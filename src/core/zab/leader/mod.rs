@@ -14,6 +14,7 @@ mod admission;
 mod broadcast;
 mod catch_up;
 mod discovery;
+mod invariants;
 mod keys;
 mod lease;
 mod link;

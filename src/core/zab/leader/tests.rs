@@ -81,6 +81,7 @@ fn ack(zxid: Zxid) -> QuorumPacket {
 }
 
 fn actions(leader: &mut Leader) -> Vec<LeaderAction> {
+    leader.check_invariants();
     std::iter::from_fn(|| leader.poll()).collect()
 }
 
@@ -490,6 +491,14 @@ fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
 }
 
 #[test]
+#[should_panic = "server 2 is in Serving while the leader is in CollectingAcks"]
+fn a_learner_that_is_further_than_its_leader_breaks_an_invariant() {
+    let mut leader = after_leader_info();
+    leader.links.get_mut(&A).unwrap().stage = Handshake::Serving;
+    leader.check_invariants();
+}
+
+#[test]
 fn new_leader_carries_the_configuration() {
     let mut leader = after_leader_info();
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
@@ -573,6 +582,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
 fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let mut leader = established();
     leader.last_proposed = zxid(5, u32::MAX - 2);
+    leader.committed = leader.last_proposed;
     leader.propose(NOW, zxid(5, u32::MAX - 1), Bytes::new(), true);
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PROPOSAL]);
     leader.propose(NOW, zxid(5, u32::MAX), Bytes::new(), true);

@@ -20,6 +20,7 @@
 
 mod follow;
 mod handshake;
+mod invariants;
 mod lease;
 mod reconfig;
 mod sync;

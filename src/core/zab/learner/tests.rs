@@ -66,6 +66,7 @@ fn long_record(zxid: Zxid, len: usize) -> Bytes {
 }
 
 fn actions(learner: &mut Learner) -> Vec<LearnerAction> {
+    learner.check_invariants();
     std::iter::from_fn(|| learner.poll()).collect()
 }
 
@@ -202,6 +203,14 @@ fn an_empty_learner_sees_in_the_lineage_whether_the_ensemble_has_a_history() {
         learner.packet(NOW, info_of(1, Some(&leaders)));
         assert_eq!(learner.trust(), expected);
     }
+}
+
+#[test]
+#[should_panic = "is acknowledged with the current Epoch(4)"]
+fn following_without_the_current_epoch_breaks_an_invariant() {
+    let mut learner = following(false);
+    learner.current = Epoch(4);
+    learner.check_invariants();
 }
 
 #[test]

@@ -734,8 +734,14 @@ impl Cluster {
         loop {
             let node = self.node(id);
             let action = match &mut node.role {
-                Role::Leading(leader, _) => leader.poll().map(Ok),
-                Role::Learning(learner, ..) => learner.poll().map(Err),
+                Role::Leading(leader, _) => {
+                    leader.check_invariants();
+                    leader.poll().map(Ok)
+                }
+                Role::Learning(learner, ..) => {
+                    learner.check_invariants();
+                    learner.poll().map(Err)
+                }
                 _ => None,
             };
             match action {

@@ -191,6 +191,10 @@ impl Following {
 
 /// Methods that only read the state of this role.
 impl Following {
+    pub(crate) const fn zab(&self) -> &Learner {
+        &self.zab
+    }
+
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self.phase, Phase::Serving { .. })
     }

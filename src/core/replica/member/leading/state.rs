@@ -157,6 +157,10 @@ impl Leading {
 
 /// Read-only access to the leader's state.
 impl Leading {
+    pub(crate) const fn zab(&self) -> &Leader {
+        &self.zab
+    }
+
     /// Whether this leader is established and can therefore create transactions.
     pub(crate) fn is_established(&self) -> bool {
         self.phase == Phase::Established

@@ -51,6 +51,9 @@ fn a_member_adopts_the_lineage_within_an_epoch() {
     world.run(2_000);
     let lineage = epochs(&world, 3).lineage;
     assert_ne!(lineage, Lineage::default());
+    // A member that follows always has its leader's lineage, so it must leave first.
+    let (now, dial) = (world.now(), world.links[&1].0);
+    world.servers.get_mut(&1).unwrap().handle(now, Event::LeaderLost(dial));
     change_epochs(&mut world, |epochs| Epochs { lineage: Lineage::default(), ..epochs });
     lose_leader(&mut world, &[1], &[1, 2, 3]);
     let epochs = epochs(&world, 1);

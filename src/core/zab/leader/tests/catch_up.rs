@@ -74,7 +74,7 @@ fn only_durable_records_are_read_from_the_log() {
     for zxid in &zxids {
         history.push(*zxid, record((*zxid, 1)));
     }
-    leader.committed = zxids[4];
+    (leader.committed, leader.outstanding_bytes) = (zxids[4], 0);
     leader.outstanding.clear();
     actions(&mut leader);
     leader.on_sent(NOW, B, &history);
