@@ -31,6 +31,7 @@ use zoo_core::wire::watch_event::{EventType, decode_event};
 
 use crate::ledger::Ledger;
 use crate::linear::{Call, What};
+use crate::model::Model;
 use crate::network::StreamId;
 use crate::random::Random;
 
@@ -118,10 +119,19 @@ pub struct Client {
     pub is_steady: bool,
     /// Set once the client has stopped sending requests.
     pub is_retired: bool,
+    /// A scenario sets this to choose the next request. Even a retired client sends it.
+    pub order: Option<Order>,
     /// The client is waiting for the response to its closeSession.
     is_closing: bool,
     /// The client has received the response to its closeSession, and expects nothing more on this connection.
     is_over: bool,
+}
+
+/// A request that a scenario needs.
+pub enum Order {
+    Create,
+    /// Replace the member list.
+    Members(String),
 }
 
 /// An action that a client asks the simulator to perform.
@@ -180,9 +190,17 @@ impl Client {
             has_directories: false,
             is_steady: false,
             is_retired: false,
+            order: None,
             is_closing: false,
             is_over: false,
         }
+    }
+
+    /// A client that replaces this one, and knows nothing of its session. It keeps only the statistics.
+    pub fn successor(&self, random: &mut Random) -> Self {
+        let Self { writes_done, requests_done, sessions_lost, next_value, is_steady, is_retired, .. } = *self;
+        let new = Self::new(self.number, random);
+        Self { writes_done, requests_done, sessions_lost, next_value, is_steady, is_retired, ..new }
     }
 
     pub fn password(&self) -> &[u8] {
@@ -232,7 +250,7 @@ impl Client {
             }
         }
         let mut actions = Vec::new();
-        if self.pending.len() < cx.pipelined && !self.is_closing && !self.is_retired {
+        if self.pending.len() < cx.pipelined && !self.is_closing && (!self.is_retired || self.order.is_some()) {
             actions.push(ClientAction::Send(self.make_request(cx)));
         }
         if actions.is_empty() && now > self.last_sent + self.timeout() / 3 {
@@ -353,6 +371,11 @@ impl Client {
     }
 
     fn make_request(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
+        match self.order.take() {
+            Some(Order::Create) => return self.create(cx, "/s/n-", PERSISTENT_SEQUENTIAL),
+            Some(Order::Members(members)) => return self.request_members(cx, members),
+            None => {}
+        }
         if !self.has_directories {
             // Creates the directories one by one, until the client has seen that all exist.
             let path = DIRECTORIES[cx.random.index(DIRECTORIES.len())];
@@ -458,8 +481,11 @@ impl Client {
                 _ => lines.push(format!("server.{}=h{server}:2888:3888:participant;1", server + 1)),
             }
         }
-        let members = Some(lines.join(",").into());
-        let request = ReconfigRequest { joining: None, leaving: None, members, from_version: -1 };
+        self.request_members(cx, lines.join(","))
+    }
+
+    fn request_members(&mut self, cx: &mut ClientContext<'_>, members: String) -> Vec<u8> {
+        let request = ReconfigRequest { joining: None, leaving: None, members: Some(members.into()), from_version: -1 };
         self.write(cx, OpCode::RECONFIG, "", &[], |out| request.encode(out))
     }
 
@@ -840,6 +866,15 @@ impl Client {
             node => Err(format!("behind {zxid} it has to be {node:?} and is {stat:?}")),
         }
     }
+}
+
+/// The calls with which the history of a new timeline begins: the state of each register at `zxid`.
+pub fn inherited_registers(model: &Model, zxid: Zxid) -> impl Iterator<Item = Call> {
+    (0..REGISTERS).map(|number| format!("/r/{number}")).map(move |path| {
+        let state =
+            model.at(&path, zxid).map(|node| (value_of(node.data.as_deref().unwrap_or_default()), node.version));
+        Call { path, what: What::Inherit(state), begun: 0, ended: Some(0) }
+    })
 }
 
 fn is_watched_for_good(path: &str) -> bool {

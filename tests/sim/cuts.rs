@@ -35,12 +35,17 @@ pub fn own_membership(plan: &Plan, server: usize) -> Membership {
 }
 
 fn membership(plan: &Plan, servers: impl Iterator<Item = usize>, version: Option<Zxid>) -> Membership {
+    member_list(servers, |server| server < plan.participants, version.unwrap_or(Zxid::ZERO))
+}
+
+/// A configuration of these servers. One that the operator writes has the version 0.
+pub fn member_list(servers: impl Iterator<Item = usize>, votes: impl Fn(usize) -> bool, version: Zxid) -> Membership {
     let mut text = String::new();
     for server in servers {
-        let role = if server < plan.participants { "participant" } else { "observer" };
+        let role = if votes(server) { "participant" } else { "observer" };
         text += &format!("server.{}=h{server}:2888:3888:{role}\n", server_id(server).0);
     }
-    text += &format!("version={:x}", version.unwrap_or(Zxid::ZERO).0);
+    text += &format!("version={:x}", version.0);
     Membership::parse_text(&text).expect("a valid membership")
 }
 

@@ -184,7 +184,7 @@ impl World {
         client.is_open() && client.session == own.session
     }
 
-    fn double_hangs_up(&mut self, double: usize) {
+    pub fn double_hangs_up(&mut self, double: usize) {
         if let Some(stream) = self.doubles[double].stream() {
             self.double_lost(double, stream);
             self.close(stream, 0);

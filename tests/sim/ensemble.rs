@@ -1,5 +1,6 @@
 //! Communication between servers: votes, connection attempts, and the links between a leader and its learners.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use zoo_core::replica::event::{DialId, Event, LinkId};
 use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::log::read_between;
 use zoo_core::tree::Version;
+use zoo_core::wire::election::Notification;
 use zoo_core::wire::quorum::put_committed;
 use zoo_core::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use zoo_core::zab::{self, HistoryOptions};
@@ -90,9 +92,25 @@ impl World {
         slot.is_due = false;
         let bytes = slot.waiting.take().expect("presence was just checked");
         slot.sent = Some(bytes.clone());
+        self.network.old_votes.entry(to).or_default().push((from, bytes.clone()));
         self.network.electors.insert((from.min(to), from.max(to)));
-        self.trace(|| format!("vote of {from} to {to}: {:?}", zoo_core::wire::election::Notification::decode(&bytes)));
+        self.trace(|| format!("vote of {from} to {to}: {:?}", Notification::decode(&bytes)));
         self.send_to_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
+    }
+
+    /// Delivers old votes to a server again: the last from each sender, among the first `count` that it has received.
+    pub fn repeat_votes(&mut self, server: usize, count: usize) {
+        let received = self.network.old_votes.get(&server).into_iter().flatten();
+        let newest: BTreeMap<usize, Arc<[u8]>> = received.take(count).cloned().collect();
+        for (from, bytes) in newest {
+            self.trace(|| format!("old vote of {from} to {server}: {:?}", Notification::decode(&bytes)));
+            self.send_to_replica(server, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
+        }
+    }
+
+    /// The number of votes that a server has received.
+    pub fn votes_received(&self, server: usize) -> usize {
+        self.network.old_votes.get(&server).map_or(0, Vec::len)
     }
 
     /// Simulates how the other servers reconnect to a newly started server and resend their last votes.
@@ -126,7 +144,8 @@ impl World {
             return;
         }
         let (is_known, leader) = (self.knows_address(server, target), index_of(target));
-        let is_open = self.servers[leader].process.as_ref().is_some_and(|process| process.is_listening);
+        let is_open = self.servers[leader].process.as_ref().is_some_and(|process| process.is_listening)
+            && !self.network.closed_ports.contains(&leader);
         if !is_known || !is_open || !self.network.can_connect(server, leader) {
             // Retry for as long as `initLimit` allows, like Apache's learners.
             let attempts = INIT_LIMIT * self.plan.tick_ms / 100;

@@ -1,24 +1,24 @@
 //! Injects faults into the servers, and heals them.
 //!
 //! The fault model has two limits. First, a disk is corrupted only while the other servers hold every committed
-//! transaction. Second, the servers that have lost their disk and not yet recovered their history are always too few to
-//! form a quorum.
+//! transaction. Second, data is lost only within the promise of property S2: one voter keeps each committed
+//! transaction, and the empty voters are too few to form a quorum. [`crate::operator`] goes beyond that.
 //!
 //! In addition, a server stays down for a while after it loses its disk. A leader may still rely on an answer that the
 //! server gave before the loss, so the server waits until that is no longer possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zoo_core::ids::Zxid;
+use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::format::snapshot_zxid;
 use zoo_core::wire::trust::Trust;
 
-use crate::ledger::Ledger;
+use crate::ledger::{DiskState, Ledger};
 use crate::network::{Machine, server_id};
-use crate::plan::{Fault, Loss, WIPED_FOR, Wipe};
-use crate::server::Crash;
+use crate::plan::{Fault, Handicap, Loss, WIPED_FOR, Wipe};
+use crate::server::{Crash, Server};
 use crate::world::{Due, Mend, World};
 
 /// The zxids of the snapshots on a disk.
@@ -47,6 +47,7 @@ impl World {
         self.trace(|| format!("fault: {fault:?}, victim {victim}"));
         self.stats.faults += 1;
         match fault {
+            Fault::Stop => self.stop(victim),
             Fault::Kill => self.crash(victim, Crash::Kill),
             Fault::PowerCut => self.crash(victim, Crash::PowerCut),
             Fault::CrashAtStep => {
@@ -89,6 +90,15 @@ impl World {
                     self.cut(stream);
                 }
             }
+            Fault::ClosedPort => {
+                self.network.closed_ports.insert(victim);
+                let long = self.random.between(1_000_000, 8_000_000);
+                self.at(long, Due::Mend(Mend::OpenPort { server: victim }));
+            }
+            Fault::OldVotes => {
+                let count = self.random.index(self.votes_received(victim) + 1);
+                self.repeat_votes(victim, count);
+            }
             Fault::SlowDisk => {
                 self.servers[victim].disk_slowness = 1 << self.random.below(9);
                 let long = self.random.between(100_000, 4_000_000);
@@ -129,9 +139,9 @@ impl World {
 
     pub fn mend(&mut self, mend: Mend) {
         match mend {
-            Mend::Unblock { from, to } => {
-                self.network.blocked.remove(&(from, to));
-            }
+            Mend::Unblock { from, to } if self.is_faulty => _ = self.network.blocked.remove(&(from, to)),
+            Mend::OpenPort { server } if self.is_faulty => _ = self.network.closed_ports.remove(&server),
+            Mend::Kill { server, life } if self.servers[server].life == life => self.crash(server, Crash::Kill),
             Mend::Rot { server } => {
                 if self.is_faulty {
                     self.rot(server);
@@ -139,62 +149,40 @@ impl World {
                     self.start_later(server);
                 }
             }
-            Mend::Discard { server } => self.discard(server),
+            Mend::Backup => self.back_up(),
+            Mend::Discard { server } => self.discard_if_diverged(server),
             Mend::Away { server, long } if self.is_faulty => self.away(server, long),
             Mend::Wipe(wipe) if self.is_faulty => self.lose_disk(&wipe),
             Mend::CopyLog { server } => self.copy_log(server),
-            Mend::Away { .. } | Mend::Wipe(_) => {}
+            Mend::Unblock { .. } | Mend::OpenPort { .. } | Mend::Kill { .. } | Mend::Away { .. } | Mend::Wipe(_) => {}
             Mend::FastDisk { server } => self.servers[server].disk_slowness = 1,
             Mend::EmptyDisk { server } if self.is_faulty => self.servers[server].device.set_capacity(None),
             Mend::EmptyDisk { .. } => {}
         }
     }
 
-    /// If a server has refused to follow its leader, checks that the refusal was justified. The simulated operator then
-    /// discards that server's data.
-    pub fn ask_operator(&mut self, server: usize) {
-        let has_refused =
-            self.servers[server].process.as_ref().is_some_and(|process| process.replica.trust() == Trust::Diverged);
-        if !has_refused || std::mem::replace(&mut self.servers[server].has_refused, true) {
-            return;
-        }
-        self.stats.refused += 1;
-        self.trace(|| format!("server {server} has refused its leader"));
-        let entries: Vec<_> = self.ledger.entries.iter().map(|entry| entry.logged.clone()).collect();
-        if self.ledger.disk_states[server].lost_by(&entries).is_none() {
-            self.check(Err(format!("server {server} refuses a leader that has all of its data")));
-        }
-        let delay = self.random.between(100_000, 3_000_000);
-        self.at(delay, Due::Mend(Mend::Discard { server }));
-    }
-
-    fn discard(&mut self, server: usize) {
-        self.servers[server].has_refused = false;
-        if self.servers[server].process.as_ref().is_some_and(|process| process.replica.trust() == Trust::Diverged) {
-            self.crash(server, Crash::Kill);
-            self.wipe(server);
-        }
-    }
-
-    /// Cuts a machine's power for `long` microseconds, even if faults are healed meanwhile.
-    fn away(&mut self, server: usize, long: u64) {
-        self.servers[server].back_at = self.now + long;
+    /// Cuts a machine's power for at least `long` microseconds, even if faults are healed meanwhile.
+    pub fn away(&mut self, server: usize, long: u64) {
+        let own = &mut self.servers[server];
+        own.back_at = own.back_at.max(self.now + long);
         self.crash(server, Crash::PowerCut);
     }
 
-    /// Wipes a server's disk, but only if two conditions hold. First, every voter must have served clients before.
-    /// Second, the voters that have lost their history, including this server, must remain a minority. A voter with a
-    /// corrupted file counts as having lost its history.
+    /// Takes a server's log or its whole disk, as far as property S2 promises that no write is lost.
     fn lose_disk(&mut self, wipe: &Wipe) {
-        let voters = &self.servers[..self.plan.participants];
-        let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt || server.is_rotten).count();
-        if self.servers[wipe.server].is_in_doubt
-            || !voters.iter().all(|server| server.has_served)
-            || 2 * wiped >= voters.len()
-        {
+        let majority = self.plan.participants / 2 + 1;
+        let others = || (0..self.plan.participants).filter(|other| *other != wipe.server);
+        // A corrupted file may lead to a wipe at the next start.
+        let with_victim = |is_bad: fn(&Server) -> bool| {
+            1 + others().filter(|other| self.servers[*other].is_rotten || is_bad(&self.servers[*other])).count()
+        };
+        let are_most = with_victim(|server| server.trust != Trust::Complete) >= majority;
+        let may_be_empty = with_victim(|server| server.trust == Trust::Empty) < majority;
+        // Only its current epoch shows a server without a log that it once had data.
+        let has_epoch = self.servers[wipe.server].current_epoch > Epoch(0);
+        if are_most && !others().any(|other| self.keeps_everything(other)) || !may_be_empty && !has_epoch {
             return;
         }
-        self.trace(|| format!("the disk of server {} is lost", wipe.server));
         self.away(wipe.absent, wipe.absent_for);
         self.away(wipe.server, WIPED_FOR);
         let keeps_snapshots = match wipe.loss {
@@ -202,9 +190,20 @@ impl World {
             Loss::EndOfLog => self.restore_log(wipe.server),
             Loss::Log => self.remove_log(wipe.server),
         };
-        if !keeps_snapshots {
+        if !keeps_snapshots && may_be_empty {
             self.wipe(wipe.server);
         }
+        self.stats.most_wiped += u64::from(are_most && (keeps_snapshots || may_be_empty));
+    }
+
+    /// Whether a server has every record that may be committed, and the epoch in which that happened.
+    fn keeps_everything(&self, server: usize) -> bool {
+        let (own, disk_states) = (&self.servers[server], &self.ledger.disk_states);
+        let acknowledged = disk_states.iter().flat_map(DiskState::last_acknowledged);
+        let mut records = acknowledged.chain(self.ledger.entries.last().map(|entry| &entry.logged));
+        self.has_history(server)
+            && self.servers.iter().all(|other| other.current_epoch <= own.current_epoch)
+            && records.all(|record| disk_states[server].holds(record))
     }
 
     /// Makes a backup of a server's log.
@@ -218,8 +217,7 @@ impl World {
     }
 
     /// Replaces the log of a stopped server with its backup, if the backup is older than the newest snapshot. The
-    /// server then starts from that snapshot. Its history is in doubt, which means that it may lack writes that it has
-    /// acknowledged.
+    /// server then starts from that snapshot. It may lack writes that it has acknowledged.
     fn restore_log(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
         let Some((last, files)) = own.log_copy.take() else { return false };
@@ -250,17 +248,8 @@ impl World {
         self.ledger.disk_states[server].fall_back(newest_snapshot(&own.device));
         files.extend(own.device.files().into_iter().filter(|(name, _)| is_beside_snapshots(name)));
         own.device = SimDisk::with_files(files);
-        own.is_in_doubt = true;
+        own.trust = if own.current_epoch > Epoch(0) { Trust::Recovering } else { Trust::Empty };
         self.stats.restored += 1;
-    }
-
-    /// Records whether a server has served clients, and whether its history is in doubt (may lack acknowledged writes).
-    pub fn note_history(&mut self, server: usize) {
-        let own = &mut self.servers[server];
-        own.has_served |= own.is_serving();
-        if let Some(process) = &own.process {
-            own.is_in_doubt = process.replica.trust() != Trust::Complete;
-        }
     }
 
     /// Whether a server has a history that lets it vote, now or after its next start.
@@ -270,13 +259,15 @@ impl World {
         let disk_state = &self.ledger.disk_states[server];
         // While a server replaces an empty log with a snapshot, it has no log file. A crash then looks like a lost log.
         let may_lack_log = disk_state.durable == Zxid::ZERO && disk_state.installing.is_some();
-        own.has_served && !own.is_in_doubt && !own.is_rotten && !may_lack_log
+        own.has_served && own.trust == Trust::Complete && !own.is_rotten && !may_lack_log
     }
 
     /// Replaces a server's disk with an empty one.
     pub fn wipe(&mut self, server: usize) {
-        (self.servers[server].is_in_doubt, self.servers[server].log_copy) = (true, None);
-        self.servers[server].device = SimDisk::new(self.random.next_u64());
+        self.trace(|| format!("server {server} is wiped"));
+        let own = &mut self.servers[server];
+        (own.trust, own.current_epoch, own.accepted_epoch, own.log_copy) = (Trust::Empty, Epoch(0), Epoch(0), None);
+        own.device = SimDisk::new(self.random.next_u64());
         self.ledger.disk_states[server].lose();
         self.stats.wiped += 1;
     }
@@ -329,18 +320,18 @@ impl World {
         self.servers[server].is_rotten = true;
     }
 
-    /// Stops injecting faults and heals the servers in `servers`. All other servers stay down. The disks of the servers
-    /// in `full` stay full.
-    pub fn heal(&mut self, servers: &[usize], full: &[usize]) {
+    /// Stops injecting faults and heals the servers in `servers`. All other servers stay down.
+    pub fn heal(&mut self, servers: &[usize]) {
         self.is_faulty = false;
         self.network.blocked.clear();
+        self.network.closed_ports.clear();
         for server in 0..self.servers.len() {
             let is_healed = servers.contains(&server);
             let own = &mut self.servers[server];
             own.crash_after = None;
             own.is_kept_down = !is_healed;
             own.disk_slowness = 1;
-            own.device.set_capacity(full.contains(&server).then(|| own.device.used()));
+            own.device.set_capacity(None);
             own.device.fail_write(u64::MAX / 2);
             own.device.fail_sync(u64::MAX / 2);
             self.pause_until(server, self.now);
@@ -348,6 +339,21 @@ impl World {
                 self.start_later(server);
             } else {
                 self.crash(server, Crash::PowerCut);
+            }
+        }
+    }
+
+    /// Gives a server a fault that lasts until the next call to `heal`. It can still reach `peer`.
+    pub fn hinder(&mut self, server: usize, handicap: Handicap, peer: usize) {
+        self.trace(|| format!("server {server} keeps a fault: {handicap:?}"));
+        let device = &self.servers[server].device;
+        match handicap {
+            Handicap::FullDisk => device.set_capacity(Some(device.used())),
+            Handicap::ClosedPort => _ = self.network.closed_ports.insert(server),
+            Handicap::OnePeer => {
+                for other in (0..self.servers.len()).filter(|other| *other != peer) {
+                    self.network.blocked.extend([(server, other), (other, server)]);
+                }
             }
         }
     }

@@ -22,7 +22,7 @@ pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
 
 impl World {
     /// Whether a server's files are currently unwritable. This function uses its own random generator, so it does not
-    /// change the other random numbers in a run. The regression seeds in `kept.rs` depend on those numbers.
+    /// change the other random numbers in a run.
     fn are_files_unwritable(&self, server: usize) -> bool {
         let window = self.now / UNWRITABLE_PERIOD;
         let mut random = Random::new(self.plan.seed ^ 0xf17e5 ^ (server as u64) << 32 ^ window << 40);

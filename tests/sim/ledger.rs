@@ -10,6 +10,10 @@
 //!
 //! The ledger learns the bytes of each record from the batches that a server hands to its log. After a restart, it
 //! reads them from the recovered log.
+//!
+//! All this holds within one timeline. [`timeline`] covers what the operator can do to it.
+
+mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,6 +25,7 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::{Txn, TxnRecord};
 
+use self::timeline::Timeline;
 use crate::double::FIRST_XID;
 use crate::handles::Handles;
 use crate::model::Model;
@@ -41,6 +46,12 @@ impl Logged {
     }
 }
 
+/// Whether a history has this very record.
+fn contains(history: &[Logged], logged: &Logged) -> bool {
+    let at = history.binary_search_by_key(&logged.zxid, |record| record.zxid);
+    at.is_ok_and(|at| history[at].fingerprint == logged.fingerprint)
+}
+
 /// The content of a server's disk.
 #[derive(Clone, Default)]
 pub struct DiskState {
@@ -53,6 +64,9 @@ pub struct DiskState {
     pub durable: Zxid,
     /// The last zxid shown to clients since the server's last start.
     shown: Zxid,
+    /// The last zxid that the server must remember to have shown, and the part of that knowledge that survives a crash.
+    known: Zxid,
+    known_durably: Zxid,
     /// A truncation or a snapshot installation that the disk has not yet confirmed.
     pub truncating: Option<Zxid>,
     pub installing: Option<Zxid>,
@@ -75,12 +89,24 @@ impl DiskState {
         Some(&self.records[index])
     }
 
-    /// Whether the transaction is durable in the server's log or in its snapshot. Also true if the transaction was
-    /// durable on the disk that the server has just lost.
+    /// Whether the transaction is durable in the server's log or in its snapshot.
+    pub fn holds(&self, logged: &Logged) -> bool {
+        logged.zxid <= self.durable && contains(&self.records, logged)
+    }
+
+    /// Like `holds`, but also true if the transaction was durable on the disk that the server has just lost.
     fn has_durably(&self, logged: &Logged) -> bool {
-        let is_it = |record: &Logged| record.fingerprint == logged.fingerprint;
-        let was_lost = || self.lost.iter().any(|record| record.zxid == logged.zxid && is_it(record));
-        logged.zxid <= self.durable && self.find(logged.zxid).is_some_and(is_it) || was_lost()
+        self.holds(logged) || contains(&self.lost, logged)
+    }
+
+    /// The newest records that the server may have acknowledged: on its disk, and on a disk that it has just lost.
+    pub fn last_acknowledged(&self) -> impl Iterator<Item = &Logged> {
+        self.records.iter().rfind(|record| record.zxid <= self.durable).into_iter().chain(self.lost.last())
+    }
+
+    /// Notes a clean shutdown, which saves what the server knows to be committed.
+    pub fn stopped(&mut self) {
+        self.known_durably = self.known;
     }
 
     /// Replaces the disk with an empty one.
@@ -99,21 +125,13 @@ impl DiskState {
         *self = Self { base: zxid, records, durable: zxid, lost, ..Self::default() };
     }
 
-    /// Returns the first standalone transaction that this server would lose if its records were replaced by `kept`. A
-    /// standalone transaction is one that the server wrote while it ran alone, in epoch 0.
-    pub fn lost_by(&self, kept: &[Logged]) -> Option<Zxid> {
-        let is_kept = |own: &Logged| {
-            let at = kept.binary_search_by_key(&own.zxid, |record| record.zxid);
-            at.is_ok_and(|at| kept[at].fingerprint == own.fingerprint)
-        };
-        let lost = self.records.iter().take_while(|own| own.zxid.epoch() == Epoch(0)).find(|own| !is_kept(own));
-        lost.map(|own| own.zxid)
-    }
-
+    /// Checks that `kept` has every record that the server knows to be committed (S3). The server knows this of the
+    /// records that it has shown, that precede the epoch of its last record, or that it wrote alone, in epoch 0.
     fn loses_nothing(&self, kept: &[Logged]) -> Verdict {
-        let lost = self.lost_by(kept);
-        lost.map_or(Ok(()), |zxid| {
-            Err(format!("{zxid}, which a server wrote alone, is replaced by a history without it"))
+        let later_epochs = Zxid::new(self.last().epoch().max(Epoch(1)), 0);
+        let mut known = self.records.iter().take_while(|own| own.zxid <= self.known.max(later_epochs));
+        known.find(|own| !contains(kept, own)).map_or(Ok(()), |lost| {
+            Err(format!("{}, which a server knows to be committed, is replaced by a history without it", lost.zxid))
         })
     }
 
@@ -178,6 +196,7 @@ pub struct Ledger {
     shown_count: u64,
     /// The versions of the reconfigurations that clients have just seen succeed.
     pub confirmed_configurations: Vec<i64>,
+    pub timeline: Timeline,
 }
 
 type Verdict = Result<(), String>;
@@ -200,11 +219,13 @@ impl Ledger {
             long_closes: 0,
             shown_count: 0,
             confirmed_configurations: Vec::new(),
+            timeline: Timeline::default(),
         }
     }
 
     /// Notes in the ledger that a server has activated this configuration. Returns whether the configuration is new.
     pub fn note_activated(&mut self, membership: &Membership) -> Result<bool, String> {
+        self.check_edit_holds(membership)?;
         if membership.version == 0 {
             // A configuration with version 0 comes from the operator. It differs for each joining server, so it is not
             // recorded or compared.
@@ -355,6 +376,7 @@ impl Ledger {
         disk_state.records.retain(|record| record.zxid <= last);
         disk_state.base = base;
         disk_state.durable = last;
+        disk_state.known = disk_state.known_durably;
         disk_state.shown = Zxid::ZERO;
         Ok(())
     }
@@ -370,6 +392,12 @@ impl Ledger {
             }
             zxid => zxid,
         };
+        let known = zxid.min(disk_state.last()).max(disk_state.known);
+        self.disk_states[server].known = known;
+        if !self.decide_timeline(server, zxid)? {
+            return Ok(());
+        }
+        let disk_state = &self.disk_states[server];
         if zxid < disk_state.shown {
             return Err(format!("server {server} shows {zxid} behind {}", disk_state.shown));
         }

@@ -23,6 +23,8 @@ pub struct Call {
 /// A request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
+    /// Not a request: the state that a new timeline inherits.
+    Inherit(State),
     Create {
         value: u64,
     },
@@ -43,6 +45,7 @@ impl What {
     /// The state after this call, or `None` if the call cannot produce its response in `state`.
     fn apply(self, state: State) -> Option<State> {
         match (self, state) {
+            (Self::Inherit(inherited), None) => Some(inherited),
             (Self::Create { value }, None) => Some(Some((value, 0))),
             (Self::Set { value, version }, Some((_, before)))
                 if version.is_none_or(|version| version == before + 1) =>

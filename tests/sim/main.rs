@@ -5,10 +5,12 @@
 //! [`network`]. A session may have several connections at once ([`double`]).
 //!
 //! The module [`faults`] injects the faults listed in [`plan::Fault`]. Their effects are described in the documentation
-//! of each simulated part, and in `zoo_core::storage::sim_disk`.
+//! of each simulated part, and in `zoo_core::storage::sim_disk`. The [`operator`] restores copies, attaches foreign
+//! volumes and edits the member list.
 //!
 //! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
 //! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.
+//! After every event, the replica also checks its own invariants.
 //!
 //! The module [`run`] first checks safety under faults. It then heals a quorum, and checks that the servers make
 //! progress and all reach the same state.
@@ -23,7 +25,8 @@
 //! ZOO_SIM_SEED=7 cargo test --release --test sim seeds -- --nocapture one of them, with a trace
 //! ```
 //!
-//! The same seed gives the same run, on every machine. A seed that has failed once is listed in [`kept`].
+//! The same seed gives the same run, on every machine. But almost any change to the code changes the runs. So a
+//! seed that finds a bug becomes a unit test, or a script in [`scenarios`].
 #![allow(unreachable_pub, reason = "the modules of a test have no other users than each other")]
 
 mod addresses;
@@ -38,12 +41,12 @@ mod files;
 mod folder;
 mod handles;
 mod hangs;
-mod kept;
 mod lease;
 mod ledger;
 mod linear;
 mod model;
 mod network;
+mod operator;
 mod plan;
 mod probe;
 mod queue;
@@ -51,6 +54,7 @@ mod random;
 mod run;
 mod runner;
 mod sabotage;
+mod scenarios;
 mod server;
 mod shard;
 mod world;
@@ -86,7 +90,7 @@ fn seeds() {
     }
     let from = env_number("ZOO_SIM_FROM").unwrap_or(0);
     let count = env_number("ZOO_SIM_SEEDS").unwrap_or(SEEDS);
-    let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
+    let tally = run_seeds(from..from + count, |seed| Plan::of(seed, None), runner::FAILURES_MAX);
     println!("{}", tally.stats());
     if count >= 500 {
         // Every situation that the simulator is meant to test must have occurred. The linearizability check must also
@@ -94,8 +98,9 @@ fn seeds() {
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
         let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
-        let mut met =
-            met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_closes, total.slowdowns]);
+        let rare = [total.hangs, total.probes, total.long_closes, total.slowdowns, total.most_wiped];
+        let operated = [total.stops, total.diverged, total.attached, total.edited, total.forks, total.standoffs];
+        let mut met = met.into_iter().chain(more).chain(rare).chain(operated);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }
@@ -112,14 +117,10 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 /// A seed with which the checkers once detected `sabotage`. Trying it first saves the search.
-fn known_seed(sabotage: Sabotage, checks_disks: bool) -> u64 {
-    match (sabotage, checks_disks) {
-        (Sabotage::AckBeforeSync, false) => 18,
-        (Sabotage::EpochBeforeHistory, false) => 37,
-        (Sabotage::CommitWithoutQuorum, false) => 1,
-        (Sabotage::SkippedTruncation, _) => 33,
-        (Sabotage::EndlessLease, _) => 136,
-        (Sabotage::UnsavedConfiguration, _) => 2,
+const fn known_seed(sabotage: Sabotage) -> u64 {
+    match sabotage {
+        Sabotage::UnsavedConfiguration => 2,
+        Sabotage::VoteOfTheWiped => 5,
         _ => 0,
     }
 }
@@ -133,8 +134,12 @@ fn every_sabotage_is_found_out() {
         for sabotage in Sabotage::ALL {
             let plan = |seed| Plan { checks_disks, ..Plan::of(seed, Some(sabotage)) };
             let search = |seeds| run_seeds(seeds, plan, 1).found.into_iter().next();
-            let known = known_seed(sabotage, checks_disks);
+            let known = known_seed(sabotage);
             let by = if checks_disks { "" } else { " without a look at the disks" };
+            if let Some(violation) = scenarios::expose(sabotage, checks_disks) {
+                println!("{sabotage:?}{by}: found by a scenario: {violation}");
+                continue;
+            }
             match search(known..known + 1).or_else(|| search(0..SABOTAGE_SEEDS)) {
                 Some((seed, violation)) => println!("{sabotage:?}{by}: found by seed {seed}: {violation}"),
                 None => missed.push((sabotage, checks_disks)),

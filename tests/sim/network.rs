@@ -11,6 +11,7 @@
 //! - When a process ends, its machine closes its streams after the data already sent. A power cut notifies no peer. A
 //!   peer that sends to a dead process gets a reset once the machine is up.
 //! - When two servers reconnect, they resend their votes. A vote that is still in flight at that moment may be lost.
+//! - A vote may arrive again at any later time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -85,11 +86,18 @@ pub struct VoteSlot {
     pub is_due: bool,
 }
 
+/// The sender and the bytes of a delivered vote.
+type OldVote = (usize, Arc<[u8]>);
+
 #[derive(Default)]
 pub struct Network {
     pub streams: BTreeMap<StreamId, Stream>,
     next_stream: StreamId,
     pub votes: BTreeMap<(usize, usize), VoteSlot>,
+    /// Every vote that each server has received.
+    pub old_votes: BTreeMap<usize, Vec<OldVote>>,
+    /// The servers whose quorum port accepts no connections.
+    pub closed_ports: BTreeSet<usize>,
     /// The pairs of servers that have an election connection, the lower index first.
     pub electors: BTreeSet<(usize, usize)>,
     /// Directions in which nothing passes.

@@ -5,7 +5,6 @@
 use zoo_core::ids::Zxid;
 
 use crate::cuts::old_version;
-use crate::kept;
 use crate::random::Random;
 
 /// A deliberate bug in the servers or their environment, to show that the checkers detect it.
@@ -23,7 +22,7 @@ pub enum Sabotage {
     DeafShard,
     /// Shards answer after their server's lease has expired, although the server may have been paused and replaced.
     EndlessLease,
-    /// One server fails to delete one ephemeral of a closed session.
+    /// One server fails to delete one ephemeral of a closed session, and does not compare that record's digest.
     LostEphemeral,
     /// A shard sends watch events after the responses.
     EventAfterRead,
@@ -31,12 +30,20 @@ pub enum Sabotage {
     UnsavedConfiguration,
     /// A server that has lost its disk votes as if it were new.
     VoteOfTheWiped,
-    /// A formerly standalone server forgets its origin, and accepts any leader's history.
+    /// A formerly standalone server ignores its records, and so accepts any leader's history.
     ForgottenOrigin,
+    /// Members forget their lineage at every start, so that only zxids identify their records.
+    ForgottenLineage,
+    /// Members forget what they have shown to clients, even after a clean shutdown.
+    ForgottenCommit,
+    /// A starting member takes all its records for committed.
+    InventedCommit,
+    /// One server starts from the member list that it had before the operator's edit.
+    IgnoredEdit,
 }
 
 impl Sabotage {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 15] = [
         Self::AckBeforeSync,
         Self::EpochBeforeHistory,
         Self::CommitWithoutQuorum,
@@ -48,6 +55,10 @@ impl Sabotage {
         Self::UnsavedConfiguration,
         Self::VoteOfTheWiped,
         Self::ForgottenOrigin,
+        Self::ForgottenLineage,
+        Self::ForgottenCommit,
+        Self::InventedCommit,
+        Self::IgnoredEdit,
     ];
 
     /// Whether the sabotage applies to a standalone server.
@@ -59,6 +70,8 @@ impl Sabotage {
 /// The kinds of faults that are injected in the first phase of a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
+    /// A process shuts down cleanly.
+    Stop,
     /// A process is killed, but its machine stays up.
     Kill,
     /// A machine loses power. Unsynced writes are lost, torn or intact.
@@ -75,6 +88,10 @@ pub enum Fault {
     OneWay,
     /// A connection is cut. One or both ends may not notice until they send.
     CutStream,
+    /// A quorum port accepts no connections, while the server's votes still arrive.
+    ClosedPort,
+    /// A server receives the votes of an earlier time again.
+    OldVotes,
     /// A disk is slow.
     SlowDisk,
     /// A write or a sync fails.
@@ -88,7 +105,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 16] = [
+        Self::Stop,
         Self::Kill,
         Self::PowerCut,
         Self::CrashAtStep,
@@ -97,12 +115,37 @@ impl Fault {
         Self::Partition,
         Self::OneWay,
         Self::CutStream,
+        Self::ClosedPort,
+        Self::OldVotes,
         Self::SlowDisk,
         Self::FailedDisk,
         Self::FullDisk,
         Self::Rot,
         Self::WallJump,
     ];
+}
+
+/// What the operator does while all servers are stopped. See [`crate::operator`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Intervention {
+    /// Some servers get an earlier copy of their data.
+    Restore,
+    /// Some servers get a copy of another member's data.
+    Clone,
+    /// Some servers get volumes of another ensemble.
+    Foreign,
+    /// All servers get a new, hand-written member list.
+    Edit,
+}
+
+/// A fault that outlasts the fault phase, on the servers that the others can do without (property L4).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Handicap {
+    FullDisk,
+    /// See [`Fault::ClosedPort`].
+    ClosedPort,
+    /// The server reaches only one other server.
+    OnePeer,
 }
 
 /// How the client of [`crate::probe`] behaves.
@@ -153,15 +196,16 @@ pub enum Loss {
     Log,
 }
 
-impl Loss {
-    fn of(seed: u64) -> Self {
-        let mut random = Random::new(seed ^ 0xbac0);
-        if random.one_in(3) {
-            Self::EndOfLog
-        } else if random.one_in(3) && kept::has_rare_faults(seed) {
-            Self::Log
-        } else {
-            Self::Disk
+impl Wipe {
+    fn of(random: &mut Random, participants: usize, at: u64) -> Self {
+        let server = random.index(participants);
+        Self {
+            at,
+            server,
+            lagging: (server + 1) % participants,
+            loss: [Loss::Disk, Loss::Disk, Loss::EndOfLog, Loss::Log][random.index(4)],
+            absent: (server + 2) % participants,
+            absent_for: WIPED_FOR + random.below(4_000_000),
         }
     }
 }
@@ -250,8 +294,10 @@ pub struct Plan {
     pub past: Option<u32>,
     /// One server ran standalone before the run, and has transactions from that time. The servers start seconds apart.
     pub grown: Option<Grown>,
-    /// A disk is lost while other servers stop and restart.
-    pub wipe: Option<Wipe>,
+    /// Disks are lost while other servers stop and restart.
+    pub wipes: Vec<Wipe>,
+    /// The operator's interventions. Another fault phase follows each of them.
+    pub interventions: Vec<Intervention>,
     pub backlog: Option<Backlog>,
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
@@ -269,8 +315,8 @@ pub struct Plan {
     /// Whether to check at each commit that a quorum has the transaction on disk. Without this check, missing data is
     /// detected only when it is needed.
     pub checks_disks: bool,
-    /// When the run heals a quorum, it leaves some disks full: as many as the ensemble can tolerate.
-    pub keeps_full: bool,
+    /// When the run heals a quorum, it leaves this fault on as many servers as the ensemble can tolerate.
+    pub handicap: Option<Handicap>,
     /// Impostors connect to the quorum port of every new leader.
     pub has_impostors: bool,
     /// Whether the disk needs free space to overwrite a block, as btrfs does. If so, a full disk rejects even writes
@@ -295,18 +341,71 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// A run without faults, for a scenario to add its own.
+    pub fn calm(participants: usize, observers: usize) -> Self {
+        Self {
+            seed: 0,
+            participants,
+            observers,
+            shards: 1,
+            clients: 2,
+            doubles: 0,
+            tick_ms: 200,
+            faulty_for: 0,
+            fault_every: 1_000_000,
+            faults: Vec::new(),
+            clock_rate_ppm: 0,
+            think: 40_000,
+            pipelined: 2,
+            snapshot_txns_max: 200,
+            segment_len: 96 << 10,
+            latency: 500,
+            slow_per_mille: 0,
+            history_max: 200,
+            piece_bytes: 20_000,
+            link_lag: 1_000,
+            finalize_wait_ms: 50,
+            force_snapshot_sync: false,
+            epoch_txns_max: u32::MAX,
+            close_step_ephemerals: 4,
+            past: None,
+            grown: None,
+            wipes: Vec::new(),
+            interventions: Vec::new(),
+            backlog: None,
+            reconfigures: false,
+            files_unwritable_one_in: None,
+            cuts_reconfigurations: false,
+            grows_from_one: false,
+            founders: participants + observers,
+            old_files: None,
+            checks_disks: true,
+            handicap: None,
+            has_impostors: false,
+            copies_on_write: false,
+            has_real_files: false,
+            stops_at_promotion: false,
+            has_hangs: false,
+            has_long_names: false,
+            install_time: 0,
+            probe: None,
+            sabotage: None,
+            trace: false,
+        }
+    }
+
     pub fn of(seed: u64, sabotage: Option<Sabotage>) -> Self {
         let mut random = Random::new(seed);
         let participants = match random.below(20) {
-            0..=3 => 1,
-            4..=15 => 3,
+            0..=2 => 1,
+            3..=13 => 3,
+            14..=16 => 4,
             _ => 5,
         };
         let participants = match sabotage {
             Some(sabotage) if !sabotage.is_possible_alone() => participants.max(3),
             _ => participants,
         };
-        let is_early = kept::is_early(seed);
         let observers = if participants > 1 && random.one_in(4) { 1 + random.index(2) } else { 0 };
         let grown = {
             let mut random = Random::new(seed ^ 0x6e0);
@@ -314,38 +413,23 @@ impl Plan {
             let is_chosen = random.one_in(12) && sabotage.is_none() || sabotage == Some(Sabotage::ForgottenOrigin);
             (participants > 1 && is_chosen).then_some(grown)
         };
-        let wipe = {
-            let mut random = Random::new(seed ^ 0x3179e);
-            let first = random.index(participants);
-            let wipe = Wipe {
-                at: random.between(1_500_000, 5_000_000),
-                server: first,
-                lagging: (first + 1) % participants,
-                loss: if is_early || sabotage.is_some() { Loss::Disk } else { Loss::of(seed) },
-                absent: (first + 2) % participants,
-                absent_for: WIPED_FOR + random.below(4_000_000),
-            };
-            let is_chosen = random.one_in(6) && sabotage.is_none() || sabotage == Some(Sabotage::VoteOfTheWiped);
-            (participants > 1 && grown.is_none() && is_chosen).then_some(wipe)
-        };
+        let wipes =
+            if participants > 1 && grown.is_none() { wipes_of(seed, participants, sabotage) } else { Vec::new() };
+        let wipes_end = wipes.iter().map(|wipe| wipe.at + wipe.absent_for).max();
         let half = random.one_in(8);
         let faults = Fault::ALL.into_iter().filter(|_| half || random.below(10) < 6).collect();
         let mut plan = Self {
             seed,
-            participants,
-            observers,
             shards: 1 + random.index(2),
             clients: 2 + random.index(4),
             doubles: match sabotage {
                 Some(Sabotage::DeafShard | Sabotage::EndlessLease) => 1,
-                _ if is_early => 0,
                 _ => {
                     let mut random = Random::new(seed ^ 0xd0b1e);
                     if random.one_in(3) { 1 + random.index(2) } else { 0 }
                 }
             },
-            tick_ms: 200,
-            faulty_for: random.between(4_000_000, 16_000_000).max(wipe.map_or(0, |wipe| wipe.at + wipe.absent_for)),
+            faulty_for: random.between(4_000_000, 16_000_000).max(wipes_end.unwrap_or(0)),
             fault_every: random.between(200_000, 2_000_000),
             faults,
             clock_rate_ppm: if random.one_in(2) { 0 } else { random.below(20_000) },
@@ -370,7 +454,6 @@ impl Plan {
             finalize_wait_ms: random.between(20, 200),
             force_snapshot_sync: random.one_in(20),
             epoch_txns_max: {
-                // Use a separate generator, so that the seeds in `kept.rs` keep their other random draws.
                 let mut random = Random::new(seed ^ 0xe90c);
                 if random.one_in(8) { random.between(30, 400) as u32 } else { u32::MAX }
             },
@@ -381,40 +464,33 @@ impl Plan {
             grown,
             reconfigures: participants > 1
                 && match sabotage {
-                    None => random.one_in(3) && wipe.is_none(),
-                    Some(sabotage) => sabotage == Sabotage::UnsavedConfiguration,
+                    None => random.one_in(3) && wipes.is_empty(),
+                    Some(sabotage) => matches!(sabotage, Sabotage::UnsavedConfiguration | Sabotage::IgnoredEdit),
                 },
             files_unwritable_one_in: {
                 let mut random = Random::new(seed ^ 0xf17e);
                 let refuse = random.one_in(3) || sabotage == Some(Sabotage::UnsavedConfiguration);
                 refuse.then(|| 2 + random.below(6))
             },
-            cuts_reconfigurations: false,
-            grows_from_one: false,
-            founders: participants + observers,
-            old_files: None,
-            wipe,
-            backlog: Backlog::of(seed, participants + observers).filter(|_| !is_early),
-            checks_disks: true,
-            keeps_full: participants > 1 && Random::new(seed ^ 0xf011).one_in(3),
+            wipes,
+            backlog: Backlog::of(seed, participants + observers),
+            handicap: {
+                let handicaps = [Handicap::FullDisk, Handicap::FullDisk, Handicap::ClosedPort, Handicap::OnePeer];
+                handicaps.get(Random::new(seed ^ 0xf011).index(6)).copied().filter(|_| participants > 1)
+            },
             has_impostors: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),
             copies_on_write: Random::new(seed ^ 0xb7f5).one_in(3),
-            has_real_files: false,
-            stops_at_promotion: false,
-            has_hangs: false,
-            has_long_names: false,
-            install_time: 0,
-            probe: None,
             sabotage,
-            trace: false,
+            ..Self::calm(participants, observers)
         };
-        if plan.wipe.is_some_and(|wipe| wipe.loss == Loss::EndOfLog) {
+        if plan.wipes.iter().any(|wipe| wipe.loss == Loss::EndOfLog) {
             // This run restores a server's log from an old backup. Take snapshots often, so that at least one snapshot
             // is newer than that backup.
             plan.snapshot_txns_max = random.between(5, 30);
         }
         plan.cut_reconfigurations();
-        if sabotage.is_none() && kept::has_rare_faults(seed) {
+        plan.add_interventions();
+        if sabotage.is_none() {
             plan.add_rare_faults();
         }
         plan
@@ -434,10 +510,31 @@ impl Plan {
         if self.past.is_none() && random.one_in(4) {
             self.old_files = Some(old_version(&mut random));
         }
-        if !kept::is_early(self.seed) && Random::new(self.seed ^ 0x6203).one_in(3) {
+        if Random::new(self.seed ^ 0x6203).one_in(3) {
             (self.grows_from_one, self.founders) = (true, 1);
             self.faults.clear();
         }
+    }
+
+    /// Lets the operator intervene in half of the runs that allow it. The ensemble's history must have ids, because S3
+    /// and S5 need them. A run that reconfigures gets only edits, because earlier data has other quorums (A3).
+    fn add_interventions(&mut self) {
+        use Intervention::{Clone, Edit, Foreign, Restore};
+        let mut random = Random::new(self.seed ^ 0x09e2);
+        let has_ids = self.is_ensemble() && self.grown.is_none() && self.past.is_none();
+        let kinds: &[Intervention] = match self.sabotage {
+            _ if !has_ids || self.cuts_reconfigurations || !self.wipes.is_empty() => return,
+            Some(Sabotage::ForgottenLineage | Sabotage::ForgottenCommit) => &[Restore],
+            Some(Sabotage::IgnoredEdit) => &[Edit],
+            Some(_) => return,
+            None if random.one_in(2) => return,
+            None if self.reconfigures => &[Edit],
+            None => &[Restore, Restore, Restore, Clone, Foreign, Foreign, Edit],
+        };
+        self.interventions = (0..=random.below(2)).map(|_| kinds[random.index(kinds.len())]).collect();
+        self.faulty_for /= 2;
+        // The simulator could not tell whether the others can do without a corrupted server's data.
+        self.faults.retain(|fault| *fault != Fault::Rot);
     }
 
     /// Adds the faults that are slow to simulate. Each is enabled in only a few runs. A separate random generator
@@ -467,5 +564,19 @@ impl Plan {
 
     pub fn is_ensemble(&self) -> bool {
         self.participants > 1
+    }
+}
+
+/// The disks that an ensemble loses. The second loss often comes before the first server has recovered.
+fn wipes_of(seed: u64, participants: usize, sabotage: Option<Sabotage>) -> Vec<Wipe> {
+    let mut random = Random::new(seed ^ 0x3179e);
+    let at = random.between(1_500_000, 5_000_000);
+    let later = at + random.below(2 * WIPED_FOR);
+    let [first, second] = [at, later].map(|at| Wipe::of(&mut random, participants, at));
+    match (sabotage, random.below(12)) {
+        (Some(Sabotage::VoteOfTheWiped), _) => vec![Wipe { loss: Loss::Disk, ..first }],
+        (None, 0) => vec![first],
+        (None, 1) => vec![first, second],
+        _ => Vec::new(),
     }
 }

@@ -6,22 +6,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use zoo_core::ids::Zxid;
-use zoo_core::replica::message::ServingState;
 
 use crate::apache;
-use crate::linear;
+use crate::ledger::Ledger;
 use crate::network::server_id;
-use crate::plan::Plan;
+use crate::plan::{Handicap, Plan};
 use crate::server::{Crash, Server};
-use crate::world::{Stats, World};
+use crate::world::{Due, Mend, Stats, World};
 
 /// The virtual time within which clients must make progress once a quorum is healed.
-const PROGRESS_WITHIN: u64 = 60_000_000;
+pub const PROGRESS_WITHIN: u64 = 60_000_000;
 /// The number of writes that every client must complete in that time.
-const PROGRESS_WRITES: u64 = 3;
+pub const PROGRESS_WRITES: u64 = 3;
 /// The number of writes that every client must complete if some disks are full. The number is high so that the writes
 /// exceed the space that the logs have already reserved on those disks.
-const PROGRESS_WRITES_FULL: u64 = 60;
+pub const PROGRESS_WRITES_FULL: u64 = 60;
 
 /// The most records that a server may log without a snapshot, as a multiple of the snapshot interval. It is above 1
 /// because several snapshots in a row may fail when a leader steps down or a disk is full.
@@ -59,18 +58,30 @@ thread_local! {
 
 /// Executes the plan.
 pub fn run(plan: Plan) -> Outcome {
+    run_script(plan, |world| {
+        inject_faults(world);
+        heal_quorum(world);
+    })
+}
+
+/// Runs `script`, heals all servers, and checks that they reach the same state.
+pub fn run_script(plan: Plan, script: impl FnOnce(&mut World)) -> Outcome {
     catch_panics();
     IS_RUNNING.set(true);
     let mut world = World::new(plan);
-    let result = catch_unwind(AssertUnwindSafe(|| phases(&mut world)));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        script(&mut world);
+        heal_all(&mut world);
+    }));
     IS_RUNNING.set(false);
     if result.is_err() {
         let panic = PANIC.with_borrow_mut(std::mem::take);
-        world.violation = Some(format!("a panic: {panic}"));
+        world.check(Err(format!("a panic: {panic}")));
     }
     world.stats.simulated = world.now;
     world.stats.committed = world.ledger.entries.len() as u64;
     world.stats.long_closes = world.ledger.long_closes;
+    world.stats.forks = world.ledger.timeline.forks;
     if result.is_ok() {
         world.stats.slowdowns += world.servers.iter().map(Server::slowdowns).sum::<u64>();
     }
@@ -82,75 +93,81 @@ pub fn run(plan: Plan) -> Outcome {
     Outcome { violation: world.violation, hash: world.hash, stats: world.stats }
 }
 
-fn phases(world: &mut World) {
-    // Safety under faults.
+/// Checks safety under faults.
+fn inject_faults(world: &mut World) {
     let faulty_for = world.plan.faulty_for;
+    for intervention in world.plan.interventions.clone() {
+        for _ in 0..2 {
+            let delay = world.random.below(faulty_for);
+            world.at(delay, Due::Mend(Mend::Backup));
+        }
+        world.run_until(faulty_for, |_| false);
+        if world.violation.is_some() {
+            return;
+        }
+        world.intervene(intervention);
+    }
     world.run_until(faulty_for, |_| false);
+}
+
+/// Checks that the ensemble makes progress once it has a quorum. Half of the runs heal only as many servers as a quorum
+/// needs.
+fn heal_quorum(world: &mut World) {
+    if world.violation.is_some() || !world.can_elect() {
+        return;
+    }
+    let all: Vec<usize> = (0..world.servers.len()).collect();
+    let is_member = |server: &usize| world.ledger.configuration().is_participant(server_id(*server));
+    let voters: Vec<usize> = all.iter().copied().filter(is_member).collect();
+    let with_history = voters.iter().copied().filter(|server| world.has_history(*server));
+    let has_healthy_quorum = Ledger::is_quorum(world.ledger.configuration(), with_history);
+    // Heal all servers, unless one of the cases below applies. A server that does not know the active configuration may
+    // need former members.
+    let (mut quorum, mut hindered) = (all, Vec::new());
+    if world.plan.cuts_reconfigurations && has_healthy_quorum {
+        quorum = world.sufficient_servers();
+    } else if !world.plan.cuts_reconfigurations && world.plan.grown.is_none() && world.is_agreed() {
+        let leader = world.leader().filter(|_| world.random.one_in(2));
+        let spare = world.spare_voters(&voters, leader);
+        quorum = voters;
+        if world.random.one_in(2) {
+            quorum.retain(|server| !spare.contains(server));
+        } else if world.plan.handicap.is_some() {
+            hindered = spare;
+        }
+    }
+    world.trace(|| format!("healed: {quorum:?}"));
+    world.doubles.iter_mut().for_each(|double| double.is_retired = true);
+    world.heal(&quorum);
+    let sound: Vec<usize> = quorum.iter().copied().filter(|server| !hindered.contains(server)).collect();
+    let mut writes = PROGRESS_WRITES;
+    for (server, handicap) in hindered.into_iter().zip(world.plan.handicap.into_iter().cycle()) {
+        world.hinder(server, handicap, sound[0]);
+        if handicap == Handicap::FullDisk {
+            writes = PROGRESS_WRITES_FULL;
+        }
+    }
+    must_progress(world, "with a quorum", writes, |world| !asks_for_more(world, &sound) && world.can_elect());
+    must_settle(world, &quorum);
+}
+
+fn heal_all(world: &mut World) {
     if world.violation.is_some() {
         return;
     }
-    // Next, check that the ensemble makes progress once it has a quorum. Half of the runs heal only as many servers as
-    // a quorum needs.
-    let is_member = |server: &usize| world.ledger.configuration().is_participant(server_id(*server));
-    let mut quorum: Vec<usize> = (0..world.servers.len()).filter(is_member).collect();
-    let majority = quorum.len() / 2 + 1;
-    // A server that may have lost writes can be in `quorum` too, but only servers with a valid history count towards
-    // the majority.
-    let healthy = |world: &World, quorum: &[usize]| quorum.iter().filter(|server| world.has_history(**server)).count();
-    if world.random.one_in(2) && world.is_agreed() {
-        while healthy(world, &quorum) > majority {
-            quorum.remove(world.random.index(quorum.len()));
-        }
-    }
-    let healthy = healthy(world, &quorum);
-    let needs_all = world.plan.grown.is_some() || healthy < majority;
-    if world.plan.cuts_reconfigurations && !needs_all {
-        quorum = world.sufficient_servers();
-    } else if !world.is_agreed() || needs_all {
-        // Heal all servers, for two reasons. A server without a valid history can only rejoin if all the others run, or
-        // if they elect a leader without its vote. A server that does not know the active configuration may need former
-        // members.
-        quorum = (0..world.servers.len()).collect();
-    }
-    // The healed servers may outnumber a majority. In that case, the surplus servers may have full disks, and the
-    // leader may be among them.
-    let mut full = Vec::new();
-    if world.plan.keeps_full && world.is_agreed() && !world.plan.cuts_reconfigurations && !needs_all {
-        let leader = world.servers.iter().position(|server| server.serving_state() == Some(ServingState::Leading));
-        full.extend(leader.filter(|leader| quorum.contains(leader) && world.random.one_in(2)));
-        while full.len() < healthy - majority {
-            let server = quorum[world.random.index(quorum.len())];
-            if !full.contains(&server) {
-                full.push(server);
-            }
-        }
-        full.truncate(healthy - majority);
-    }
-    world.trace(|| format!("healed: {quorum:?}, but for the full disks of {full:?}"));
-    world.doubles.iter_mut().for_each(|double| double.is_retired = true);
-    world.heal(&quorum, &full);
-    let writes = if full.is_empty() { PROGRESS_WRITES } else { PROGRESS_WRITES_FULL };
-    let with_space: Vec<usize> = quorum.iter().copied().filter(|server| !full.contains(server)).collect();
-    must_progress(world, "with a quorum", writes, |world| !asks_for_more(world, &with_space));
-    must_settle(world, &quorum);
     let all: Vec<usize> = (0..world.servers.len()).collect();
     world.trace(|| "healed: all".to_owned());
-    world.heal(&all, &[]);
+    world.doubles.iter_mut().for_each(|double| double.is_retired = true);
+    world.clients.iter_mut().for_each(|client| client.is_retired = false);
+    world.end_standoff();
+    world.heal(&all);
     must_progress(world, "with all servers", PROGRESS_WRITES, |_| true);
     must_settle(world, &all);
     admit_removed_servers(world);
     must_join(world);
     must_agree(world);
     world.probe();
-    for client in 0..world.clients.len() {
-        // Requests still in flight have an unknown outcome.
-        let World { clients, history, .. } = &mut *world;
-        clients[client].lost(history);
-    }
-    match linear::judge(&world.history) {
-        Ok(judged) => (world.stats.linear, world.stats.undecided) = (judged.calls, judged.undecided),
-        Err(violation) => world.check(Err(violation)),
-    }
+    world.judge_clients();
     world.check(apache::join_leader(world));
 }
 
@@ -189,7 +206,7 @@ fn must_settle(world: &mut World, servers: &[usize]) {
     }
 }
 
-fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&World) -> bool) {
+pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&World) -> bool) {
     if world.violation.is_some() {
         return;
     }
@@ -209,9 +226,7 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
 /// Restarts the leader while a removed server has accepted a later epoch, as the ensemble guide advises. Such a server
 /// cannot follow the leader, and only a member may cause an election (seed 450553).
 fn admit_removed_servers(world: &mut World) {
-    let leader =
-        |world: &World| world.servers.iter().position(|server| server.serving_state() == Some(ServingState::Leading));
-    while let Some(leader) = leader(world).filter(|_| world.violation.is_none()) {
+    while let Some(leader) = world.leader().filter(|_| world.violation.is_none()) {
         let is_locked_out = |(index, server): (usize, &Server)| {
             !world.ledger.configuration().members.contains_key(&server_id(index))
                 && server.accepted_epoch > world.servers[leader].current_epoch

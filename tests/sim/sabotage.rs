@@ -6,23 +6,25 @@
 //!   later. Its epochs reach the disk at once.
 //! - commit without quorum: for each batch that a leader proposes, the simulator forges the followers' acknowledgments.
 //! - skipped TRUNC: the replica gets the truncated state, but the log on disk stays unchanged.
-//! - a lost ephemeral: when a session ends, one member receives the list of its ephemerals with one path missing.
+//! - a lost ephemeral: when a session ends, one member receives the list of its ephemerals with one path missing. The
+//!   record's digest is removed, because the member would otherwise notice.
 //! - an event after the response: shards send watch events last (see [`crate::shard`]).
 //! - an unsaved configuration: a failed write of the configuration files is reported as successful (see
 //!   [`crate::files`]).
 //! - a wiped server that votes: every empty server is told that it is new.
-//! - a forgotten origin: a formerly standalone server is told that its data is from the first epoch.
-//!   All servers also get the same history id. Different ids would let that server notice that its data is not the
-//!   leader's.
+//! - a forgotten origin: the replica of a formerly standalone server starts from an empty tree.
+//! - a forgotten lineage, a forgotten commit, an invented commit: the replica starts from altered epochs.
+//! - an ignored edit: one server keeps its configuration files (see [`crate::operator`]).
 
-use zoo_core::ids::Zxid;
+use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::lineage::Lineage;
 use zoo_core::replica::event::{Event, LinkId, Reloaded};
 use zoo_core::replica::message::ServingState;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, LogCore, Report};
 use zoo_core::storage::disk::{Disk, Took};
 use zoo_core::storage::log::Batch;
-use zoo_core::storage::recovery;
+use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::wire::quorum::{PacketReader, PacketType, QuorumPacket};
 use zoo_core::wire::txn::{Txn, TxnRecord};
@@ -33,6 +35,22 @@ use crate::world::{Due, World};
 impl World {
     pub fn sabotages(&self, sabotage: Sabotage) -> bool {
         self.plan.sabotage == Some(sabotage)
+    }
+
+    /// Alters what a starting server has recovered from its disk.
+    pub fn misremember(&self, recovered: &mut Recovered) {
+        let last = recovered.tree.view().zxid();
+        match self.plan.sabotage {
+            Some(Sabotage::ForgottenOrigin) if last.epoch() == Epoch(0) => {
+                let empty = recovery::recover(&mut SimDisk::new(0), &self.recovery_options(), &mut |_| {});
+                recovered.tree = empty.expect("an empty disk").tree;
+                recovered.history.clear();
+            }
+            Some(Sabotage::ForgottenLineage) => recovered.epochs.lineage = Lineage::default(),
+            Some(Sabotage::ForgottenCommit) => recovered.epochs.committed = Zxid::ZERO,
+            Some(Sabotage::InventedCommit) => recovered.epochs.committed = last,
+            _ => {}
+        }
     }
 
     /// Tells the replica of a synchronizing member that `batch` is durable, but delays the actual write.
@@ -69,8 +87,16 @@ impl World {
         }
     }
 
-    /// Recovers the truncated state from a copy of the disk, and leaves the real disk unchanged.
-    pub fn pretend_truncation(&mut self, server: usize, to: Zxid) {
+    pub fn skip_truncation(&mut self, server: usize, to: Zxid) {
+        self.process(server).into_iter().for_each(|process| process.skipped_truncation = Some(to));
+        self.pretend_truncation(server);
+    }
+
+    /// Recovers the truncated state from a copy of the disk, and leaves the real disk unchanged. Waits for the saves of
+    /// the epochs, because the replica expects its reports in order.
+    pub fn pretend_truncation(&mut self, server: usize) {
+        let process = self.process(server).filter(|process| process.saving.is_empty());
+        let Some(to) = process.and_then(|process| process.skipped_truncation.take()) else { return };
         let options = self.recovery_options();
         let storage = self.storage_options();
         let Some(process) = self.process(server) else { return };
@@ -120,6 +146,7 @@ fn one_path_less(data: &[u8]) -> Option<Vec<u8>> {
     let mut record = TxnRecord::decode(data).ok()?;
     let Txn::CloseSession { paths: Some(paths) } = &mut record.txn else { return None };
     paths.pop()?;
+    record.digest = None;
     let mut bytes = Vec::new();
     record.encode(&mut bytes);
     Some(bytes)

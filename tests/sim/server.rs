@@ -8,6 +8,7 @@
 //! - A process can crash between any two steps: handling an event, performing an action, a step of the log core, a disk
 //!   completion. After a kill, all written data survives. After a power cut, synced data survives, plus any subset of
 //!   the other sectors, names and lengths (`zoo_core::storage::sim_disk`).
+//! - A process can shut down cleanly, at any time and in any role.
 //! - A process can be suspended for longer than any timeout. Messages sent to it meanwhile are queued.
 //! - A disk can be slow, be full for a while, or corrupt a file. If corruption prevents a start, the operator wipes the
 //!   server. A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
@@ -33,6 +34,7 @@ use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::trust::Trust;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
 use zoo_core::zab::History;
 use zoo_runtime::server::options::ConfigStore;
@@ -51,9 +53,12 @@ use crate::plan::Sabotage;
 use crate::probe;
 use crate::random::Random;
 use crate::shard::Shard;
-use crate::world::{Due, STEPS_AT_ONCE_MAX, World};
+use crate::world::{Due, Mend, STEPS_AT_ONCE_MAX, World};
 
 const SNAPSHOTS_RETAINED: usize = 3;
+
+/// The time after which the operator kills a process that is still shutting down.
+pub const SHUTDOWN_MAX: u64 = 1_000_000;
 
 /// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
 /// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
@@ -87,9 +92,8 @@ pub struct Server {
     pub is_starting: bool,
     /// The server has served clients at least once.
     pub has_served: bool,
-    /// The server may lack writes that it has acknowledged: its disk is empty, or was empty and the server has not yet
-    /// confirmed its history with the ensemble.
-    pub is_in_doubt: bool,
+    /// The server's trust state when it last ran, or after its data was changed.
+    pub trust: Trust,
     /// The currentEpoch that the server has last read or saved.
     pub current_epoch: Epoch,
     /// The acceptedEpoch that the server has last read, or asked its disk to save.
@@ -98,8 +102,8 @@ pub struct Server {
     pub back_at: u64,
     /// The backup of the log: its last zxid and its files.
     pub log_copy: Option<(Zxid, BTreeMap<String, Vec<u8>>)>,
-    /// The server has refused its leader, and the operator is about to discard its data.
-    pub has_refused: bool,
+    /// The server has diverged, and the operator is about to discard its data.
+    pub is_discard_due: bool,
     /// Whether the operator keeps the server down instead of restarting it.
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
@@ -125,12 +129,12 @@ impl Server {
             is_powered: true,
             is_starting: false,
             has_served: false,
-            is_in_doubt: false,
+            trust: Trust::Empty,
             current_epoch: Epoch(0),
             accepted_epoch: Epoch(0),
             back_at: 0,
             log_copy: None,
-            has_refused: false,
+            is_discard_due: false,
             is_kept_down: false,
             disk_slowness: 1,
             down_since: 0,
@@ -167,6 +171,8 @@ pub struct Process {
     timer_at: Option<Instant>,
     /// The batches that [`Sabotage::EpochBeforeHistory`] has reported as durable but not yet written.
     pub delayed_batches: Vec<Batch>,
+    /// The truncation that [`Sabotage::SkippedTruncation`] will report after the pending saves of the epochs.
+    pub skipped_truncation: Option<Zxid>,
     /// `None` only while the log is reloaded after a truncation.
     core: Option<LogCore>,
     pub disk: SimDisk,
@@ -198,7 +204,7 @@ pub struct Process {
     pub purgeable_through: Zxid,
     /// The writes of currentEpoch that the disk has not yet confirmed. The next field, `current`, is the last saved
     /// value.
-    saving: VecDeque<Option<Epoch>>,
+    pub saving: VecDeque<Option<Epoch>>,
     current: Option<Epoch>,
     /// The production code's store for configuration files. `None` unless the run has real files.
     pub config_store: Option<Arc<dyn ConfigStore>>,
@@ -207,6 +213,8 @@ pub struct Process {
     hangs: Option<Hangs>,
     /// The extra delay of the next disk operation. It simulates the slow installation of a snapshot.
     install_time: u64,
+    /// Set during a clean shutdown: whether all saves of the epochs have succeeded since it began.
+    shutdown: Option<bool>,
 }
 
 /// Encodes a hand-made transaction record, such as one that is already in the log when the run starts.
@@ -226,12 +234,23 @@ enum LogWork {
 const CORE: &str = "a process has a log core";
 
 impl Process {
+    /// The replica's trust state, unless a save that may change it is pending.
+    pub fn saved_trust(&self) -> Option<Trust> {
+        self.saving.is_empty().then(|| self.replica.trust())
+    }
+
     fn core_mut(&mut self) -> &mut LogCore {
         self.core.as_mut().expect(CORE)
     }
 }
 
 impl World {
+    /// The server that leads the newest epoch.
+    pub fn leader(&self) -> Option<usize> {
+        let leads = |server: &usize| self.servers[*server].serving_state() == Some(ServingState::Leading);
+        (0..self.servers.len()).filter(leads).max_by_key(|server| self.servers[*server].current_epoch)
+    }
+
     pub fn recovery_options(&self) -> recovery::Options {
         recovery::Options {
             threads: 0,
@@ -349,6 +368,7 @@ impl World {
                     next_tick: Instant(0),
                     timer_at: None,
                     delayed_batches: Vec::new(),
+                    skipped_truncation: None,
                     core: Some(core),
                     disk,
                     commands: VecDeque::new(),
@@ -374,7 +394,9 @@ impl World {
                     config_store: loaded.and_then(|loaded| loaded.config_store),
                     hangs: self.plan.has_hangs.then(|| Hangs::new(self.plan.seed ^ self.now << 16)),
                     install_time: 0,
+                    shutdown: None,
                 };
+                self.servers[server].trust = process.replica.trust();
                 self.servers[server].process = Some(process);
                 self.trace(|| format!("server {server} is up, life {life}"));
                 self.wake_log(server);
@@ -412,7 +434,7 @@ impl World {
     }
 
     fn recover(&mut self, server: usize, disk: &mut SimDisk) -> Result<(LogCore, Replica), StorageError> {
-        let recovered = recovery::recover(disk, &self.recovery_options(), &mut |_| {})?;
+        let mut recovered = recovery::recover(disk, &self.recovery_options(), &mut |_| {})?;
         let index = LogIndex::read(disk)?;
         let zxid = recovered.tree.view().zxid();
         let mut base = index.reaches_back_to().or(recovered.snapshot).unwrap_or(Zxid::ZERO);
@@ -436,6 +458,8 @@ impl World {
         let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
         let verdict = self.ledger.recovered(server, base, records, is_rotten);
         self.check(verdict);
+        self.misremember(&mut recovered);
+        let zxid = recovered.tree.view().zxid();
         let now = self.servers[server].clock.now(self.now);
         let id = if self.plan.is_ensemble() { server_id(server) } else { server_id(0) };
         let mut sessions = Sessions::new(self.plan.tick_ms, first_id(id, now.wall));
@@ -472,12 +496,9 @@ impl World {
         let history = History::recovered(ensemble::history_options(&self.plan), base, records);
         let mut ensemble = ensemble::options(&self.plan, server);
         (ensemble.membership, ensemble.last_seen) = self.files(server);
-        let mut epochs = recovered.epochs;
+        let epochs = recovered.epochs;
         self.servers[server].current_epoch = epochs.current;
         self.servers[server].accepted_epoch = epochs.accepted;
-        if self.sabotages(Sabotage::ForgottenOrigin) && zxid > Zxid::ZERO && epochs.current == Epoch(0) {
-            (epochs.accepted, epochs.current) = (epochs.accepted.max(Epoch(1)), Epoch(1));
-        }
         Ok((core, Replica::join(options, ensemble, pipeline, epochs, history, now)))
     }
 
@@ -488,7 +509,19 @@ impl World {
         let is_mixed = Random::new(seed).one_in(4);
         let process = u64::from(self.servers[server].life) << 8 | server as u64;
         let is_apache = is_mixed && Random::new(seed ^ (process << 16)).one_in(2);
-        !is_apache && !crate::kept::is_early(self.plan.seed)
+        !is_apache
+    }
+
+    /// Begins a clean shutdown. The replica takes its last turn, and the process exits when the log is closed.
+    pub fn stop(&mut self, server: usize) {
+        let (now, life) = (self.servers[server].clock.now(self.now), self.servers[server].life);
+        self.pause_until(server, self.now);
+        let Some(process) = self.process(server).filter(|process| process.shutdown.is_none()) else { return };
+        process.shutdown = Some(true);
+        process.replica.prepare_to_stop(now);
+        self.perform_actions(server);
+        self.command(server, Command::Close);
+        self.at(SHUTDOWN_MAX, Due::Mend(Mend::Kill { server, life }));
     }
 
     /// Crashes a server's process.
@@ -596,8 +629,6 @@ impl World {
     /// Delivers a tick to the replica.
     pub fn tick(&mut self, server: usize) {
         let life = self.servers[server].life;
-        self.ask_operator(server);
-        self.note_history(server);
         self.watch_disk(server, Hangs::check_stall);
         let Some(process) = self.process(server) else { return };
         if !process.is_replica_due {
@@ -636,7 +667,7 @@ impl World {
     pub fn replica_turn(&mut self, server: usize) {
         let now = self.servers[server].clock.now(self.now);
         let tick = std::time::Duration::from_millis(u64::from((self.plan.tick_ms / 4).clamp(20, 500)));
-        let Some(process) = self.process(server) else { return };
+        let Some(process) = self.process(server).filter(|process| process.shutdown.is_none()) else { return };
         process.is_replica_due = false;
         for event in std::mem::take(&mut process.inbox) {
             if self.step_towards_crash(server) {
@@ -644,6 +675,7 @@ impl World {
             }
             let Some(process) = self.process(server) else { return };
             process.replica.handle(now, event);
+            process.replica.check_invariants();
         }
         let Some(process) = self.process(server) else { return };
         if process.replica.next_timer().is_some_and(|timer| timer <= now.instant) && now.instant < process.next_tick {
@@ -662,6 +694,14 @@ impl World {
         }
         let Some(process) = self.process(server) else { return };
         process.replica.end_turn(now);
+        self.perform_actions(server);
+        self.grant_lease(server);
+        self.set_timer(server);
+    }
+
+    fn perform_actions(&mut self, server: usize) {
+        let Some(process) = self.process(server) else { return };
+        process.replica.check_invariants();
         let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
         // A turn may publish a record before it appends the record to the log. So give the ledger the bytes of all
         // appended records before performing any action.
@@ -679,8 +719,7 @@ impl World {
             }
             self.perform(server, action);
         }
-        self.grant_lease(server);
-        self.set_timer(server);
+        self.note_trust(server);
     }
 
     /// Schedules the replica's next turn no later than its deadline.
@@ -783,7 +822,7 @@ impl World {
                 }
             }
             Command::Truncate { to } if self.sabotages(Sabotage::SkippedTruncation) => {
-                return self.pretend_truncation(server, to);
+                return self.skip_truncation(server, to);
             }
             Command::Truncate { to } => {
                 self.trace(|| format!("server {server} truncates its log to {to}"));
@@ -802,8 +841,6 @@ impl World {
                 if let Some(process) = &mut self.servers[server].process {
                     process.install_time = self.plan.install_time;
                 }
-                // The value is unused, but without this draw the seeds in `kept.rs` would give different runs.
-                self.random.next_u64();
             }
             Command::Keep(after) => self.note_kept(server, after),
             Command::Snapshot(_) | Command::EmergencySnapshot(_) | Command::Tick | Command::Close => {}
@@ -1036,6 +1073,7 @@ impl World {
                 }
                 Report::EpochsFailed { .. } => {
                     process.saving.pop_front();
+                    process.shutdown = process.shutdown.and(Some(false));
                 }
                 Report::Installed { zxid } => {
                     process.logged_since_snapshot = 0;
@@ -1053,9 +1091,17 @@ impl World {
                     return false;
                 }
                 Report::Files(_) | Report::SnapshotNeeded => panic!("nothing changes the files of a running server"),
-                Report::Closed => return false,
+                Report::Closed => {
+                    if process.shutdown == Some(true) {
+                        self.ledger.disk_states[server].stopped();
+                        self.stats.stops += 1;
+                    }
+                    self.crash(server, Crash::Kill);
+                    return false;
+                }
             }
             self.send_to_replica(server, Event::Log(report));
+            self.pretend_truncation(server);
         }
     }
 

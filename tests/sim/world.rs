@@ -13,6 +13,7 @@ use crate::double::Double;
 use crate::ledger::Ledger;
 use crate::linear::Call;
 use crate::network::{End, Life, Machine, Network, Piece, StreamId};
+use crate::operator::Volume;
 use crate::plan::{Loss, Plan, Wipe};
 use crate::probe;
 use crate::queue::Queue;
@@ -109,6 +110,14 @@ pub enum Mend {
         from: Machine,
         to: Machine,
     },
+    OpenPort {
+        server: usize,
+    },
+    /// A process that has not finished its shutdown is killed.
+    Kill {
+        server: usize,
+        life: Life,
+    },
     FastDisk {
         server: usize,
     },
@@ -130,7 +139,9 @@ pub enum Mend {
     CopyLog {
         server: usize,
     },
-    /// The operator discards the data of a server that has refused its leader.
+    /// The operator copies the data of all servers.
+    Backup,
+    /// The operator discards the data of a server that has diverged.
     Discard {
         server: usize,
     },
@@ -191,8 +202,19 @@ pub struct Stats {
     pub wiped: u64,
     /// Logs that were replaced by an older copy.
     pub restored: u64,
-    /// Members that refused a leader because it lacked their data.
-    pub refused: u64,
+    /// Losses after which most voters lacked their history.
+    pub most_wiped: u64,
+    /// Clean shutdowns.
+    pub stops: u64,
+    /// The times that a member has saved the state `diverged`.
+    pub diverged: u64,
+    /// Volumes that the operator has replaced by a copy, and member lists that the operator has edited.
+    pub attached: u64,
+    pub edited: u64,
+    /// Timelines that began without a committed transaction.
+    pub forks: u64,
+    /// The times that the operator had to discard one side's data, because no side could elect a leader.
+    pub standoffs: u64,
     pub truncations: u64,
     pub installs: u64,
     /// `logs_sent` counts how often a leader read a part of its log from disk and sent it to a learner. `logs_unread`
@@ -235,7 +257,13 @@ impl Stats {
         self.snapshots += other.snapshots;
         self.wiped += other.wiped;
         self.restored += other.restored;
-        self.refused += other.refused;
+        self.most_wiped += other.most_wiped;
+        self.stops += other.stops;
+        self.diverged += other.diverged;
+        self.attached += other.attached;
+        self.edited += other.edited;
+        self.forks += other.forks;
+        self.standoffs += other.standoffs;
         self.truncations += other.truncations;
         self.installs += other.installs;
         self.logs_sent += other.logs_sent;
@@ -280,6 +308,8 @@ pub struct World {
     pub is_faulty: bool,
     /// The server process that led each epoch.
     pub leaders: BTreeMap<Epoch, (usize, Life)>,
+    /// The operator's backups. Each has one volume per server.
+    pub backups: Vec<Vec<Volume>>,
 }
 
 /// The maximum number of events at one instant of simulated time. More events than this mean that some timer is always
@@ -316,6 +346,7 @@ impl World {
             stats: Stats::default(),
             is_faulty: true,
             leaders: BTreeMap::new(),
+            backups: Vec::new(),
             cuts: Random::new(plan.seed ^ 0xc075),
             random,
             plan,
@@ -334,7 +365,7 @@ impl World {
         for double in 0..world.doubles.len() {
             world.at(500_000, Due::Double { double });
         }
-        if let Some(wipe) = world.plan.wipe {
+        for wipe in world.plan.wipes.clone() {
             world.at(wipe.at - 1_000_000, Due::Mend(Mend::Away { server: wipe.lagging, long: 1_000_000 }));
             world.at(wipe.at, Due::Mend(Mend::Wipe(wipe)));
             if wipe.loss == Loss::EndOfLog {
@@ -384,7 +415,12 @@ impl World {
 
     /// Runs until the condition holds, `bound` microseconds have passed, or a check fails. Returns whether the
     /// condition holds.
-    pub fn run_until(&mut self, bound: u64, mut is_so: impl FnMut(&Self) -> bool) -> bool {
+    pub fn run_until(&mut self, bound: u64, is_so: impl FnMut(&Self) -> bool) -> bool {
+        self.run_checking(bound, 20_000, is_so)
+    }
+
+    /// Like `run_until`, but evaluates the condition every `interval` microseconds. With 0, it does so after each event.
+    pub fn run_checking(&mut self, bound: u64, interval: u64, mut is_so: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + bound;
         let mut next_check = self.now;
         let (mut logical_time, mut steps) = (self.now, 0);
@@ -398,7 +434,7 @@ impl World {
                 if is_so(self) {
                     return true;
                 }
-                next_check = self.now + 20_000;
+                next_check = self.now + interval;
             }
             if !self.step(end) {
                 return is_so(self);
@@ -626,6 +662,8 @@ impl World {
 
     fn with_client<T>(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut ClientContext<'_>) -> T) -> T {
         self.logical_time += 1;
+        // After an edit, the ledger takes any other member list for a sign that the edit was overruled.
+        let reconfigures = (self.plan.reconfigures && !self.ledger.is_edited()).then_some(self.servers.len() as u64);
         let mut cx = ClientContext {
             now: self.now,
             logical_time: self.logical_time,
@@ -634,7 +672,7 @@ impl World {
             history: &mut self.history,
             pipelined: self.plan.pipelined,
             is_alone: !self.plan.is_ensemble(),
-            reconfigures: self.plan.reconfigures.then_some(self.servers.len() as u64),
+            reconfigures,
             replaces_members: self.plan.cuts_reconfigurations,
             has_long_names: self.plan.has_long_names,
             trace: self.plan.trace,
@@ -667,12 +705,16 @@ impl World {
             match (action, self.clients[client].link) {
                 (ClientAction::Connect, Link::None) => self.connect(client),
                 (ClientAction::Send(frame), Link::Open(stream)) => self.send(stream, 0, frame),
-                (ClientAction::HangUp, Link::Open(stream) | Link::Connecting(stream, _)) => {
-                    self.clients[client].lost(&mut self.history);
-                    self.close(stream, 0);
-                }
+                (ClientAction::HangUp, _) => self.client_hangs_up(client),
                 _ => {}
             }
+        }
+    }
+
+    pub fn client_hangs_up(&mut self, client: usize) {
+        if let Link::Open(stream) | Link::Connecting(stream, _) = self.clients[client].link {
+            self.clients[client].lost(&mut self.history);
+            self.close(stream, 0);
         }
     }
 
