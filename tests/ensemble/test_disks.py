@@ -1,7 +1,6 @@
 """A member's disk is wiped, restored from a copy, full or slow."""
 
 import os
-import shutil
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
