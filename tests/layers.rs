@@ -124,7 +124,8 @@ fn modules_use_lower_layers_only() {
     let mut violations = Vec::new();
     let mut files_seen = 0;
     for (module, file, text) in source_files() {
-        if module == "lib" {
+        // A crate's folder `tests` holds test targets, which are outside the crate.
+        if module == "lib" || module == "tests" {
             continue;
         }
         files_seen += 1;

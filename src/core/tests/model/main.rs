@@ -1,0 +1,4 @@
+//! Exhaustive models of the protocol in `src/guide/protocol.md`. Its section "The model" lists the bounds.
+
+mod replication;
+mod session;
