@@ -77,8 +77,8 @@ fn checkers_detect_every_injected_fault() {
     // show up, the test tries the first 5000 seeds. At least one of them must expose the fault.
     for (fault, seed) in [
         (Fault::AckBeforeSync, 1),
-        (Fault::EpochBeforeHistory, 44),
-        (Fault::EpochNotSaved, 623),
+        (Fault::EpochBeforeHistory, 6),
+        (Fault::EpochNotSaved, 0),
         (Fault::SkippedTruncation, 21),
         (Fault::CommitWithoutQuorum, 0),
     ] {

@@ -8,7 +8,7 @@ use super::background::Purpose;
 use super::interface::Report;
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError};
-use crate::storage::epochs::{self, EpochChange};
+use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::snapshot::SnapshotSource;
 
@@ -92,7 +92,11 @@ impl LogCore {
     }
 
     fn save_epochs(&mut self, disk: &mut dyn Disk, change: EpochChange) -> Result<Report, StorageError> {
-        let report = match epochs::save(disk, change) {
+        // A full disk may have prevented the first segment. The next start would then take the log for lost.
+        let current = change.current.unwrap_or_default();
+        let is_too_early = epochs::is_log_lost(disk, &Epochs { current, ..Epochs::default() })?;
+        let full = || StorageError::Disk(DiskError::Full { file: "the first log segment".to_owned() });
+        let report = match if is_too_early { Err(full()) } else { epochs::save(disk, change) } {
             Ok(()) => Report::EpochsSaved,
             Err(error @ StorageError::Disk(DiskError::Full { .. })) => Report::EpochsFailed { error },
             Err(error) => return Err(error),

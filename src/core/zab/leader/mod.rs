@@ -659,11 +659,7 @@ impl Leader {
     /// The lineage of the leader's history, up to its newest proposal. It is final once the epoch is chosen.
     pub fn lineage(&self) -> Lineage {
         let lineage = self.options.lineage.continued(self.summary, self.epoch, self.options.epoch_id);
-        if self.last_proposed > self.start_of_epoch() {
-            lineage.up_to(StateSummary { current: self.epoch, last: self.last_proposed })
-        } else {
-            lineage
-        }
+        lineage.up_to(StateSummary { current: self.epoch, last: self.last_proposed })
     }
 
     /// The epoch of this leader's term. The leader may still raise it until a quorum has connected.

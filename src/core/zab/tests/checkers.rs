@@ -62,8 +62,11 @@ impl Cluster {
         }
     }
 
-    /// Checks that every committed transaction is on the disks of a quorum.
+    /// Checks that every committed transaction is on the disks of a quorum, and that every promise is on disk.
     pub(super) fn check_durability(&self) {
+        for (id, Node { disk, .. }) in &self.nodes {
+            assert!(disk.accepted >= disk.promised, "server {} has forgotten its promise of {:?}", id.0, disk.promised);
+        }
         let contains = |node: &Node| node.disk.log.starts_with(&self.canonical);
         let holders: BTreeSet<_> = self.nodes.iter().filter(|(_, node)| contains(node)).map(|(id, _)| *id).collect();
         assert!(

@@ -56,9 +56,11 @@ enum DiskOp {
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) log: Vec<Txn>,
-    accepted: Epoch,
+    pub(super) accepted: Epoch,
     current: Epoch,
     lineage: Lineage,
+    /// Not on the disk: the last epoch that the server has acknowledged to a leader.
+    pub(super) promised: Epoch,
 }
 
 impl Disk {
@@ -853,6 +855,9 @@ impl Cluster {
                 self.queue_for_disk(id, DiskOp::Epochs(accepted, current, lineage));
             }
             LearnerAction::Send(packet) => {
+                if packet.kind == PacketType::ACKEPOCH {
+                    node.disk.promised = learner.epoch();
+                }
                 let link = *link;
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     wire.to_leader.push_back(Message::Packet(packet));

@@ -37,8 +37,7 @@ impl Digests {
             target: "ensemble",
             %zxid, expected, actual, "tree digest differs from the leader's after this transaction; {result}"
         );
-        if *self == Self::Excused {
-            *self = Self::Reported;
+        if std::mem::replace(self, Self::Reported) == Self::Excused {
             return Ok(());
         }
         cx.carryover.set_wrong_tree(true);

@@ -2,6 +2,8 @@
 //! blocks are preallocated.
 
 use super::*;
+use crate::ids::Epoch;
+use crate::storage::epochs::EpochChange;
 
 /// Returns a rig whose copy-on-write disk is full. The log has a zero-filled segment, but on such a disk even
 /// overwriting the zeros needs free space.
@@ -119,4 +121,20 @@ fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     rig.append(3);
     (0..10).for_each(|_| tick(&mut rig));
     assert_eq!((rig.durable(), kept(&rig)), (before, 0));
+}
+
+/// Seed 1100735 of the simulator: the only voter took its log for lost, and began a second timeline.
+#[test]
+fn no_current_epoch_is_saved_before_the_first_segment_exists() {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(32 << 10));
+    let mut rig = Rig::over(disk, options());
+    let change = EpochChange { accepted: Some(Epoch(1)), current: Some(Epoch(1)), ..EpochChange::default() };
+    for has_space in [false, true] {
+        tick(&mut rig);
+        rig.core.handle(Command::SaveEpochs(change.clone()));
+        rig.settle();
+        assert_eq!(rig.reports.iter().any(|report| matches!(report, Report::EpochsSaved)), has_space);
+        rig.disk.set_capacity(None);
+    }
 }
