@@ -106,6 +106,7 @@ def test_watches_without_end(start_server):
     with contextlib.suppress(Gone):
         for number in range(1000):
             greedy.ask(Op.SET_WATCHES, body.replace(b"####", b"%04d" % number))
+    wait_for("the server logs why it has closed the connection", lambda: "watches use too much memory" in server.log())
     assert server.log().count("watches use too much memory") == 1
     assert modest.exists("/")
     server.check_healthy()

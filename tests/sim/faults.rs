@@ -177,7 +177,9 @@ impl World {
             1 + others().filter(|other| self.servers[*other].is_rotten || is_bad(&self.servers[*other])).count()
         };
         let are_most = with_victim(|server| server.trust != Trust::Complete) >= majority;
-        let may_be_empty = with_victim(|server| server.trust == Trust::Empty) < majority;
+        // A server that has installed its first snapshot only in memory is empty again after a crash.
+        let is_empty = |server: &Server| server.trust <= Trust::Empty && server.current_epoch == Epoch(0);
+        let may_be_empty = with_victim(is_empty) < majority;
         // Only its current epoch shows a server without a log that it once had data.
         let has_epoch = self.servers[wipe.server].current_epoch > Epoch(0);
         if are_most && !others().any(|other| self.keeps_everything(other)) || !may_be_empty && !has_epoch {

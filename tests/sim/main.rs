@@ -92,7 +92,9 @@ fn seeds() {
     let count = env_number("ZOO_SIM_SEEDS").unwrap_or(SEEDS);
     let tally = run_seeds(from..from + count, |seed| Plan::of(seed, None), runner::FAILURES_MAX);
     println!("{}", tally.stats());
-    if count >= 500 {
+    assert!(tally.failures.is_empty(), "{}", tally.failures.join("\n"));
+    // Smaller ranges can miss the rare situations by chance.
+    if count >= 2_000 {
         // Every situation that the simulator is meant to test must have occurred. The linearizability check must also
         // have reached a verdict in nearly all cases.
         let total = &tally.total;
@@ -104,7 +106,6 @@ fn seeds() {
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }
-    assert!(tally.failures.is_empty(), "{}", tally.failures.join("\n"));
 }
 
 #[test]

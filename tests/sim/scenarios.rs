@@ -499,3 +499,21 @@ fn a_foreign_volume_with_a_later_epoch_does_not_win_the_election() {
         world.discard_if_diverged(2);
     });
 }
+
+/// The first intact member has failed to join so often that it pauses before it dials. So the foreign member reaches the
+/// intact candidate first, and declines it.
+#[test]
+fn a_foreign_member_that_declines_first_does_not_make_the_candidate_give_up() {
+    play(Plan::calm(3, 0), |world| {
+        let foreign = world.foreign_volumes(4);
+        world.quiesce();
+        world.while_stopped(|_| true, |world| world.attach(2, &foreign[2]));
+        world.up(&[2, 0]);
+        world.must_not("the two sides have elected a leader", |world| world.leader().is_some());
+        world.up(&[1]);
+        world.run_until(A_WHILE, |world| world.leader().is_some());
+        assert!(world.leader().is_some(), "the intact members have no leader");
+        world.must_diverge(2);
+        world.discard_if_diverged(2);
+    });
+}
