@@ -10,25 +10,25 @@ use crate::admin::diagnosis::{Diagnosis, Explanation};
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
     and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the operating guide.";
 
-const RESTORE_OR_UNDO: &str = "Restore the same file on every other member, and start those that are down. To undo \
-    the restore, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
+const RESTORE_OR_UNDO: &str = "Restore the same file on every other member, and start those that are down. If the \
+    others already serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
 
 const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot, and start the voters that are down. Then keep \
     the files `*.replaced` in zoo-1, and report a bug.";
 
 const CHOOSE_A_SIDE: &str = "Start the voters that are down. If the others are being restored, restore the same file \
     here. If no leader is elected, decide which members have the right data, and run `zoo-server discard ZOO_CFG` on \
-    the others.";
+    those with the wrong data.";
 
 const AWAIT_LEADER: &str = "Wait. If this lasts, ask the other members for their status. They may be down, or may have \
-    declined the elected server.";
+    declined the elected server. If they serve, the leader's log says why it rejects this member.";
 
 const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
     write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
     lose acknowledged writes.";
 
-const START_VOTERS: &str = "Start the voters that are down. If they run, check the network between the election and \
-    quorum ports, and ask them for their status.";
+const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
+    votes may not count. Then check the network between the election and quorum ports, and compare the member lists.";
 
 /// The diagnosis of the member that has made this report.
 pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {

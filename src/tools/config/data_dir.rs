@@ -97,8 +97,19 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
             )
             .at(Some(Location::File(dir.clone())))
         })?;
+        check_not_nested(dir)?;
     }
     Ok((data, log))
+}
+
+/// `mv` and `cp -r` put a copy of the folder into it if it exists. The server would start without that data.
+fn check_not_nested(folder: &Path) -> Result<(), ConfigError> {
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let nested = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(FOLDER) && entry.path().is_dir());
+    let Some(nested) = nested else { return Ok(()) };
+    let advice = format!("to use its data, let it replace {}; otherwise move it elsewhere", folder.display());
+    let error = ConfigError::new(ErrorKind::DataFolder, "is a data folder inside the data folder", advice);
+    Err(error.at(Some(Location::File(nested.path()))))
 }
 
 /// Removes the file `initialize` from `dataDir` and returns whether it existed. With this file the operator tells

@@ -185,7 +185,10 @@ fn of_zoo_cfg(
         return Err(ConfigError::new(
             ErrorKind::Conflict,
             "cannot be combined with dynamicConfigFile",
-            format!("move it into {}", dynamic.value),
+            format!(
+                "to change the members, delete the line dynamicConfigFile; to keep those in {}, delete this line",
+                dynamic.value
+            ),
         )
         .key(&line.key)
         .at(Some(line.place.clone())));

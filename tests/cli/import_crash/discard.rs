@@ -46,6 +46,20 @@ fn everything_that_would_bring_the_data_back_is_moved() {
 }
 
 #[test]
+fn a_discard_can_be_undone_but_not_by_nesting_the_data() {
+    let site = member("data");
+    site.ok("discard");
+    fs::rename(site.path("data/zoo-1.discarded"), site.path("data/zoo-1/zoo-1.discarded")).expect("as `mv` does");
+    let output = site.command("run").output().expect("ended");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("inside the data folder"), "{output:?}");
+    fs::rename(site.path("data/zoo-1/zoo-1.discarded"), site.path("data/zoo-1.discarded")).expect("moved back");
+    fs::remove_dir_all(site.path("data/zoo-1")).expect("removed");
+    fs::rename(site.path("data/zoo-1.discarded"), site.path("data/zoo-1")).expect("put back");
+    assert!(site.start().zxid > Zxid::ZERO);
+}
+
+#[test]
 fn a_running_server_keeps_its_data() {
     let site = member("data");
     let mut server = site.command("run").spawn().expect("started");
