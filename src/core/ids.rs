@@ -124,6 +124,11 @@ impl HistoryId {
         self.0 >> 56 == Self::RESTORED_TAG
     }
 
+    /// Whether this history began with a later restore of the same file as `earlier`.
+    pub const fn repeats(self, earlier: Self) -> bool {
+        self.is_restored() && self.0 >> 8 == earlier.0 >> 8 && self.0 > earlier.0
+    }
+
     /// Whether the two ids identify different histories. False if either id is unknown.
     pub const fn contradicts(self, other: Self) -> bool {
         self.0 != 0 && other.0 != 0 && self.0 != other.0

@@ -41,10 +41,19 @@ pub enum Relation {
     Unknown,
     /// Like `Unknown`, but equal zxids may well name different records. Only a snapshot is safe.
     Unverified,
+    /// Like `Unverified`, but only the learner has an id for its last record. The leader may be the foreign one.
+    Unlisted,
     /// The learner has already followed a successor of this leader.
     Outdated,
     /// The leader lacks something that the learner knows to be committed.
     Diverged,
+}
+
+impl Relation {
+    /// Whether a learner that follows must not keep its log.
+    pub const fn needs_snapshot(self) -> bool {
+        matches!(self, Self::Unverified | Self::Unlisted)
+    }
 }
 
 impl Lineage {
@@ -109,9 +118,14 @@ impl Lineage {
     /// zxid that it has shown to clients. The last epoch in `leaders` is the one that the leader leads.
     pub fn compare(&self, position: StateSummary, committed: Zxid, leaders: &Self) -> Relation {
         let Some(&Term { epoch, .. }) = leaders.terms.last() else { return Relation::Diverged };
-        let (own, end, last) = (self.up_to(position), position.end(), position.last);
+        let (mut own, end, last) = (self.up_to(position), position.end(), position.last);
+        if self.is_newly_restored() && leaders.origin.repeats(self.origin) {
+            // This member has missed a restore of its file, but has the state with which the leader's history began.
+            own = Self::beginning(leaders.origin, end);
+        }
         let is_same = |epoch| own.id(epoch).is_some() && own.id(epoch) == leaders.id(epoch);
-        let is_restore = self.is_newly_restored() || leaders.origin.is_restored() && leaders.terms.len() == 2;
+        let is_first_leader = leaders.origin.is_restored() && leaders.terms.len() == 2;
+        let is_restore = self.is_newly_restored() || is_first_leader && last.epoch() != epoch;
         let has_other_origin = own.origin.contradicts(leaders.origin) || is_restore && own.origin != leaders.origin;
         // A leader never loses its own proposals, so it must have those of its epoch, too.
         let required = if last.epoch() == epoch { last } else { own.known_committed(last, committed) };
@@ -132,6 +146,8 @@ impl Lineage {
             Relation::Shared
         } else if leaders.id(last.epoch()).is_some() || last.epoch() == Epoch(0) {
             Relation::Unverified
+        } else if own.id(last.epoch()).is_some() && leaders.id(epoch).is_some() {
+            Relation::Unlisted
         } else {
             Relation::Unknown
         }
@@ -140,7 +156,7 @@ impl Lineage {
     /// The last zxid that is known to be committed in a history that ends with `last`. `shown` is the last zxid that
     /// its member has shown to clients.
     pub fn known_committed(&self, last: Zxid, shown: Zxid) -> Zxid {
-        if shown >= last || last.epoch() == Epoch(0) {
+        if shown >= last {
             return last;
         }
         // Apache's leader names the start of its epoch in a snapshot even before that epoch is established.

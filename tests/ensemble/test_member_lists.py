@@ -51,6 +51,24 @@ def test_edit_after_reconfig(five):
 
 
 @full
+def test_earlier_files_after_reconfig(five):
+    """The operator puts back the configuration files from before the growth. They have a version, but an older one"""
+    names = start_all(five)
+    folders = [Path(five[each].config_file).parent for each in OLD]
+    earlier = {path: path.read_bytes() for folder in folders for path in folder.glob("zoo.cfg*")}
+    for identity in NEW:
+        reconfig(five, {identity: "participant"})
+    names = check_serve(five, five.ids, names)
+    five.kill(*five.ids)
+    for folder in folders:
+        for path in folder.glob("zoo.cfg*"):
+            path.unlink()
+    for path, content in earlier.items():
+        path.write_bytes(content)
+    check_two_of_three_serve(five, OLD, names)
+
+
+@full
 @pytest.mark.mounts
 def test_edit_of_a_read_only_file(mount, five):
     """As in a ConfigMap. An unchanged zoo.cfg yields to the saved configuration, and an edited one wins"""

@@ -172,6 +172,38 @@ def test_foreign_volume_starts_with_the_others(three, foreign_volume, position):
     check_joins_after_discard(three, 3, names)
 
 
+@full
+@pytest.mark.apache
+def test_apache_volume_starts_with_the_others(three, foreign_volume):
+    """It has no ids and the best position. The two members that share their ids elect one of their own"""
+    volume = foreign_volume("higher-epoch", "apache")
+    names = write(three, three.start(), "own", 20)
+    three.shut_down(1, 2, 3)
+    three.restore(3, volume)
+    start_in_turn(three, (3, 2, 1))
+    check_serve(three, (1, 2), names)
+    wait_diverged(three, 3)
+
+
+@full
+def test_member_that_missed_a_second_restore_gets_the_file(new_ensemble):
+    ensemble = add_admin_ports(new_ensemble(config=KEYS | QUICK))
+    names = write(ensemble, ensemble.start(), "base")
+    backup = snapshot(ensemble[1])
+    for identity in ensemble.ids:
+        restored(ensemble[identity], *backup)
+    ensemble.wait_settled()
+    check_serve(ensemble, ensemble.ids, names | write(ensemble, 1, "abandoned"))
+    ensemble.stop(3)
+    for identity in (1, 2):
+        restored(ensemble[identity], *backup)
+    names |= write(ensemble, ensemble.wait_settled(), "new")
+    check_stays_out(ensemble, 3, names)
+    restored(ensemble[3], *backup)
+    ensemble.wait_settled()
+    assert ensemble[3].trust() == "complete"
+
+
 @pytest.mark.parametrize("epochs", [pytest.param(0, id="same-zxids"), pytest.param(3, id="higher-epoch", marks=full)])
 def test_second_restore_of_one_file(new_ensemble, epochs):
     """Two members lose their disks and get the same file again. The third has records from after the first restore"""

@@ -132,10 +132,6 @@ pub enum ElectionAction {
     /// A notification carried a newer ensemble configuration, and the election now uses it. The caller must save that
     /// configuration (Apache's `QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
-    /// Reports that a voter is still looking for a leader, although this server has won the election. This server
-    /// should step down if it has waited longer than `leader.maxTimeToWaitForEpoch` for a quorum of followers
-    /// (`Leader.reportLookingSid`, ZOOKEEPER-3109).
-    VoterLooking(ServerId),
     /// Reports that the leader that this server has chosen is looking in a later round, so it has given up.
     LeaderLooking,
 }
@@ -307,9 +303,8 @@ impl Election {
             self.count(now, from, notification);
         } else if notification.state == ServerState::Looking {
             let has_given_up = from == self.vote().leader && notification.election_epoch > self.round;
-            let report = if has_given_up { ElectionAction::LeaderLooking } else { ElectionAction::VoterLooking(from) };
-            if (has_given_up || state == ServerState::Leading) && !self.actions.contains(&report) {
-                self.actions.push_back(report);
+            if has_given_up && !self.actions.contains(&ElectionAction::LeaderLooking) {
+                self.actions.push_back(ElectionAction::LeaderLooking);
             }
             self.send(from);
         }
@@ -474,7 +469,7 @@ impl Election {
         // vote.
         let Ok(mut membership) = Membership::parse_text(text) else { return false };
         let is_newer = membership.version > self.membership.version;
-        if !self.options.reconfig_enabled || !is_newer || !self.is_version_in_reach(&membership) {
+        if !self.options.reconfig_enabled || !is_newer || !self.is_plausible(membership.version, notification.state) {
             return false;
         }
         membership.fill_wildcards(&self.membership);
@@ -490,14 +485,19 @@ impl Election {
         restarts
     }
 
-    /// Whether the version of `membership` is plausible enough to adopt the configuration from a single vote. A version
-    /// is a zxid, and it is implausible if its epoch is far above this server's epoch. If the server adopted such a
-    /// version, it would ignore every real reconfiguration as outdated.
+    /// Whether a newer configuration is plausible enough to adopt it from a single vote, whose sender is in `state`.
     ///
-    /// A server without a history accepts any version, because it may join any ensemble.
-    fn is_version_in_reach(&self, membership: &Membership) -> bool {
-        let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
-        own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
+    /// A version is a zxid. If this server adopted one far above its epoch, it would ignore every real reconfiguration as
+    /// outdated. A server without a history accepts any version, because it may join any ensemble.
+    ///
+    /// A complete member knows every reconfiguration before its current epoch. Any other is from an abandoned timeline.
+    /// It still believes a sender that has a leader, because its own files may be an earlier copy.
+    fn is_plausible(&self, version: i64, state: ServerState) -> bool {
+        let (own, epoch) = (Epoch(u32::try_from(self.own.peer_epoch).unwrap_or(0)), Zxid(version).epoch());
+        let known = self.last_seen.as_ref().unwrap_or(&self.membership).version;
+        let is_unknown = Membership::is_reconfiguration(version) && (1..version).contains(&known) && epoch < own;
+        let is_abandoned = is_unknown && self.trust == Trust::Complete && state == ServerState::Looking;
+        !is_abandoned && (own == Epoch(0) || epoch.is_in_reach_of(own))
     }
 
     /// Whether this server is a participant or an observer. Its entry in the ensemble's member list decides this. The

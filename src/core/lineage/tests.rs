@@ -86,14 +86,15 @@ fn histories_without_ids() {
     for (learner, leaders, expected, case) in [
         (Data::plain(2, zxid(2, 9)), &migrated, Unknown, "an epoch of Apache"),
         (Data::plain(1, zxid(1, 9)), &migrated, Unknown, "before the lineage"),
-        (Data::empty().then(1, 10, 9), &migrated, Unknown, "Apache has led in between"),
         (Data::plain(2, zxid(2, 9)).showing(zxid(2, 6)), &migrated, Diverged, "a committed tail"),
         (Data::plain(3, zxid(3, 2)), &migrated, Unverified, "Apache has followed this leader"),
         (Data::plain(3, zxid(3, 3)), &migrated, Diverged, "more than the leader has proposed"),
         (Data::plain(4, zxid(2, 5)), &migrated, Diverged, "a later epoch"),
         (Data::plain(2, zxid(2, 1)), &born_here, Diverged, "an epoch that the leader never had"),
         (Data::plain(2, zxid(2, 0)), &born_here, Unknown, "a snapshot from a failed Apache leader"),
-        (Data::plain(0, zxid(0, 1)), &born_here, Diverged, "a standalone server, and a new ensemble"),
+        (Data::plain(0, zxid(0, 1)).showing(zxid(0, 1)), &born_here, Diverged, "a standalone server, a new ensemble"),
+        (Data::plain(0, zxid(0, 1)), &born_here, Unverified, "a standalone server without znodes"),
+        (Data::empty().then(1, 10, 9), &migrated, Relation::Unlisted, "Apache has led since, or the leader is foreign"),
         (Data::plain(0, zxid(0, 5)), &grown.sent(), Unverified, "a standalone server, or its copy"),
         (grown.clone(), &grown.then(2, 20, 0).sent(), Shared, "a standalone server that has led"),
         (Data::plain(0, zxid(0, 5)), &apache(1), Unverified, "a standalone server, and Apache"),
@@ -109,9 +110,14 @@ fn restored_histories() {
     use Relation::{Diverged, Shared};
     let old = Data::plain(2, zxid(2, 9));
     let restored = Data::restored(1, zxid(5, 5));
+    let origin = restored.lineage.origin().after_restore(1 << 32, true);
+    let again = Data { lineage: Lineage::beginning(origin, zxid(5, 5)), ..restored.clone() };
     for (learner, leaders, expected, case) in [
         (&restored, restored.then(6, 60, 1).sent(), Shared, "the same file"),
         (&Data::restored(2, zxid(5, 5)), restored.then(6, 60, 1).sent(), Diverged, "another file"),
+        (&restored, again.then(6, 60, 1).sent(), Shared, "the learner has missed a restore of its file"),
+        (&again, restored.then(6, 60, 1).sent(), Diverged, "the leader is next to be restored again"),
+        (&Data::plain(6, zxid(6, 1)), restored.then(6, 60, 1).sent(), Relation::Unverified, "back from Apache"),
         (&old, restored.then(6, 60, 0).sent(), Diverged, "only the leader is restored"),
         (&restored, Data::plain(6, zxid(6, 9)).then(7, 70, 0).sent(), Diverged, "only the learner is restored"),
         (&restored, apache(7), Diverged, "Apache cannot be restored"),
@@ -142,7 +148,7 @@ fn a_long_lineage_keeps_its_origin_and_fits_into_a_block() {
     assert!(bytes.len() < 4000);
     assert_eq!(Lineage::decode(&mut Reader::new(&bytes)), Some(data.lineage.clone()));
     assert!((0..bytes.len()).step_by(7).all(|len| Lineage::decode(&mut Reader::new(&bytes[..len])).is_none()));
-    for (id, expected) in [(1, Relation::Unknown), (2, Relation::Diverged)] {
+    for (id, expected) in [(1, Relation::Unlisted), (2, Relation::Diverged)] {
         let learner = Data::empty().then(1, id, 1);
         assert_eq!(learner.lineage.compare(learner.position, learner.shown, &data.sent()), expected);
     }

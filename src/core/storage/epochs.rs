@@ -22,7 +22,8 @@
 //!     20    4  marks: bit 0 is the trust state `recovering`, and bit 1 is `diverged`
 //!     24    4  CRC32 of the rest of the block
 //!     28    8  the last zxid that is known to be committed
-//!     36       the lineage (`Lineage::encode`), and then zeros
+//!     36    8  the version of the last reconfiguration that was saved in the configuration files
+//!     44       the lineage (`Lineage::encode`), and then zeros
 //! ```
 //!
 //! Version 3 ends with the CRC. Version 2 also has no marks, so its CRC is at offset 20. A file with an unknown mark is
@@ -77,6 +78,8 @@ pub struct Epochs {
     pub trust: Trust,
     /// The last zxid that this server is known to have shown to clients.
     pub committed: Zxid,
+    /// The version of the last reconfiguration that this server has saved in its configuration files, or 0.
+    pub configuration: i64,
     /// The identity of the local history.
     pub lineage: Lineage,
 }
@@ -92,6 +95,8 @@ pub struct EpochChange {
     pub trust: Option<Trust>,
     /// See [`Epochs::committed`].
     pub committed: Option<Zxid>,
+    /// See [`Epochs::configuration`].
+    pub configuration: Option<i64>,
     /// See [`Epochs::lineage`].
     pub lineage: Option<Lineage>,
 }
@@ -104,6 +109,7 @@ impl Epochs {
             current: change.current.unwrap_or(self.current),
             trust: change.trust.unwrap_or(self.trust),
             committed: change.committed.unwrap_or(self.committed),
+            configuration: change.configuration.unwrap_or(self.configuration),
             lineage: change.lineage.unwrap_or(self.lineage),
         }
     }
@@ -117,7 +123,8 @@ impl Epochs {
     ///
     /// The `accepted` epoch does not change. The member must still keep its promise to reject leaders of older epochs.
     pub fn after_loss(self, last: Zxid) -> Self {
-        Self { current: self.current.min(last.epoch()), trust: self.trust.max(Trust::Recovering), ..self }
+        let (current, committed) = (self.current.min(last.epoch()), self.committed.min(last));
+        Self { current, committed, trust: self.trust.max(Trust::Recovering), ..self }
     }
 }
 
@@ -128,6 +135,7 @@ impl From<Epochs> for EpochChange {
             current: Some(epochs.current),
             trust: Some(epochs.trust),
             committed: Some(epochs.committed),
+            configuration: Some(epochs.configuration),
             lineage: Some(epochs.lineage),
         }
     }
@@ -385,6 +393,7 @@ fn write_block(disk: &mut dyn Disk, file: FileId, epochs: &Epochs) -> Result<(),
     put_u32(bytes, MARKS, marks);
     let mut rest = Vec::new();
     rest.put_i64(epochs.committed.0);
+    rest.put_i64(epochs.configuration);
     epochs.lineage.encode(&mut rest);
     bytes[COMMITTED..][..rest.len()].copy_from_slice(&rest);
     let crc = block_crc(bytes);
@@ -424,6 +433,7 @@ fn decode(bytes: &[u8]) -> Option<Epochs> {
             _ => return None,
         },
         committed: Zxid(rest.i64().ok()?),
+        configuration: rest.i64().ok()?,
         lineage: Lineage::decode(&mut rest)?,
     };
     (epochs.accepted.0 <= EPOCH_MAX && epochs.current.0 <= EPOCH_MAX).then_some(epochs)

@@ -4,6 +4,11 @@ use super::View;
 use super::znode::Znode;
 
 impl View {
+    /// Whether clients have created a znode that outlives their sessions.
+    pub fn has_client_znodes(&self) -> bool {
+        self.iter().any(|znode| is_of_clients(znode))
+    }
+
     /// Checks whether replacing this state with `other` would lose data, and names a lost znode. Returns `None` if
     /// `other` could have developed from this state through later transactions.
     ///

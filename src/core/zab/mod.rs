@@ -80,7 +80,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -173,8 +173,10 @@ pub struct Options {
     pub committed: Zxid,
     /// For a learner: whether its tree may be wrong, so that it needs a snapshot whatever its log holds.
     pub has_wrong_tree: bool,
-    /// For a learner: whether an Apache leader, which knows no trust states, may count it in discovery.
-    pub counts_for_apache: bool,
+    /// The servers whose votes have elected the leader. A leader removes each one when it connects.
+    pub supporters: BTreeSet<ServerId>,
+    /// For a learner: whether it follows a mere candidate whose history is `Unlisted`.
+    pub follows_unlisted: bool,
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
@@ -198,7 +200,8 @@ impl Options {
             epoch_id: 1,
             committed: Zxid::ZERO,
             has_wrong_tree: false,
-            counts_for_apache: true,
+            supporters: BTreeSet::new(),
+            follows_unlisted: false,
             key: KeyUse::Unable,
         }
     }

@@ -12,9 +12,8 @@ pub struct Settings {
     pub init_limit: u32,
     /// `syncLimit`, in ticks: how long a synchronized peer may be silent.
     pub sync_limit: u32,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. This setting lets a new leader stop waiting for a quorum before
-    /// initLimit ends. Once the leader has waited this long, it steps down if any voter starts a new election. With
-    /// `None`, the leader ignores such elections and waits up to initLimit.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds: how long a candidate first waits for a quorum to connect
+    /// (ZOOKEEPER-3109). `None` stands for two ticks.
     pub epoch_wait_max_ms: Option<u64>,
     /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
     pub force_snapshot_sync: bool,

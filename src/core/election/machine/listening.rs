@@ -95,12 +95,12 @@ impl Election {
     pub(super) fn record_vote(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let Some(listening) = &mut self.listening else { return };
         let vote = Vote::of(notification);
-        if vote.leader == NOBODY && vote.zxid == LOST {
-            // The peer has diverged, so it counts for nothing.
-            return self.forget_vote(from);
-        }
         let current = Epoch(u32::try_from(vote.peer_epoch).unwrap_or(0));
         self.trust = self.trust.after_seeing(current, vote.zxid.max(Zxid::ZERO), self.accepted_epoch);
+        if vote.leader == NOBODY && vote.zxid == LOST {
+            // The peer has diverged, so it shows only that a history exists.
+            return self.forget_vote(from);
+        }
         let is_first = listening.received.insert(from, vote).is_none();
         if is_first && vote.state == ServerState::Looking {
             // The peer may also be listening, so it needs an answer. Answer only once, or the two servers would answer

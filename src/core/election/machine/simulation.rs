@@ -172,7 +172,7 @@ impl World {
                     self.servers[place].established = false;
                     self.servers[place].term += 1;
                 }
-                ElectionAction::VoterLooking(_) | ElectionAction::LeaderLooking => {}
+                ElectionAction::LeaderLooking => {}
                 ElectionAction::MembershipSeen(seen) => panic!("unexpected configuration change: {seen:?}"),
             }
         }

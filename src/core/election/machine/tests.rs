@@ -399,22 +399,6 @@ fn a_server_that_has_decided_answers_looking_peers() {
     }
 }
 
-/// ZOOKEEPER-3109: when a voter starts looking for a new leader, the elected leader is notified at once. It can then
-/// limit how long it waits for a quorum.
-#[test]
-fn a_leader_is_notified_of_looking_voters_3109() {
-    let mut election = looking(3);
-    election.handle(at(1), ServerId(1), &notification_of(Looking, 3, 5, 1));
-    election.tick(at(201));
-    actions(&mut election);
-    election.handle(at(300), ServerId(1), &notification_of(Looking, 1, 5, 2));
-    election.handle(at(300), ServerId(1), &notification_of(Looking, 1, 5, 2));
-    election.handle(at(300), ServerId(4), &notification_of(Looking, 1, 5, 2));
-    let reported: Vec<_> =
-        actions(&mut election).into_iter().filter(|it| matches!(it, ElectionAction::VoterLooking(_))).collect();
-    assert_eq!(reported, [ElectionAction::VoterLooking(ServerId(1))]);
-}
-
 #[test]
 fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
     // There are 5 voters. Server 1 is looking in round 1, and the others chose their leader in round 9.
@@ -662,6 +646,26 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     assert!(takes(1, version(1 + Epoch::LEAP_MAX)));
     assert!(!takes(1, version(2 + Epoch::LEAP_MAX)) && !takes(1, i64::MAX));
     assert!(takes(0, version(2 + Epoch::LEAP_MAX)), "a new server may join any ensemble");
+}
+
+#[test]
+fn a_reconfiguration_of_an_abandoned_timeline_is_not_adopted_from_a_vote() {
+    let (first, reconfigured) = (Zxid::new(Epoch(1), 0).0, Zxid::new(Epoch(2), 7).0);
+    let of_version = |version| Membership { version, ..(*plain(3, 1)).clone() };
+    for (current, own, proposed, state, is_adopted, case) in [
+        (3, first, None, Looking, false, "its history lacks the reconfiguration"),
+        (2, first, None, Looking, true, "it may have missed the end of its epoch"),
+        (3, first, Some(reconfigured), Looking, true, "it has missed only the activation"),
+        (3, 0, None, Looking, true, "its list is hand-written"),
+        (3, first, None, Following, true, "the sender has a leader"),
+    ] {
+        let mut election = Election::new(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
+        election.set_membership(at(0), of_version(own).into(), proposed.map(|version| of_version(version).into()));
+        election.start(at(0), Zxid::new(Epoch(current), 5), Epoch(current));
+        let config = Some(of_version(reconfigured).to_text());
+        election.handle(at(1), ServerId(3), &Notification { config, ..notification_of(state, 3, 9, 4) });
+        assert_eq!(election.membership().version == reconfigured, is_adopted, "{case}");
+    }
 }
 
 /// If a quorum reports the leader's epoch, the outcome of the election includes that epoch. After a long absence, a
@@ -1043,6 +1047,19 @@ fn an_empty_server_votes_once_the_complete_voters_meet_every_quorum() {
         election.handle(at(2), ServerId(3), &third);
         assert_eq!(candidate(&election).0, expected, "{third:?}");
     }
+}
+
+#[test]
+fn empty_servers_start_no_new_ensemble_beside_a_diverged_one() {
+    let mut election = empty(1, 3, false);
+    election.handle(
+        at(1),
+        ServerId(3),
+        &Notification { leader: NOBODY, zxid: LOST, ..notification_of(Looking, 3, 9, 0) },
+    );
+    election.handle(at(2), ServerId(2), &empty_notification(2, true));
+    election.tick(at(9000));
+    assert!(election.is_recovering() && candidate(&election).1 == LOST);
 }
 
 #[test]

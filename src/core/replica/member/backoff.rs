@@ -15,6 +15,10 @@ const IMMEDIATE_RETRIES: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const DIAL_DOUBLINGS_MAX: u32 = 6;
 
+/// After this many failures to join a leader, no better candidate is expected. That takes 6 s with the default
+/// `finalizeWait`.
+const PATIENT_JOINS: u32 = 4;
+
 /// Counts failures since this member last served clients.
 #[derive(Default)]
 pub(crate) struct Backoff {
@@ -37,13 +41,16 @@ impl Backoff {
         doubled.min(options.zab().init_timeout())
     }
 
-    pub(super) fn reset(&mut self) {
-        *self = Self::default();
+    /// Whether the others have had time to start, and to elect another candidate.
+    pub(super) const fn has_tried_others(&self) -> bool {
+        self.failed_joins >= PATIENT_JOINS
     }
 
     /// How long an elected leader waits for a quorum to connect, in milliseconds.
     pub(super) fn epoch_timeout_ms(&self, options: &MemberOptions) -> u64 {
-        (EPOCH_TIMEOUT_TICKS * u64::from(options.zab().tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
+        let zab = options.zab();
+        let first = zab.epoch_wait_max_ms.unwrap_or_else(|| EPOCH_TIMEOUT_TICKS * u64::from(zab.tick_ms));
+        first.max(1).saturating_mul(2_u64.saturating_pow(self.failed_terms))
     }
 
     /// Returns the backoff before connecting to a leader. The first retries are immediate, because the leader may still

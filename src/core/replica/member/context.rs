@@ -80,7 +80,7 @@ impl Context<'_> {
     pub(super) fn note_serving(&mut self, epoch: Epoch) {
         self.election.established(epoch);
         self.stats.begin_epoch(epoch);
-        self.backoff.reset();
+        *self.backoff = Backoff::default();
         self.carryover.note_serving();
         self.full_disk.note_serving();
     }

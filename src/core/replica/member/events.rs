@@ -3,7 +3,7 @@
 use super::context::{Context, Step, StepDown};
 use super::disk::RequestedBy;
 use super::role::Role;
-use super::{advice, rebuild, transitions, trust};
+use super::{advice, rebuild, reconfig_common, transitions, trust};
 use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
@@ -88,6 +88,7 @@ fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_di
 
 fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
     cx.configurations.complete_save(true);
+    reconfig_common::note_saved(cx);
     match role {
         _ if cx.configurations.is_saving() => Ok(()),
         Role::Settling | Role::Looking(_) => Ok(()),
@@ -199,11 +200,6 @@ pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: El
         // A peer's vote carried a newer committed configuration. The election has already switched to it.
         ElectionAction::MembershipSeen(membership) => {
             cx.configurations.activate(cx.common, cx.election, &membership);
-        }
-        ElectionAction::VoterLooking(voter) => {
-            if let Role::Leading(leading) = role {
-                leading.handle_voter_looking(cx.now(), voter);
-            }
         }
         ElectionAction::LeaderLooking => {
             if matches!(role, Role::Following(following) if !following.is_serving()) {

@@ -34,9 +34,6 @@ const ABSTENTION_TICKS: u32 = 2;
 /// 1019931 of the simulator).
 const ABSTENTION_ELECTIONS: u32 = 5;
 
-/// The number of ticks for which a member stays out of the ensemble after running out of memory.
-const MEMORY_TICKS: u32 = 2;
-
 /// The backoff state of a member whose disk or memory is full. A member whose data is disputed sits out in the same way.
 #[derive(Debug, Default)]
 pub(crate) struct FullDisk {
@@ -104,11 +101,6 @@ impl FullDisk {
             self.is_for_log = true;
         }
         is_due
-    }
-
-    /// Stays out of the ensemble for a while, because memory is almost exhausted.
-    pub(super) fn abstain_for_memory(&mut self, now: Instant, options: &MemberOptions) {
-        (self.abstains_until, self.is_for_log) = (Some(now + options.ticks(MEMORY_TICKS)), false);
     }
 
     /// Resets the backoff. The next time that this server sits out elections, it waits only for the initial duration.

@@ -6,6 +6,7 @@ use super::context::{Context, Step, StepDown};
 use crate::ids::{Epoch, ServerId};
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{self, Membership};
+use crate::storage::epochs::EpochChange;
 
 /// The source from which the in-memory state was just loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,16 @@ pub(super) fn answer_or_step_down(cx: &mut Context<'_>, pending_step_down: &mut 
     pending_step_down.take_if(|_| !is_answered).map_or(Ok(()), Err)
 }
 
+/// Records with the epochs that the files have the active configuration. If they lack it later, an operator has edited
+/// them.
+pub(super) fn note_saved(cx: &mut Context<'_>) {
+    let version = cx.configurations.active().version;
+    let is_new = Membership::is_reconfiguration(version) && version != cx.disk.pending_epochs().configuration;
+    if is_new && !cx.configurations.is_saving() {
+        cx.disk.save_epochs(cx.common, EpochChange { configuration: Some(version), ..EpochChange::default() });
+    }
+}
+
 /// Writes the active configuration to `/zookeeper/config`, as Apache does (`initConfigInZKDatabase`). Leaves the znode
 /// unchanged if a transaction has already written the same text.
 pub(super) fn write_config_znode(cx: &mut Context<'_>) {
@@ -69,9 +80,9 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 /// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
 /// configuration was committed, so the caller treats it as only proposed.
 ///
-/// A member that has served has saved a configuration with a version. If its files have none now, an operator has
-/// written them, and they win. They also win if the addresses differ, because the data is then from another ensemble,
-/// whose servers this one must not contact.
+/// The files win if an operator has written them: they once had this configuration, or the member has served and they
+/// have no version. They also win if the addresses differ, because the data is then from another ensemble, whose
+/// servers this one must not contact.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.common.pipeline().view().znode(CONFIG_PATH)?.data()?)?;
@@ -79,7 +90,8 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         return None;
     }
     let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
-    let is_edited = newest.version == 0 && cx.disk.epochs().current > Epoch(0);
+    let is_edited =
+        version <= cx.disk.epochs().configuration || newest.version == 0 && cx.disk.epochs().current > Epoch(0);
     if source == DataSource::Disk && (is_edited || newest.has_moved(cx.options.my_id(), &recovered)) {
         tracing::warn!(
             target: "ensemble",

@@ -205,8 +205,7 @@ impl Member {
     pub(crate) fn handle_memory_exhausted(&mut self, common: &mut Common) {
         self.run(common, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {
-                cx.full_disk.abstain_for_memory(cx.now(), cx.options);
-                cx.election.abstain();
+                cx.abstain();
                 Err(StepDown::because("there is no memory for more data: raise the memory limit, or delete znodes"))
             }
             _ => Ok(()),

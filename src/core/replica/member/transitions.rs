@@ -7,6 +7,7 @@ use super::looking::Looking;
 use super::role::Role;
 use super::trust;
 use crate::election::Outcome;
+use crate::ids::{Epoch, Zxid};
 use crate::replica::message::ServingState;
 use crate::wire::election::ServerState;
 use crate::wire::trust::Trust;
@@ -38,8 +39,7 @@ pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcom
     let took_ms = u64::try_from(cx.now().since(looking.since()).as_millis()).unwrap_or(u64::MAX);
     cx.stats.record_election_ms(took_ms);
     cx.disk.begin_role();
-    let want_snapshot = cx.carryover.take_snapshot_request();
-    let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.common.log_end());
+    let (options, zxid) = (zab_options(cx, outcome), cx.common.log_end());
     role.enter(if outcome.role == ServerState::Leading {
         tracing::info!(target: "ensemble", took_ms, %zxid, "elected as leader");
         Role::Leading(Box::new(Leading::start(cx, options)))
@@ -50,7 +50,7 @@ pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcom
     });
 }
 
-fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab::Options {
+fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     let mut options = zab::Options::new(cx.options.my_id(), *cx.options.zab(), cx.configurations.active().clone());
     options.last_seen = cx.configurations.last_seen().cloned();
     options.epoch_timeout_ms = cx.backoff.epoch_timeout_ms(cx.options);
@@ -58,17 +58,16 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.lineage = cx.disk.epochs().lineage.clone();
     options.trust = trust::current(cx);
     options.epoch_id = cx.options.random(cx.common.now());
-    options.committed = cx.disk.committed();
+    // A standalone server has committed all its records, but only its znodes are worth keeping.
+    let standalone = if cx.common.pipeline().view().has_client_znodes() { cx.common.log_end() } else { Zxid::ZERO };
+    options.committed = if cx.common.log_end().epoch() == Epoch(0) { standalone } else { cx.disk.committed() };
     options.has_wrong_tree = cx.carryover.has_wrong_tree();
-    options.want_snapshot = want_snapshot;
+    options.want_snapshot = cx.carryover.take_snapshot_request();
     options.key = cx.common.pipeline().key_use();
     options.record_bytes_max = cx.common.pipeline().record_len_max();
     options.reported_epoch = outcome.reported_epoch;
-    // A voter supports a candidate only after it has listened. Apache decides alone about a server that it is adding.
-    let my_id = cx.options.my_id();
-    options.counts_for_apache = options.trust == Trust::Complete
-        || outcome.supporters.contains(&my_id)
-        || !options.membership.is_participant(my_id);
+    options.supporters.clone_from(&outcome.supporters);
+    options.follows_unlisted = cx.backoff.has_tried_others();
     options
 }
 

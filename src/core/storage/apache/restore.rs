@@ -33,6 +33,7 @@ use crate::tree::{self, Tree, View};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::session_key::KeyChange;
+use crate::wire::trust::Trust;
 use crate::wire::txn::{Txn, TxnHeader};
 
 /// How error messages refer to the file.
@@ -116,8 +117,10 @@ impl State {
     /// # Errors
     /// If the epoch files cannot be read.
     pub fn history(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
-        let Epochs { lineage, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
-        Ok(lineage.origin().after_restore(self.hash, current != fingerprint(self.tree.view())))
+        let Epochs { lineage, trust, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
+        // A diverged member's count of restores says nothing about the ensemble that it is to join.
+        let before = if trust == Trust::Diverged { HistoryId::UNKNOWN } else { lineage.origin() };
+        Ok(before.after_restore(self.hash, current != fingerprint(self.tree.view())))
     }
 }
 

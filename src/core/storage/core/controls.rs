@@ -66,6 +66,12 @@ impl LogCore {
         if !self.check_all_files(disk)? {
             return Ok(true);
         }
+        // A current epoch without a log file looks like a lost log, so the first segment comes first.
+        let saves_current =
+            matches!(self.controls.0.front(), Some((_, Control::SaveEpochs(change))) if change.current.is_some());
+        if saves_current && self.segments.current.is_none() && self.do_reserve(disk)? {
+            return Ok(false);
+        }
         match self.controls.0.pop_front() {
             Some((_, Control::Truncate { to })) => {
                 self.check_recoverable()?;

@@ -161,7 +161,16 @@ fn member_epochs(
              until it has caught up with a leader or has heard from all other voters"
         );
     }
-    if has_lost_records || found.is_outdated || epochs::is_log_lost(disk, &found.epochs)? {
+    let has_lost_committed = found.epochs.committed > last;
+    if has_lost_committed {
+        tracing::warn!(
+            target: "storage",
+            last_zxid = %last, committed = %found.epochs.committed,
+            "the log ends before a write that this member has served: dataLogDir is an older copy, or has lost files. \
+             This member does not vote until it has caught up with a leader or has heard from all other voters"
+        );
+    }
+    if has_lost_records || has_lost_committed || found.is_outdated || epochs::is_log_lost(disk, &found.epochs)? {
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs.clone(), Some(EpochRepair::RecordLoss(epochs))));
     }

@@ -3,7 +3,6 @@
 //! `waitForNewLeaderAck` and `startZkServer`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::link::Handshake;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
@@ -38,6 +37,7 @@ impl Leader {
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
         }
+        self.options.supporters.remove(&server);
         let has_vote = self.options.counts_for_epoch(server, observer) && info.trust != Trust::Diverged;
         if has_vote && info.trust.after_seeing(self.summary.current, self.summary.last, accepted) == Trust::Recovering {
             self.recovering.insert(server);
@@ -56,6 +56,7 @@ impl Leader {
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
+        link.config_version = info.config_version;
         link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
         if info.capabilities.contains(Capabilities::STEPWISE_CLOSE) {
             self.stepwise_close_servers.insert(server);
@@ -104,19 +105,25 @@ impl Leader {
                 server.0, info.protocol
             ));
         }
-        // A leader with `reconfigEnabled=false` keeps version 0. An earlier leader may have given the same
-        // configuration a version. Members with that version must still be able to follow this leader.
-        let is_same = !self.options.reconfig_enabled && !Membership::is_reconfiguration(info.config_version);
-        if info.config_version > self.options.membership.version && !is_same {
-            return Err(format!(
-                "server {} has a later configuration ({:x}) than the leader ({:x})",
-                server.0, info.config_version, self.options.membership.version
-            ));
+        // An established leader checks this after LEADERINFO, so that a foreign member can see that it has diverged.
+        if self.phase != LeaderPhase::Established || info.summary.is_none() {
+            self.check_version(server, info.config_version)?;
         }
         if server == self.options.my_id {
             return Err(format!("server {} is the leader itself: two servers have the same myid", server.0));
         }
         Ok(server)
+    }
+
+    /// Rejects a server whose configuration is later than this leader's.
+    fn check_version(&self, server: ServerId, theirs: i64) -> Result<(), String> {
+        let (server, own) = (server.0, self.options.membership.version);
+        // A leader with `reconfigEnabled=false` keeps version 0. An earlier leader may have given the same
+        // configuration a version. Members with that version must still be able to follow this leader.
+        if theirs <= own || !self.options.reconfig_enabled && !Membership::is_reconfiguration(theirs) {
+            return Ok(());
+        }
+        Err(format!("server {server} has a later configuration ({theirs:x}) than the leader ({own:x})"))
     }
 
     /// Rejects a server whose `accepted` epoch is more than [`Epoch::LEAP_MAX`] above this leader's `epoch`. Such a
@@ -177,10 +184,10 @@ impl Leader {
         }
         let data = packet.body().map_err(|error| format!("ACKEPOCH: {error}"))?;
         let current = Reader::new(data).i32().map_err(|error| format!("ACKEPOCH: {error}"))?;
+        self.check_version(self.links[&id].server, self.links[&id].config_version)?;
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
-        link.peer_last = packet.zxid;
         let (server, observer) = (link.server, link.observer);
-        link.stage = Handshake::AwaitEpochQuorum;
+        (link.peer_last, link.stage) = (packet.zxid, Handshake::AwaitEpochQuorum);
         if self.phase > LeaderPhase::CollectingAcks {
             self.synchronize_waiting(now, history);
             return Ok(());
@@ -204,10 +211,10 @@ impl Leader {
 
     /// Gives up if a learner has left without accepting the epoch, and the rest are no quorum. If this candidate waited,
     /// that learner could meanwhile elect the next one, and the members that agree would never meet in an election (L1).
+    /// The rest include the supporters that are still connecting, because the learner that declines may always be faster.
     pub(super) fn step_down_if_declined(&mut self) {
-        let linked = self.links.values().map(|link| &link.server);
-        if self.phase == LeaderPhase::CollectingAcks
-            && !self.has_quorum(linked.chain(&self.electing).chain(&self.ahead))
+        let left = self.links.values().map(|link| &link.server).chain(&self.options.supporters);
+        if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(left.chain(&self.electing).chain(&self.ahead))
         {
             self.step_down("too few servers accept this candidate".to_owned());
         }
@@ -376,19 +383,6 @@ impl Leader {
             link.stage = Handshake::Serving;
             link.deadline = deadline;
             link.last_received = now;
-        }
-    }
-
-    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). The leader
-    /// steps down at once if it has waited longer than `leader.maxTimeToWaitForEpoch` and still has no quorum to choose
-    /// an epoch. Without this call, the leader would wait until initLimit expires.
-    pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
-        let Some(wait) = self.options.settings.epoch_wait_max_ms else { return };
-        if self.phase == LeaderPhase::CollectingEpochs
-            && self.options.is_participant(voter)
-            && now.since(self.started) > Duration::from_millis(wait)
-        {
-            self.step_down(format!("server {} started a new election before the epoch was chosen", voter.0));
         }
     }
 

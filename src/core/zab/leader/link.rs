@@ -42,6 +42,8 @@ pub(super) struct Link {
     pub(super) stage: Handshake,
     pub(super) server: ServerId,
     pub(super) observer: bool,
+    /// The version of the learner's active configuration.
+    pub(super) config_version: i64,
     /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
     /// every write that it has ever acknowledged.
     pub(super) has_acked_up_to_date: bool,
@@ -102,6 +104,7 @@ impl Link {
             stage: Handshake::Greeting,
             server: ServerId(-1),
             observer: false,
+            config_version: 0,
             has_acked_up_to_date: false,
             reports_saved: false,
             key: KeyUse::Unable,

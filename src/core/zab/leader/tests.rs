@@ -331,6 +331,19 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
 }
 
 #[test]
+fn a_candidate_waits_for_a_supporter_that_is_slower_than_the_learner_that_declines() {
+    for (supporter, gives_up) in [(2, true), (3, false)] {
+        let options = Options { supporters: [ServerId(supporter)].into(), ..options() };
+        let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+        leader.link_opened(NOW, A);
+        feed(&mut leader, A, follower_info(2, 4));
+        leader.epochs_saved(NOW, EPOCH, Epoch(4));
+        leader.link_closed(A);
+        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
+    }
+}
+
+#[test]
 fn a_candidate_gives_up_at_once_if_too_few_learners_are_left_to_accept_it() {
     let mut leader = decided();
     leader.link_opened(NOW, B);
@@ -607,13 +620,9 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
     leader.tick(NOW + Duration::from_millis(20_000));
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
 
-    let options = Options { settings: Settings { epoch_wait_max_ms: Some(3000), ..Settings::default() }, ..options() };
-    let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
-    leader.voter_looking(NOW + Duration::from_millis(3000), ServerId(2));
-    leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(4));
-    assert_eq!(actions(&mut leader), [], "server 2 is too early, and server 4 is an observer");
-    leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(2));
-    assert!(steps_down(&actions(&mut leader), "started a new election"));
+    let mut leader = Leader::new(Options { epoch_timeout_ms: 3000, ..options() }, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+    leader.tick(NOW + Duration::from_millis(3000));
+    assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
 }
 
 #[test]

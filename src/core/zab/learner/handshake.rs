@@ -10,7 +10,7 @@ use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::wire::trust::Trust;
-use crate::zab::EPOCH_MAX;
+use crate::zab::{EPOCH_MAX, Options};
 
 /// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
 /// leader without any transactions is at zero itself, and would send a DIFF.
@@ -115,6 +115,9 @@ impl Learner {
         if relation == Relation::Diverged || self.options.trust == Trust::Diverged && relation != Relation::Shared {
             return Err(self.decline());
         }
+        if relation == Relation::Unlisted && !self.is_leader_established() && !self.options.follows_unlisted {
+            return Err(AbandonReason::protocol("the candidate's data may be from another ensemble".to_owned()));
+        }
         self.relation = Some(relation);
         Ok(())
     }
@@ -155,8 +158,11 @@ impl Learner {
         // ahead, so it must not count the learner toward a quorum.
         let (current, last) =
             if self.options.want_snapshot { (None, FORCE_SNAPSHOT) } else { (current, self.last_logged) };
-        let counts =
-            self.options.trust != Trust::Diverged && (self.options.counts_for_apache || !self.has_apache_leader());
+        // Apache knows no trust states. A voter supports a candidate only after it has listened. Apache decides alone
+        // about a server that it is adding.
+        let Options { my_id, trust, supporters, membership, .. } = &self.options;
+        let is_safe = *trust == Trust::Complete || supporters.contains(my_id) || !membership.is_participant(*my_id);
+        let counts = *trust != Trust::Diverged && (is_safe || !self.has_apache_leader());
         let current = current.filter(|_| counts).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
         self.phase = LearnerPhase::AwaitPlan;
         let data = Bytes::copy_from_slice(&current.to_be_bytes());

@@ -51,7 +51,7 @@ impl Learner {
                 Err(AbandonReason::protocol(format!("received {:?} after requesting a snapshot", packet.kind)))
             }
             PacketType::DIFF | PacketType::TRUNC
-                if self.options.has_wrong_tree || self.relation == Some(Relation::Unverified) =>
+                if self.options.has_wrong_tree || self.relation.is_some_and(Relation::needs_snapshot) =>
             {
                 Err(AbandonReason::gap(format!("received {:?}, but this server's data is unverified", packet.kind)))
             }

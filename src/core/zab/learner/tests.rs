@@ -147,6 +147,25 @@ fn a_diverged_member_joins_only_a_leader_that_provably_has_its_history_and_never
 }
 
 #[test]
+fn a_candidate_that_does_not_list_the_learners_epoch_is_the_last_choice() {
+    let (own, leaders) = (lineage(zxid(3, 1), 4, 40), lineage(zxid(4, 9), 5, 50));
+    for (reported_epoch, follows_unlisted, joins) in
+        [(Epoch(0), false, false), (Epoch(0), true, true), (EPOCH, false, true)]
+    {
+        let options = Options { lineage: own.clone(), reported_epoch, follows_unlisted, ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
+        learner.connected(NOW);
+        actions(&mut learner);
+        assert_eq!(is_abandoned(&feed(&mut learner, [info_of(5, Some(&leaders))]), "another ensemble"), !joins);
+        if joins {
+            learner.epochs_saved(NOW, EPOCH, Epoch(4));
+            actions(&mut learner);
+            assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::DIFF, zxid(4, 9))]), "unverified"));
+        }
+    }
+}
+
+#[test]
 fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
     for (observer, kind) in [(false, PacketType::FOLLOWERINFO), (true, PacketType::OBSERVERINFO)] {
         let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));

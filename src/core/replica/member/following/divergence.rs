@@ -17,7 +17,7 @@ pub(super) fn decline(zab: &Learner, cx: &mut Context<'_>, why: String) -> StepD
             target: "ensemble",
             leader = zab.leader().0, epoch = zab.epoch().0, last_zxid = %cx.common.log_end(),
             "the elected server lacks committed writes of this member, which therefore does not follow it. If no leader \
-             is elected, decide whose data is right, and run `zoo-server discard` on the other members"
+             is elected, decide whose data is right, and run `zoo-server discard` on the members with the wrong data"
         );
         // The operator restores one member after the other, and the next one may need this member's vote.
         if is_repeated && !cx.disk.epochs().lineage.is_newly_restored() {

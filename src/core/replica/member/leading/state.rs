@@ -274,10 +274,6 @@ impl Leading {
         self.zab.on_resume(now);
     }
 
-    pub(crate) fn handle_voter_looking(&mut self, now: Instant, voter: ServerId) {
-        self.zab.voter_looking(now, voter);
-    }
-
     /// Passes on this server's own host. The only voter of an ensemble learns that host after its election.
     pub(crate) fn fill_wildcards(&mut self, known: &Membership) {
         self.zab.fill_wildcards(known);

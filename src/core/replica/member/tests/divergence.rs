@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::lineage::Lineage;
+use crate::wire::error_code::ErrorCode;
 use crate::wire::quorum::StateSummary;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
@@ -65,6 +66,22 @@ fn standalone_data_is_not_replaced_by_a_history_that_lacks_it() {
         assert_eq!((epoch(&world, 1), epoch(&world, 3)), (Epoch(0), Epoch(1)), "the leader is unaffected");
         assert!(!has_old_data(&world, 3));
     }
+}
+
+#[test]
+fn a_former_standalone_server_without_znodes_joins() {
+    let mut world = grown(&[2, 3]);
+    let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+    let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+    let header = TxnHeader { session: SessionId(1), cxid: 1, zxid: Zxid(2), time: WallTime(7), op: OpCode::ERROR };
+    tree.apply(&header, &Txn::Error { err: ErrorCode::NO_NODE }, &mut Vec::new());
+    let membership = member(&world.servers[&1]).configurations().active().clone();
+    let mut first = replica_with(1, &membership, options, world.now(), tree);
+    first.handle(world.now(), Event::space(u64::MAX / 2, false));
+    world.servers.insert(1, first);
+    world.up.insert(1);
+    world.run(10_000);
+    assert_eq!(world.serving_states()[0], ServingState::Following);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 use crate::storage::log::marker::MARKER_NAME;
 
 fn saved_epochs() -> Epochs {
-    Epochs { accepted: Epoch(5), current: Epoch(4), committed: Zxid(7), ..Epochs::default() }
+    Epochs { accepted: Epoch(5), current: Epoch(4), committed: Zxid(7), configuration: 6, ..Epochs::default() }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -130,6 +130,18 @@ fn a_member_that_has_lost_records_is_recovering_and_falls_back_to_the_epoch_of_i
     }
 }
 
+/// No snapshot shows this loss, because the older copy of the log reaches beyond the newest one.
+#[test]
+fn a_log_that_ends_before_a_served_write_has_lost_records() {
+    let states = history();
+    for (committed, trust) in [(120, Trust::Complete), (121, Trust::Recovering)] {
+        let mut disk = mixed(&states[&120].0, &states[&120].0);
+        epochs::save(&mut disk, Epochs { committed: Zxid(committed), ..joined() }.into()).expect("disk space");
+        let found = recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds");
+        assert_eq!((found.epochs.trust, found.epochs.committed), (trust, Zxid(120)));
+    }
+}
+
 fn stays_recovering(old: &SimDisk) {
     let expected = Epochs { current: Epoch(0), trust: Trust::Recovering, ..joined() };
     for operations in 0.. {

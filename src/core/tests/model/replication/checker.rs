@@ -125,7 +125,7 @@ impl Model for Replication {
                 state.ledger.may_fork() || !model.has_relation(state, declines)
             }),
             Property::<Self>::always("no step loses the ids of a history", |model, state| {
-                !model.has_relation(state, |relation, _| matches!(relation, Relation::Unknown | Relation::Unverified))
+                !model.has_relation(state, |relation, _| relation == Relation::Unknown || relation.needs_snapshot())
             }),
         ];
         properties.extend(self.examples.iter().map(|(name, condition)| Property::sometimes(name, *condition)));

@@ -79,7 +79,7 @@ impl Rules {
         let data = &mut state.members[learner].data;
         let is_refused = match relation {
             Relation::Outdated | Relation::Diverged => true,
-            Relation::Unknown | Relation::Unverified => data.trust == Trust::Diverged,
+            Relation::Unknown | Relation::Unverified | Relation::Unlisted => data.trust == Trust::Diverged,
             Relation::Shared => false,
         };
         if is_refused || epoch < data.accepted {

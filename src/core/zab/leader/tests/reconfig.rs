@@ -353,6 +353,18 @@ fn a_leader_without_reconfig_enabled_accepts_a_version_unless_a_reconfiguration_
 }
 
 #[test]
+fn a_learner_with_a_later_configuration_sees_the_lineage_before_it_is_rejected() {
+    let (mut leader, link) = (leading(), LinkId(99));
+    leader.link_opened(NOW, link);
+    let summary = Some(StateSummary { current: Epoch(4), last: zxid(4, 7) });
+    let capabilities = Capabilities::own(KeyUse::Unable);
+    let info = LearnerInfo { summary, capabilities, ..LearnerInfo::apache(ServerId(3), zxid(9, 1).0) }.to_bytes();
+    let caused = feed(&mut leader, link, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), info));
+    assert_eq!(kinds(&caused, link), [PacketType::LEADERINFO]);
+    assert!(is_closed(&feed(&mut leader, link, ack_epoch(4, zxid(4, 7))), link, "later configuration"));
+}
+
+#[test]
 fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
