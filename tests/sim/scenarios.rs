@@ -222,6 +222,14 @@ fn the_best_candidate_that_reaches_a_minority_does_not_stall_the_others() {
     others_serve_despite(Handicap::OnePeer, 5, 1);
 }
 
+/// Seeds 2004109 and 2009623: the others avoided each of the two only for as long as they tried the other.
+#[test]
+fn two_best_candidates_that_cannot_be_joined_do_not_take_turns() {
+    for handicap in [Handicap::OnePeer, Handicap::ClosedPort] {
+        others_serve_despite(handicap, 5, 2);
+    }
+}
+
 // --- reconfiguration ---
 
 /// The leader of three voters proposes to replace the other two with servers 3 and 4. Only these receive the proposal.

@@ -86,6 +86,8 @@ pub struct Server {
     pub crash_after: Option<(u32, Crash)>,
     /// A file on its disk was corrupted.
     pub is_rotten: bool,
+    /// The wall-clock times of its starts, in milliseconds.
+    start_times: BTreeSet<i64>,
     /// Its machine has power.
     pub is_powered: bool,
     /// The operator is about to start the server.
@@ -126,6 +128,7 @@ impl Server {
             paused_until: 0,
             crash_after: None,
             is_rotten: false,
+            start_times: BTreeSet::new(),
             is_powered: true,
             is_starting: false,
             has_served: false,
@@ -460,7 +463,12 @@ impl World {
         self.check(verdict);
         self.misremember(&mut recovered);
         let zxid = recovered.tree.view().zxid();
-        let now = self.servers[server].clock.now(self.now);
+        let own = &mut self.servers[server];
+        // Session ids begin at the start time, so no two starts may have the same one (A5).
+        while !own.start_times.insert(own.clock.now(self.now).wall.0) {
+            own.clock.wall_shift_ms += 1;
+        }
+        let now = own.clock.now(self.now);
         let id = if self.plan.is_ensemble() { server_id(server) } else { server_id(0) };
         let mut sessions = Sessions::new(self.plan.tick_ms, first_id(id, now.wall));
         for (session, timeout_ms) in recovered.sessions {

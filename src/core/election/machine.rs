@@ -269,8 +269,11 @@ impl Election {
 
     /// Withholds this server's vote from `candidate` until the given time, so that the others can elect a leader that
     /// this server can join. Any winner is safe, because `zab` checks its history.
+    ///
+    /// The time also applies to the candidates that are still avoided. Otherwise two bad ones could take turns forever.
     pub fn avoid(&mut self, candidate: ServerId, until: Instant) {
-        self.avoided.entry(candidate).and_modify(|end| *end = until.max(*end)).or_insert(until);
+        self.avoided.entry(candidate).or_insert(until);
+        self.avoided.values_mut().for_each(|end| *end = until.max(*end));
     }
 
     /// Handles a notification received on the connection to `from`.
@@ -279,8 +282,7 @@ impl Election {
         if from == self.options.my_id {
             return;
         }
-        let looking = state == ServerState::Looking;
-        if looking && self.adopt_newer_membership(now, notification) {
+        if state == ServerState::Looking && self.adopt_newer_membership(now, notification) {
             return;
         }
         if !self.voters.contains(&from) {
@@ -291,7 +293,7 @@ impl Election {
         }
         if self.listening.is_some() {
             self.record_vote(now, from, notification);
-        } else if looking {
+        } else if state == ServerState::Looking {
             let round = notification.election_epoch;
             let is_behind = round < self.round && self.initial().zxid != LOST;
             if notification.state == ServerState::Looking

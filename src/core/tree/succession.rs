@@ -6,7 +6,7 @@ use super::znode::Znode;
 impl View {
     /// Whether clients have created a znode that outlives their sessions.
     pub fn has_client_znodes(&self) -> bool {
-        self.iter().any(|znode| is_of_clients(znode))
+        self.iter().any(is_of_clients)
     }
 
     /// Checks whether replacing this state with `other` would lose data, and names a lost znode. Returns `None` if

@@ -1075,6 +1075,16 @@ fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
 }
 
 #[test]
+fn a_failure_with_one_candidate_extends_the_time_for_the_others() {
+    let mut election = Election::new(options(1, plain(3, 0)));
+    election.avoid(ServerId(3), at(100));
+    election.avoid(ServerId(2), at(300));
+    election.start(at(150), Zxid::new(Epoch(1), 1), Epoch(1));
+    election.handle(at(151), ServerId(3), &notification_of(Looking, 3, 9, 1));
+    assert_eq!((candidate(&election).0, election.timer()), (1, Some(at(300))));
+}
+
+#[test]
 fn a_server_learns_that_its_chosen_leader_has_given_up() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));

@@ -43,11 +43,11 @@ pub(super) fn answer_or_step_down(cx: &mut Context<'_>, pending_step_down: &mut 
 }
 
 /// Records with the epochs that the files have the active configuration. If they lack it later, an operator has edited
-/// them.
+/// them. The log takes no command during a rebuild, so the next save of the files then catches up.
 pub(super) fn note_saved(cx: &mut Context<'_>) {
     let version = cx.configurations.active().version;
     let is_new = Membership::is_reconfiguration(version) && version != cx.disk.pending_epochs().configuration;
-    if is_new && !cx.configurations.is_saving() {
+    if is_new && !cx.configurations.is_saving() && !cx.disk.is_rebuilding() {
         cx.disk.save_epochs(cx.common, EpochChange { configuration: Some(version), ..EpochChange::default() });
     }
 }

@@ -3,6 +3,8 @@
 use super::*;
 use crate::replica::event::Reloaded;
 use crate::replica::member::rebuild::install_snapshot;
+use crate::replica::member::reconfig_common::note_saved;
+use crate::storage::epochs::EpochChange;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::request::ReconfigRequest;
 use crate::wire::txn::{Txn, TxnHeader};
@@ -310,6 +312,21 @@ fn an_installed_snapshot_sets_the_last_seen_configuration() {
     assert!(world.shown(1).ends_with("version=100000000"), "clients see the active configuration");
 }
 
+/// Seed 2000597 of the simulator: the log core panicked, because it got the epochs during an installation.
+#[test]
+fn the_epochs_record_a_saved_reconfiguration_but_not_during_an_installation() {
+    let mut world = led();
+    world.reconfig(3, 1, None, Some("2"));
+    let version = world.membership(1).version;
+    let (_, mut cx) = split(world.servers.get_mut(&1).unwrap());
+    assert_eq!(cx.disk.epochs().configuration, version);
+    cx.disk.save_epochs(cx.common, EpochChange { configuration: Some(0), ..EpochChange::default() });
+    let state = Reloaded { tree: Tree::new(tree::Options::default()), sessions: BTreeMap::new() };
+    install_snapshot(&mut cx, Zxid::ZERO, state, false);
+    note_saved(&mut cx);
+    assert_eq!(cx.disk.pending_epochs().configuration, 0);
+}
+
 #[test]
 fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
     let last_seen = |own: &str, in_data: &str| {
@@ -331,13 +348,15 @@ fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
 
 #[test]
 fn a_hand_written_member_list_wins_over_the_data_of_a_member_that_has_served() {
-    for (version, current, is_proposed) in [("0", 5, false), ("0", 0, true), ("100000000", 5, true)] {
+    for (version, current, configuration, is_proposed) in
+        [("0", 5, 0, false), ("0", 0, 0, true), ("100000000", 5, 0, true), ("100000000", 5, 0x5_0000_0001, false)]
+    {
         let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let now = World::new().now();
         let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
         tree.set_config(b"server.1=a:1:2\nserver.3=c:1:2\nversion=500000001", Zxid(1), now.wall, &mut Vec::new());
         let own = Membership::parse_text(&format!("server.1=a:1:2\nserver.2=b:1:2\nversion={version}")).unwrap();
-        let epochs = Epochs { accepted: Epoch(5), current: Epoch(current), ..Epochs::default() };
+        let epochs = Epochs { accepted: Epoch(5), current: Epoch(current), configuration, ..Epochs::default() };
         let replica = replica_from(1, &Arc::new(own), options, now, (tree, epochs));
         assert_eq!(member(&replica).configurations().last_seen().is_some(), is_proposed, "{version} {current}");
     }
