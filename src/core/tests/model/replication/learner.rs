@@ -52,7 +52,6 @@ impl Rules {
     /// Whether a learner gets an established leader's LEADERINFO, and declines it.
     pub(super) fn declines(&self, state: &State, learner: usize, leader: usize) -> bool {
         state.phase(leader) == Some(Phase::Established)
-            && !Self::rejects(state, leader, learner)
             && !self.is_kept_out(state, learner, leader)
             && self.relation(state, learner, leader) == Relation::Diverged
     }
@@ -66,7 +65,9 @@ impl Rules {
 
     /// Accepts the leader's epoch, unless one side refuses. Also returns the ACKEPOCH, if the leader counts it.
     fn accept(&self, state: &mut State, learner: usize, leader: usize) -> Option<(Relation, Option<Link>)> {
-        if Self::rejects(state, leader, learner) {
+        // An established leader rejects a learner only after LEADERINFO.
+        let is_rejected = Self::rejects(state, leader, learner);
+        if is_rejected && state.leader(leader).phase != Phase::Established {
             return None;
         }
         // The leader closes the learner's previous connection, and no longer counts the ACKs that came over it.
@@ -93,7 +94,7 @@ impl Rules {
         if epoch > data.accepted {
             (data.trust, data.accepted) = (data.trust_after_seeing(seen), epoch);
         }
-        Some((relation, is_counted.then_some(answer)))
+        (!is_rejected).then_some((relation, is_counted.then_some(answer)))
     }
 
     /// Whether the leader synchronizes this learner now. The others wait for a quorum of the old voters.

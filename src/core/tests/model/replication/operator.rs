@@ -38,6 +38,7 @@ impl Rules {
         data.log.pop();
         data.last = data.log.last().map_or(Zxid::ZERO, |record| record.zxid());
         data.current = data.current.min(data.last.epoch());
+        data.shown = data.shown.min(data.last);
         data.ancestry = data.ancestry.up_to(data.current);
         data.trust = data.trust.max(Trust::Recovering);
         self.note_loss(state);
