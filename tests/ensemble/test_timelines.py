@@ -204,6 +204,28 @@ def test_member_that_missed_a_second_restore_gets_the_file(new_ensemble):
     assert ensemble[3].trust() == "complete"
 
 
+def test_empty_member_gets_the_restored_tree_during_its_own_upload(new_ensemble):
+    """The tree that it had when the upload began differs from the file, but not because of writes after a restore"""
+    ensemble = add_admin_ports(new_ensemble(config=KEYS | QUICK))
+    names = write(ensemble, ensemble.start(), "base")
+    body, zxid = snapshot(ensemble[ensemble.leader()])
+    ensemble.kill(1, 2, 3)
+    ensemble.wipe(1)
+    ensemble.wipe(2)
+    ensemble.start([1, 2])
+
+    def slow_upload():
+        yield body[:10]
+        ensemble.wait("the upload has begun", lambda: any(Path(ensemble[2].data_folder).rglob("restore.upload")))
+        restored(ensemble[1], body, zxid)
+        ensemble.wait_settled()
+        yield body[10:]
+
+    restored(ensemble[2], slow_upload(), zxid)
+    ensemble.wait_settled()
+    check_serve(ensemble, [1, 2], names)
+
+
 @pytest.mark.parametrize("epochs", [pytest.param(0, id="same-zxids"), pytest.param(3, id="higher-epoch", marks=full)])
 def test_second_restore_of_one_file(new_ensemble, epochs):
     """Two members lose their disks and get the same file again. The third has records from after the first restore"""

@@ -116,21 +116,37 @@ impl State {
     ///
     /// # Errors
     /// If the epoch files cannot be read.
-    pub fn history(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
+    pub fn history(&self, disk: &mut dyn Disk, current: Fingerprint) -> Result<HistoryId, StorageError> {
         let Epochs { lineage, trust, .. } = epochs::read(disk, Zxid::ZERO)?.epochs;
         // A diverged member's count of restores says nothing about the ensemble that it is to join.
         let before = if trust == Trust::Diverged { HistoryId::UNKNOWN } else { lineage.origin() };
-        Ok(before.after_restore(self.hash, current != fingerprint(self.tree.view())))
+        Ok(before.after_restore(self.hash, current.has_changed_since(fingerprint(self.tree.view()))))
+    }
+}
+
+/// What a restore remembers of the tree that it replaces.
+#[derive(Clone, Copy, Debug)]
+pub struct Fingerprint {
+    zxid: Zxid,
+    sum: u64,
+}
+
+impl Fingerprint {
+    /// Whether clients may have changed the tree after it had the state of `file`. An earlier tree proves no change: an
+    /// empty member can get the restored state and its origin from the others while its own upload runs.
+    fn has_changed_since(self, file: Self) -> bool {
+        self.zxid > file.zxid && self.sum != file.sum
     }
 }
 
 /// A checksum of the tree that changes when a client writes a persistent znode. It ignores ephemeral, container and TTL
 /// znodes, because the server deletes those by itself.
-pub fn fingerprint(view: &View) -> u64 {
+pub fn fingerprint(view: &View) -> Fingerprint {
     let znodes = view.iter().filter(|znode| !znode.path().starts_with("/zookeeper/"));
     let stats = znodes.map(|znode| znode.persisted()).filter(|stat| stat.ephemeral_owner == 0);
     let hash = |numbers: [i64; 3]| u64::from(crc32fast::hash(numbers.map(i64::to_be_bytes).as_flattened()));
-    stats.map(|stat| hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()])).fold(0, u64::wrapping_add)
+    let sum = stats.map(|stat| hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()])).fold(0, u64::wrapping_add);
+    Fingerprint { zxid: view.zxid(), sum }
 }
 
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
