@@ -319,6 +319,24 @@ fn two_intact_voters_of_four_and_an_empty_one_elect_a_leader() {
     });
 }
 
+/// Seed 3002300.
+#[test]
+fn voters_do_not_wait_forever_for_a_candidate_that_was_wiped() {
+    play(Plan::calm(4, 0), |world| {
+        world.clients.iter_mut().for_each(|client| client.is_retired = true);
+        world.run_until(A_WHILE, |_| false);
+        world.down(&[0, 1, 2, 3]);
+        world.up(&[1, 2]);
+        world.must_not("two of four serve", |world| world.leader().is_some());
+        world.down(&[2]);
+        world.wipe(2);
+        world.up(&[0]);
+        world.must_not("two of four serve", |world| world.leader().is_some());
+        world.up(&[2]);
+        world.write();
+    });
+}
+
 fn cut_the_power_of_slow_disks(world: &mut World) {
     world.servers.iter_mut().for_each(|server| server.disk_slowness = 4096);
     world.run_until(500_000, |_| false);

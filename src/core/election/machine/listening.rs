@@ -126,9 +126,9 @@ impl Election {
     pub(super) fn vote_if_ready(&mut self, now: Instant) {
         let Some(Listening { received, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
-        // Ignore votes that name this server as leader. This server has not voted since it started listening, so they
-        // must be based on its earlier history. It may have lost that history with its disk.
-        let is_usable = |vote: &Vote| vote.leader != my_id && !self.avoided.contains_key(&vote.leader);
+        // A vote may name this server for a history that it has lost. It counts too, or its sender could keep it forever.
+        // If this server wins with it, discovery finds the better history, and the next round has fresh votes.
+        let is_usable = |vote: &Vote| !self.avoided.contains_key(&vote.leader);
         let answers = || received.iter().filter(|(_, vote)| vote.state == ServerState::Looking && is_usable(vote));
         let answered: BTreeSet<_> = answers().map(|(from, _)| *from).chain([my_id]).collect();
         let complete = answers().filter(|(_, vote)| vote.zxid != LOST).map(|(from, _)| *from).collect();
