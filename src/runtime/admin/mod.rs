@@ -14,6 +14,7 @@
 
 mod absent;
 mod answer;
+pub mod backup;
 mod catalog;
 pub mod command;
 pub mod dashboard;
@@ -27,6 +28,7 @@ pub mod metrics;
 pub mod prometheus;
 pub mod recorded;
 pub mod report;
+pub mod scrub;
 pub mod srvr;
 pub mod status;
 pub mod version;

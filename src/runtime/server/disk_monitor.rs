@@ -12,11 +12,14 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
+
+use crate::admin::scrub::ScrubStatus;
 
 /// Minimum time between two warnings. Without it, a slow disk would cause a warning for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
@@ -27,12 +30,25 @@ const WARNING_PAUSE: Duration = Duration::from_secs(1);
 pub struct DiskActivity {
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
+    /// The state of the scrub, and when it was published.
+    scrub: Mutex<Option<(ScrubStatus, Instant)>>,
 }
 
 impl DiskActivity {
     /// Records the start time of the current disk operation. Pass `None` when the disk is idle.
     pub fn set_busy_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
+    }
+
+    /// Publishes the state of the scrub. Call this at startup, and whenever the state changes. It takes a lock.
+    pub fn publish_scrub(&self, status: ScrubStatus, now: Instant) {
+        *self.scrub.lock().unwrap_or_else(PoisonError::into_inner) = Some((status, now));
+    }
+
+    /// The state of the scrub at `now`, or `None` if the scrub is turned off.
+    pub fn scrub(&self, now: Instant) -> Option<ScrubStatus> {
+        let (status, published) = (*self.scrub.lock().unwrap_or_else(PoisonError::into_inner))?;
+        Some(status.aged(now.since(published)))
     }
 
     /// How long the current operation has taken so far; zero if the disk is idle.

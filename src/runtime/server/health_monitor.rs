@@ -17,6 +17,7 @@ use crate::rt::backend::Choice;
 use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
 use super::options::Options;
+use crate::admin::backup::BackupStatus;
 use crate::admin::diagnosis::Diagnosis;
 use crate::admin::health::{Health, Role, State};
 
@@ -39,6 +40,8 @@ pub(super) struct HealthMonitor {
     shards: Vec<AtomicU64>,
     /// The replica's condition, and when it was published.
     replica: Mutex<(Condition, Instant)>,
+    /// The state of the archive, and when it was published.
+    backup: Mutex<Option<(BackupStatus, Instant)>>,
     disk: Arc<DiskActivity>,
     io: Choice,
     id: Option<ServerId>,
@@ -61,6 +64,7 @@ impl HealthMonitor {
             shards: options.cores.shards.iter().map(|_| AtomicU64::new(now.0)).collect(),
             id: condition.ensemble.is_some().then_some(options.server_id),
             replica: Mutex::new((condition, now)),
+            backup: Mutex::default(),
             disk,
             io: options.io,
             leader_serves: options.shard.leader_serves,
@@ -87,6 +91,11 @@ impl HealthMonitor {
     /// low-priority thread.
     pub(super) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
         self.replica.try_lock().map(|mut published| *published = (condition, now)).is_ok()
+    }
+
+    /// Publishes the state of the archive.
+    pub(super) fn publish_backup(&self, status: BackupStatus, now: Instant) {
+        *self.backup.lock().unwrap_or_else(PoisonError::into_inner) = Some((status, now));
     }
 
     /// A member's diagnosis, as of the last published condition.

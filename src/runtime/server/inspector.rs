@@ -15,6 +15,7 @@ use zoo_core::ids::Zxid;
 use super::listings::TooLarge;
 use super::shard::{SharedState, StatusReports, ToShardInbox};
 use crate::admin::FourLetterCommand;
+use crate::admin::backup::BackupStatus;
 use crate::admin::health::{Health, State};
 use crate::admin::metrics::Metrics;
 use crate::rt::clock;
@@ -93,6 +94,12 @@ impl Inspector {
     /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
     pub fn include_metrics(&self, metrics: Arc<Mutex<Metrics>>) {
         self.shared.http_metrics.get_or_init(|| metrics);
+    }
+
+    /// Publishes the state of the archive for the probes, `mntr`, the metrics and the console. Call this at startup, and
+    /// after every attempt to archive. Between two calls, the lag and the ages grow by themselves.
+    pub fn publish_backup(&self, status: BackupStatus) {
+        self.shared.health_monitor.publish_backup(status, clock::now());
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.
