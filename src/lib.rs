@@ -99,6 +99,7 @@
 //! # Guides
 //!
 //! - To run the `zoo-server` binary: [`guide::operating`], [`guide::configuration`] and [`guide::monitoring`].
+//! - To back up the data, or to get it back: [`guide::backup`].
 //! - For the details of a topic: [`guide::deployment`], [`guide::storage`], [`guide::ensembles`] and [`guide::security`].
 //! - To replace Apache ZooKeeper: [`guide::migrating`] and [`guide::compatibility`].
 //! - To change the code: [`guide::architecture`] and [`guide::contributing`].

@@ -10,6 +10,10 @@
 pub mod architecture {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("backup.md")]
+pub mod backup {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("changelog.md")]
 pub mod changelog {}
 

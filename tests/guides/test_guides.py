@@ -1,8 +1,10 @@
-"""Runs the shell and Python examples of the README and the operating guide, so that they stay correct.
+"""Runs the shell and Python examples of the README, the operating guide and the backup guide, so that they stay correct.
 
 The `sh` and `python` blocks of a page run in order, in one shell and an empty directory. Every command must succeed. A
 command with the comment `# prints: TEXT` must also print that text. The server under test (ZOO_SERVER, see
 tests/lib/servers.py) replaces `zoo-server` and `cargo run --release`.
+
+Each part of the backup guide runs on its own, after the example server or ensemble that it links to.
 
 The examples use fixed ports, so each page gets its own network namespace. If the system forbids that, the ports must be
 free.
@@ -24,7 +26,6 @@ from tests import ROOT
 from tests.lib.commands import private_loopback
 from tests.lib.servers import zoo_binary
 
-PAGES = ("README.md", "src/guide/operating.md")
 # These commands compile the project or would run this test again.
 SKIPPED = ("cargo install ", "cargo doc ", "cargo test", "tests/run")
 CLIENT_PORTS = range(2181, 2185)
@@ -48,9 +49,40 @@ def translate(line):
     return command
 
 
-def script_of(page):
+def read(page):
+    return Path(ROOT, page).read_text(encoding="utf-8")
+
+
+def sections(text, mark):
+    """The text below each heading of this level, by the heading's anchor."""
+    parts = re.split(rf"(?m)^{mark} (.+)$", text)
+    return {heading.lower().replace(" ", "-"): body for heading, body in zip(parts[1::2], parts[2::2])}
+
+
+def backup_parts():
+    """The parts of the backup guide that must have commands, each with the text of its example before it."""
+    text = read("src/guide/backup.md")
+    parts = sections(text, "##")
+    examples = sections(parts.pop("try-the-examples"), "###")
+    situations = re.findall(r"(?m)^\| \[[^]]+\]\(#([\w-]+)\)", text.partition("\n## ")[0])
+    assert len(situations) >= 4 and parts.keys() >= set(situations), situations
+    for name, body in parts.items():
+        if name in situations or "```sh" in body:
+            linked = [example for anchor, example in examples.items() if f"(#{anchor})" in body]
+            # Without commands, the test of a situation must fail.
+            yield f"backup.md#{name}", "".join(linked) + body if "```sh" in body else ""
+
+
+TEXTS = {
+    "README.md": read("README.md"),
     # The part "Install" builds packages and needs root. The modules in tests/deploy cover it.
-    text = re.sub(r"^## Install\n.*?(?=^## )", "", Path(ROOT, page).read_text(encoding="utf-8"), flags=re.M | re.S)
+    "operating.md": re.sub(r"(?ms)^## Install\n.*?(?=^## )", "", read("src/guide/operating.md")),
+    **dict(backup_parts()),
+}
+
+
+def script_of(page):
+    text = TEXTS[page]
     blocks = re.findall(r"^```(sh|python)\n(.*?)^```$", text, re.M | re.S)
     assert blocks, f"{page} contains no examples"
     lines = ["set -euxo pipefail"]
@@ -66,7 +98,7 @@ def script_of(page):
 @pytest.mark.kazoo
 @pytest.mark.openssl
 @pytest.mark.xdist_group("default_ports")
-@pytest.mark.parametrize("page", PAGES, ids=os.path.basename)
+@pytest.mark.parametrize("page", TEXTS)
 def test_examples(page, tmp_path):
     if not (prefix := private_loopback()):
         # The examples must never write to a server that they did not start.
