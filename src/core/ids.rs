@@ -74,6 +74,12 @@ impl Epoch {
     #[doc(hidden)]
     pub const LEAP_MAX: u32 = 1 << 16;
 
+    /// How far a restore skips ahead of the newest epoch that it knows. The old timeline may have had elections since,
+    /// and servers reject a client that has seen a later zxid. The leap is far below [`Self::LEAP_MAX`], so members
+    /// that were restored a different number of times still accept each other's epochs.
+    #[doc(hidden)]
+    pub const RESTORE_LEAP: u32 = 1 << 12;
+
     /// Whether this epoch is no greater than `known` plus [`Self::LEAP_MAX`]. Such an epoch may be accepted from a
     /// peer.
     #[doc(hidden)]
