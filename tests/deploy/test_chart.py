@@ -18,10 +18,11 @@ EVERYTHING = (
     "service.clusterIP=None,service.annotations.a=b,persistence.storageClass=fast,superUser.existingSecret=own",
     "config.secureClientPort=2281,extraArgs={--log-format,json},tolerations[0].operator=Exists",
     "extraVolumes[0].name=keys,extraVolumeMounts[0].name=keys,topologySpreadConstraints[0].maxSkew=1",
+    "backup.store=s3://b/zk,backup.s3.existingSecret=keys,backup.s3.endpoint=http://s3:9000,serviceAccountName=zk",
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
 REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
-           "config.leaderServes=false")
+           "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup")
 
 
 @pytest.fixture(scope="module")
@@ -63,6 +64,19 @@ def test_which_values_restart_the_pods(render):
     pod = lambda setting: render("statefulset", f"--set={setting}").partition("  template:")[2]
     assert pod("replicaCount=1") == pod("replicaCount=5")
     assert pod("config.snapCount=10") != pod("config.snapCount=20")
+
+
+def test_archiving(render):
+    def rendered(*settings):
+        return "".join(render(name, *(f"--set={setting}" for setting in settings)) for name in ("configmap", "statefulset"))
+    s3 = "backup.s3.existingSecret=keys", "backup.s3.region=north", "backup.s3.endpoint=https://s3.example"
+    assert not re.search(r"zoo\.backup|AWS_", rendered(*s3))
+    text = rendered("backup.store=s3://bucket/zk", "backup.keep=3d", *s3)
+    assert re.findall(r"zoo\.backup\.(.*)", text) == ["hold=2g", "keep=3d", "store=s3://bucket/zk"]
+    assert re.findall(r"name: (AWS_\w+), (.*)}", text) == [
+        *((name, f'valueFrom: {{secretKeyRef: {{name: "keys", key: {name}}}}}') for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
+        ("AWS_REGION", 'value: "north"'), ("AWS_ENDPOINT_URL", 'value: "https://s3.example"'), ("AWS_ALLOW_HTTP", 'value: "false"')]
+    assert "zoo.backup.store=/backup\n" in (text := rendered("backup.store=/backup", *s3)) and "AWS_" not in text
 
 
 def test_large_number(render, tmp_path):

@@ -296,6 +296,18 @@ def test_entrypoint_writes_missing_files(site):
     assert (site.data / "myid").read_text() == "7\n"
 
 
+def test_entrypoint_turns_archiving_on(site):
+    site.as_image()
+    archive, secret = site.folder / "archive", site.write("secret", "one two")
+    variables = {"ZOO_BACKUP_STORE": str(archive), "ZOO_BACKUP_KEEP": "3d", "AWS_SECRET_ACCESS_KEY_FILE": str(secret)}
+    assert site.run("docker-entrypoint.sh", "printenv", "AWS_SECRET_ACCESS_KEY", **variables).stdout == "one two\n"
+    assert (site.conf / "zoo.cfg").read_text().endswith(f"zoo.backup.store={archive}\nzoo.backup.keep=3d\n")
+    assert site.run("docker-entrypoint.sh", "true", **variables).stderr == ""
+    for name, value in [("ZOO_BACKUP_STORE", "s3://other"), ("AWS_SECRET_ACCESS_KEY", "three"), ("AWS_ACCESS_KEY_ID_FILE", "/none")]:
+        said = site.run("docker-entrypoint.sh", "true", code=2, **variables | {name: value}).stderr
+        assert name in said and "two" not in said and "three" not in said, said
+
+
 def test_entrypoint_with_read_only_conf(site):
     site.as_image(ZOO_STANDALONE_ENABLED="false", ZOO_CFG_EXTRA="reconfigEnabled=true skipACL=yes")
     site.conf.chmod(0o555)

@@ -82,6 +82,11 @@ drop_root() {
     # A failure is not final: the files may be writable anyway, for example on NFS.
     find -H "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" ! -user zookeeper \
         -exec chown --no-dereference zookeeper {} + || say "cannot give all files to the user zookeeper, continuing"
+    # Only the archive's own directory changes hands, because it may hold very many files.
+    if [[ ${ZOO_BACKUP_STORE:-} == /* ]]; then
+        { mkdir -p "$ZOO_BACKUP_STORE" && chown zookeeper "$ZOO_BACKUP_STORE"; } ||
+            say "cannot give $ZOO_BACKUP_STORE to the user zookeeper, continuing"
+    fi
     local switch=(setpriv --reuid zookeeper --regid zookeeper --init-groups)
     "${switch[@]}" true || fail 2 "cannot switch to the user zookeeper; start the container with --user 1000:1000"
     HOME=~zookeeper exec "${switch[@]}" "$0" "$@"
@@ -106,6 +111,11 @@ config_text() {
         echo "$line"
     done
     [[ -z ${ZOO_4LW_COMMANDS_WHITELIST:-} ]] || echo "4lw.commands.whitelist=$ZOO_4LW_COMMANDS_WHITELIST"
+    local key name
+    for key in store keep interval hold; do
+        name=ZOO_BACKUP_${key^^}
+        [[ -z ${!name:-} ]] || echo "zoo.backup.$key=${!name}"
+    done
     for line in ${ZOO_CFG_EXTRA:-}; do echo "$line"; done
 }
 
@@ -134,10 +144,27 @@ write_config() {
         if [[ -n ${ZOO_SERVERS:-}${ZOO_CFG_EXTRA:-}${ZOO_4LW_COMMANDS_WHITELIST:-} ]] && ! grep -qsxF "$HEADER" "$file"; then
             say "$file exists, so ZOO_SERVERS, ZOO_CFG_EXTRA and ZOO_4LW_COMMANDS_WHITELIST have no effect"
         fi
+        # The operator would rely on a backup that is never written.
+        if [[ -n ${ZOO_BACKUP_STORE:-} ]] && ! grep -qsxF "zoo.backup.store=$ZOO_BACKUP_STORE" "$file"; then
+            fail 2 "$file exists, so ZOO_BACKUP_STORE would have no effect; set zoo.backup.store in that file instead"
+        fi
         return
     fi
     text=$(config_text)
     if [[ -w $ZOO_CONF_DIR ]]; then write "$file" "$text"; else write_config_to_volume "$text"; fi
+}
+
+# Docker and Compose provide secrets as files, which keeps them out of `docker inspect`.
+read_credentials() {
+    local name file value
+    for name in AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY; do
+        file=${name}_FILE
+        [[ -n ${!file:-} ]] || continue
+        [[ -z ${!name:-} ]] || fail 2 "both $name and $file are set; remove one of them"
+        value=$(cat "${!file}") || fail 2 "$file: cannot read ${!file} as user $UID; let that user read it"
+        export "$name=$value"
+        unset "$file"
+    done
 }
 
 write_id() {
@@ -150,6 +177,8 @@ write_id() {
     fi
 }
 
+# Read the secrets first, because only root may be allowed to.
+read_credentials
 if [[ $UID == 0 && (${1:-} == zkServer.sh || ${1:-} == zoo-server) ]]; then drop_root "$@"; fi
 check_variables
 check_volumes

@@ -30,6 +30,23 @@ extraArgs: []
 superUser:
   existingSecret: ""
 
+# Continuous archiving, so that any second can be restored. The backup guide explains it.
+backup:
+  # Empty turns archiving off. Either s3://BUCKET/PREFIX, or a directory on a volume that all pods share (extraVolumes).
+  # Each ensemble needs a store of its own.
+  store: ""
+  # zoo.backup.keep, zoo.backup.interval and zoo.backup.hold. Empty selects the server's default.
+  keep: ""
+  interval: ""
+  # Keep it well below persistence.size.
+  hold: 2g
+  s3:
+    # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The servers read it when they start.
+    existingSecret: ""
+    region: ""
+    # The URL of a store other than Amazon's.
+    endpoint: ""
+
 persistence:
   size: 8Gi
   # Empty selects the cluster's default class.
@@ -85,6 +102,8 @@ topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# An existing account, for example one that grants access to the backup store without a Secret.
+serviceAccountName: ""
 podAnnotations: {}
 podLabels: {}
 

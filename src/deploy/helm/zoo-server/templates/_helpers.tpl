@@ -65,6 +65,26 @@ terminationMessagePolicy: FallbackToLogsOnError
     secretKeyRef: {name: {{ include "zoo-server.secretName" . }}, key: password, optional: true}
 {{- end }}
 
+{{/* The variables with which the server reaches S3. `helm upgrade --reuse-values` may leave out `backup`. */}}
+{{- define "zoo-server.backupEnv" -}}
+{{- $backup := .Values.backup | default dict }}
+{{- $s3 := $backup.s3 | default dict }}
+{{- if hasPrefix "s3://" ($backup.store | default "") }}
+{{- with $s3.existingSecret }}
+{{- range $key := list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+- {name: {{ $key }}, valueFrom: {secretKeyRef: {name: {{ $s3.existingSecret | quote }}, key: {{ $key }}}}}
+{{- end }}
+{{- end }}
+{{- with $s3.region }}
+- {name: AWS_REGION, value: {{ . | quote }}}
+{{- end }}
+{{- with $s3.endpoint }}
+- {name: AWS_ENDPOINT_URL, value: {{ . | quote }}}
+- {name: AWS_ALLOW_HTTP, value: {{ hasPrefix "http://" . | quote }}}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The files whose change restarts the pods. They must not depend on replicaCount. */}}
 {{- define "zoo-server.files" -}}
 {{- $fixed := dict
@@ -78,8 +98,17 @@ terminationMessagePolicy: FallbackToLogsOnError
   "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
   "metricsProvider.httpPort" 7000
 -}}
+{{- $backup := .Values.backup | default dict }}
+{{- if $backup.store }}
+{{- range $key := list "store" "keep" "interval" "hold" }}
+{{- with get $backup $key }}{{ $_ := set $fixed (print "zoo.backup." $key) . }}{{ end }}
+{{- end }}
+{{- end }}
 {{- range $key, $_ := .Values.config }}
 {{- $plain := trimPrefix "zookeeper." $key }}
+{{- if regexMatch `^zoo\.backup\.(store|keep|interval|hold)$` $plain }}
+{{- fail (printf "config.%s: set %s instead" $key (trimPrefix "zoo." $plain)) }}
+{{- end }}
 {{- if or (hasKey $fixed $plain) (regexMatch `^((server|group|weight)\.\d+|version|peerType|clientPort|dataLogDir|.*\.superDigest)$` $plain) }}
 {{- fail (printf "config.%s: the chart controls this key; remove it from the values" $key) }}
 {{- end }}

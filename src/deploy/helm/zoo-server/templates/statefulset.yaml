@@ -24,6 +24,9 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "zoo-server.pod" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       affinity:
         {{- if .Values.affinity }}
         {{- toYaml .Values.affinity | nindent 8 }}
@@ -67,6 +70,9 @@ spec:
           {{- with .Values.extraArgs }}
           args: {{- toYaml . | nindent 12 }}
           {{- end }}
+          {{- with include "zoo-server.backupEnv" . | trim }}
+          env: {{- . | nindent 12 }}
+          {{- end }}
           ports:
             {{- range include "zoo-server.clientPorts" . | fromYamlArray }}
             - {name: {{ .name }}, containerPort: {{ .port }}}
@@ -80,8 +86,9 @@ spec:
             httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
+          # Memory fills on all members at once, and clients must still reach them to delete znodes.
           readinessProbe:
-            httpGet: {path: "/health/ready?allow=leader_only", port: admin, scheme: {{ $scheme }}}
+            httpGet: {path: "/health/ready?allow=leader_only,memory_full", port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
