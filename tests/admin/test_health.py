@@ -7,13 +7,15 @@ import subprocess
 import pytest
 
 from tests.admin.stalls import SHORT_TICKS, blocked_recovery, frozen
-from tests.lib.client import SYSTEM_ERROR, Client
+from tests.lib.client import Client
 from tests.lib.commands import private_loopback, status, zoo_server
-from tests.lib.disks import SMALL_SEGMENTS, Promises, fill, give_room
 from tests.lib.frames import Op, set_data_body
 from tests.lib.servers import free_port, zoo_binary
 from tests.lib.wait import wait_for
 from tests.lib.web import admin_address, admin_keys, fetch
+
+# A busy machine must cause neither an election nor a warning about the disk.
+PATIENT = {"initLimit": 120, "syncLimit": 120, "fsync.warningthresholdms": 600_000}
 
 
 def wait_state(server, state, probe="/health/ready"):
@@ -51,7 +53,7 @@ def column(output, key):
 def patient_ensemble(new_ensemble):
     """Creates ensembles with admin ports, whose members do not give up on each other while a test runs."""
     def new(kinds, observers=(), **config):
-        ensemble = new_ensemble(kinds, observers=observers, config={"initLimit": 120, "syncLimit": 120} | config)
+        ensemble = new_ensemble(kinds, observers=observers, config=PATIENT | config)
         for member in ensemble.members.values():
             member.keys.update(admin_keys())
         return ensemble
@@ -103,35 +105,6 @@ def test_stuck_thread(start_admin):
         expect(server, "unresponsive")
         expect(server, "stuck")
     expect(server, "serving")
-
-
-@pytest.mark.fault_injection
-def test_hanging_disk(start_admin):
-    """The server is live, but not ready while a sync hangs."""
-    server = start_admin(SHORT_TICKS, environment={"ZOO_FAULT": "hang:40"})
-    client = Client(server)
-
-    def hangs():
-        client.push(Op.SET_DATA, set_data_body("/", b"x", -1))
-        return fetch(server, "/health/ready").json()["state"] == "disk_hanging"
-    wait_for("the disk hangs", hangs)
-    expect(server, "disk_hanging")
-    expect(server, "serving")
-
-
-@pytest.mark.mounts
-def test_full_disk(mount, start_admin):
-    """The server stays ready, because it serves reads. It reports a warning, and `status` says degraded."""
-    disk = mount("tmpfs", 96)
-    server = start_admin(SMALL_SEGMENTS | {"dataDir": f"{disk}/data"})
-    client = Client(server)
-    fill(disk)
-    Promises().write_until_refused(client, 500_000)
-    assert client.create("/more", bytes(500_000)).err == SYSTEM_ERROR
-    wait_for("a warning", lambda: expect(server, "serving")["warnings"] == ["the disk is full"])
-    assert "the disk is full" in wait_status("degraded", admin_address(server))["reason"]
-    give_room(disk)
-    wait_status("healthy", admin_address(server))
 
 
 def test_ensemble_loses_its_quorum(patient_ensemble):

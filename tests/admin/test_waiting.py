@@ -46,10 +46,11 @@ def discard(ensemble, *ids):
 def interfaces(member, health):
     """Whether each interface shows what the probe's body `health` says."""
     trust, reason, remedy, waits_for = (health[key] for key in ("trust", "reason", "remedy", "waits_for"))
-    keys = ("trust", "reason", "remedy", "waits_for")
+    keys = ("state", "wait", "trust", "reason", "remedy", "waits_for")
     addresses = admin_address(member), member.address
-    mntr = [NOT_SERVING, f"zk_trust_state\t{trust}", f"zk_wait_reason\t{reason}", f"zk_wait_remedy\t{remedy}"]
-    mntr[2:2] = [f"zk_waits_for\t{','.join(map(str, waits_for))}"] * bool(waits_for)
+    mntr = [NOT_SERVING, "zk_health_level\t2", f"zk_health_state\t{health['state']}", f"zk_trust_state\t{trust}",
+            f"zk_wait_kind\t{health['wait']}", f"zk_wait_reason\t{reason}", f"zk_wait_remedy\t{remedy}"]
+    mntr[4:4] = [f"zk_waits_for\t{','.join(map(str, waits_for))}"] * bool(waits_for)
     metrics = [f'zoo_trust_state{{state="{trust}"', f'zoo_wait_info{{reason="{reason}"',
                *(f'zoo_waits_for{{server="{voter}"' for voter in waits_for)]
     scraped = [line for line in fetch(member, "/metrics").body.decode().splitlines() if line.endswith((" 1", " 1.0"))]
@@ -58,7 +59,7 @@ def interfaces(member, health):
     return {
         "status --json": all(server[key] == health[key] for server in status(*addresses)["servers"] for key in keys),
         "status": all(text in table for text in (f" {trust} ", reason, remedy)),
-        "mntr": member.ask("mntr").splitlines() == mntr,
+        "mntr": [line for line in member.ask("mntr").splitlines() if not line.startswith(("zk_scrub_", "zk_health_warnings"))] == mntr,
         "metrics": all(any(line.startswith(sample) for line in scraped) for sample in metrics),
         "console": any(card["isSelf"] and card["report"].get("reason") == reason for card in console.get("members", ())),
     }

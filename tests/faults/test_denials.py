@@ -11,6 +11,7 @@ from tests.conftest import is_met
 from tests.faults.helpers import KIB, limit, open_files
 from tests.lib.client import OK, Client
 from tests.lib.commands import zoo_server
+from tests.lib.disks import frozen_file_system
 from tests.lib.frames import SILENT, Op, set_data_body
 from tests.lib.servers import Server
 from tests.lib.wait import wait_for
@@ -151,13 +152,10 @@ def test_frozen_disk_without_io_uring(start_server, mount):
     # The log thread makes a small write itself, and leaves a large one to a helper thread.
     for size in (10, 500_000):
         writer, before = Client(server), server.log().count("has not finished yet")
-        subprocess.run(["fsfreeze", "--freeze", disk], check=True)
-        try:
+        with frozen_file_system(disk):
             writer.push(Op.SET_DATA, set_data_body("/", bytes(size), -1))
             wait_for("a report", lambda: reader.get("/read").data == b"yes" and server.log().count("has not finished yet") > before)
             assert writer.socket.receive(0.01) is SILENT
-        finally:
-            subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
         assert writer.take().err == OK
     server.check_healthy()
 

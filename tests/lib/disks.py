@@ -47,6 +47,16 @@ def mounted(kind, megabytes=160):
             _run("umount", "--lazy", point)
 
 
+@contextlib.contextmanager
+def frozen_file_system(folder):
+    """Blocks all writes to this mount, as a disk that hangs would."""
+    _run("fsfreeze", "--freeze", folder)
+    try:
+        yield
+    finally:
+        _run("fsfreeze", "--unfreeze", folder)
+
+
 def fill(folder, is_exact=True):
     """Fills the disk to the last block. btrfs reports free space even when it is full (`is_exact`)."""
     def is_full():

@@ -280,6 +280,8 @@ pub struct Condition {
     pub synced_voters: Option<u64>,
     /// Whether the log cannot grow.
     pub is_disk_full: bool,
+    /// Whether the log has also used up the space that it had allocated, so that writes are refused.
+    pub is_log_exhausted: bool,
     /// Whether writes that add data are refused for lack of memory.
     pub is_memory_low: bool,
 }

@@ -175,6 +175,7 @@ impl Replica {
             ensemble: self.member().map(|member| member.report(&self.common)),
             synced_voters: self.member().and_then(Member::synced_voters),
             is_disk_full: self.common.space().is_disk_full(),
+            is_log_exhausted: self.common.space().is_exhausted(),
             is_memory_low: self.memory.is_low(),
         }
     }

@@ -15,8 +15,8 @@ use zoo_core::wire::op::OpCode;
 
 use super::catalog::{self, Metric, Value};
 use super::command::NOT_SERVING;
-use super::diagnosis::Diagnosis;
 use super::four_letter::FourLetterCommand;
+use super::health::Health;
 use super::java;
 use super::metrics::Tally;
 use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
@@ -89,7 +89,7 @@ pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String
         FourLetterCommand::Hash => NOT_SERVING.to_owned(),
         // Tools for Apache look at the first line, or skip the lines that they do not know.
         FourLetterCommand::Mntr => {
-            format!("{NOT_SERVING}\n{}", status.diagnosis.as_ref().map(Diagnosis::to_mntr).unwrap_or_default())
+            format!("{NOT_SERVING}\n{}", status.health.as_ref().map(Health::to_mntr).unwrap_or_default())
         }
         _ => format!("{NOT_SERVING}\n"),
     }
@@ -375,6 +375,7 @@ fn srvr(out: &mut String, status: &Status, with_clients: bool) {
         let [last, min, max] = leader.proposal_sizes();
         put(out, format_args!("Proposal sizes last/min/max: {last}/{min}/{max}\n"));
     }
+    out.extend(status.health.as_ref().and_then(Health::to_srvr));
 }
 
 /// Averages microsecond values and formats the result in milliseconds.
@@ -390,7 +391,7 @@ fn mntr(out: &mut String, status: &Status) {
     if let Some(ensemble) = &status.ensemble {
         mntr_ensemble(&mut print, &server.mode, ensemble);
     }
-    out.extend(status.diagnosis.as_ref().map(Diagnosis::to_mntr));
+    out.extend(status.health.as_ref().map(Health::to_mntr));
     for Metric { name, values, .. } in catalog::of_role(status).into_iter().chain(catalog::of_process(status)) {
         for (key, value) in values {
             metric(out, &key.map_or_else(|| name.to_owned(), |key| format!("{key}_{name}")), &value);

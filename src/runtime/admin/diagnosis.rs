@@ -5,10 +5,7 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::MEMBERS_MAX;
 use zoo_core::wire::trust::Trust;
 
-use super::srvr::field;
-
-/// A text from another server is cut to this many characters. Ours are shorter, unless they list dozens of voters.
-const TEXT_CHARS_MAX: usize = 500;
+use super::srvr::{field, shortened};
 
 /// How far a member's history is trusted, and what the member waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,28 +21,49 @@ pub struct Diagnosis {
 /// Why a member does not serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
+    /// What ends the wait.
+    pub wait: Wait,
     /// A clause in lower case.
     pub reason: String,
     /// What to do, in whole sentences.
     pub remedy: String,
 }
 
+/// What a member that does not serve waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Only for votes or for a synchronization. The wait ends by itself when enough voters run.
+    Election,
+    /// The operator may have to decide which data is right.
+    Decision,
+}
+
+impl Wait {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Election => "election",
+            Self::Decision => "decision",
+        }
+    }
+}
+
 impl Diagnosis {
-    /// Sets the keys `trust`, `waits_for` and `remedy` of a JSON object, and `reason` if there is an explanation.
-    pub fn add_to_json(diagnosis: Option<&Self>, object: &mut Value) {
+    /// Sets the keys `trust`, `waits_for` and `wait` of a JSON object. If there is an explanation, also sets `reason`
+    /// and `remedy`.
+    pub(super) fn add_to_json(diagnosis: Option<&Self>, object: &mut Value) {
         let explanation = diagnosis.and_then(|diagnosis| diagnosis.explanation.as_ref());
         object["trust"] = json!(diagnosis.map(|diagnosis| diagnosis.trust.name()));
         object["waits_for"] = diagnosis.iter().flat_map(|diagnosis| &diagnosis.waits_for).map(|id| id.0).collect();
-        object["remedy"] = json!(explanation.map(|explanation| &explanation.remedy));
+        object["wait"] = json!(explanation.map(|explanation| explanation.wait.name()));
         if let Some(explanation) = explanation {
-            object["reason"] = json!(explanation.reason);
+            (object["reason"], object["remedy"]) = (json!(explanation.reason), json!(explanation.remedy));
         }
     }
 
     /// The reverse of [`Self::add_to_json`].
-    pub fn from_json(object: &Value) -> Option<Self> {
+    pub(super) fn from_json(object: &Value) -> Option<Self> {
         let waits_for = object["waits_for"].as_array().into_iter().flatten().filter_map(Value::as_i64);
-        Self::parse(object["trust"].as_str()?, waits_for, object["reason"].as_str().zip(object["remedy"].as_str()))
+        Self::parse(object["trust"].as_str()?, waits_for, ["wait", "reason", "remedy"].map(|key| object[key].as_str()))
     }
 
     /// The lines for `mntr`.
@@ -55,26 +73,33 @@ impl Diagnosis {
             let ids: Vec<_> = self.waits_for.iter().map(|id| id.0.to_string()).collect();
             text += &format!("zk_waits_for\t{}\n", ids.join(","));
         }
-        if let Some(Explanation { reason, remedy }) = &self.explanation {
-            text += &format!("zk_wait_reason\t{reason}\nzk_wait_remedy\t{remedy}\n");
+        if let Some(Explanation { wait, reason, remedy }) = &self.explanation {
+            text += &format!("zk_wait_kind\t{}\nzk_wait_reason\t{reason}\nzk_wait_remedy\t{remedy}\n", wait.name());
         }
         text
     }
 
     /// Finds the diagnosis in a response to `mntr`.
-    pub fn from_mntr(text: &str) -> Option<Self> {
+    pub(super) fn from_mntr(text: &str) -> Option<Self> {
         let waits_for = field(text, "zk_waits_for\t").unwrap_or_default().split(',').filter_map(|id| id.parse().ok());
-        let texts = field(text, "zk_wait_reason\t").zip(field(text, "zk_wait_remedy\t"));
+        let texts = ["zk_wait_kind\t", "zk_wait_reason\t", "zk_wait_remedy\t"].map(|label| field(text, label));
         Self::parse(field(text, "zk_trust_state\t")?, waits_for, texts)
     }
 
     /// The values come from another machine, so their size is limited.
-    fn parse(trust: &str, waits_for: impl Iterator<Item = i64>, texts: Option<(&str, &str)>) -> Option<Self> {
-        let short = |text: &str| text.chars().take(TEXT_CHARS_MAX).collect();
+    fn parse(trust: &str, waits_for: impl Iterator<Item = i64>, texts: [Option<&str>; 3]) -> Option<Self> {
+        let explanation = match texts {
+            [Some(wait), Some(reason), Some(remedy)] => Some(Explanation {
+                wait: if wait == Wait::Election.name() { Wait::Election } else { Wait::Decision },
+                reason: shortened(reason),
+                remedy: shortened(remedy),
+            }),
+            _ => None,
+        };
         Some(Self {
             trust: Trust::ALL.into_iter().find(|known| known.name() == trust)?,
             waits_for: waits_for.take(MEMBERS_MAX).map(ServerId).collect(),
-            explanation: texts.map(|(reason, remedy)| Explanation { reason: short(reason), remedy: short(remedy) }),
+            explanation,
         })
     }
 }
@@ -82,10 +107,12 @@ impl Diagnosis {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::srvr::TEXT_CHARS_MAX;
 
     #[test]
     fn both_formats_keep_every_field() {
-        let explanation = Some(Explanation { reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
+        let explanation =
+            Some(Explanation { wait: Wait::Election, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
         let waiting = Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2), ServerId(3)], explanation };
         for diagnosis in [waiting, Diagnosis::default()] {
             let mut object = json!({ "reason": "the state's reason" });
@@ -98,7 +125,8 @@ mod tests {
     #[test]
     fn another_servers_diagnosis_is_bounded() {
         let long = "x".repeat(10_000);
-        let object = json!({ "trust": "empty", "waits_for": vec![1; 10_000], "reason": long, "remedy": long });
+        let object =
+            json!({ "trust": "empty", "waits_for": vec![1; 10_000], "wait": "new", "reason": long, "remedy": long });
         let Diagnosis { waits_for, explanation, .. } = Diagnosis::from_json(&object).unwrap();
         assert_eq!((waits_for.len(), explanation.unwrap().remedy.len()), (MEMBERS_MAX, TEXT_CHARS_MAX));
         assert_eq!(Diagnosis::from_json(&json!({ "trust": "blind" })), None);

@@ -11,8 +11,11 @@
 //! The [`command`] module lists the admin commands of the HTTP interface. The [`report`] module builds their [`json`]
 //! responses from the server's status. The [`prometheus`] module formats the metrics for `/metrics`. The [`dashboard`]
 //! module contains the queries that read those metrics.
+//!
+//! [`health`] describes the health of one server, and [`verdict`] judges an ensemble.
 
 mod absent;
+mod age;
 mod answer;
 pub mod backup;
 mod catalog;
@@ -31,6 +34,7 @@ pub mod report;
 pub mod scrub;
 pub mod srvr;
 pub mod status;
+pub mod verdict;
 pub mod version;
 
 pub use answer::{answer, answer_not_allowed, answer_not_serving, answer_too_large, needs};

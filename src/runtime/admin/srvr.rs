@@ -5,6 +5,9 @@ use zoo_core::ids::Zxid;
 /// A server's response to `srvr` contains this text while the server has no role, for example during an election.
 pub const NOT_SERVING: &str = "not currently serving requests";
 
+/// A text from another server is cut to this many characters. Ours are shorter, unless they list dozens of voters.
+pub(super) const TEXT_CHARS_MAX: usize = 500;
+
 /// A parsed `srvr` response from a server that reports its role. A field is `None` if its line is missing or malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Srvr<'a> {
@@ -39,6 +42,11 @@ impl<'a> Srvr<'a> {
 /// four-letter command.
 pub fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(label))
+}
+
+/// Bounds a text from another server.
+pub(super) fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
 /// Parses a zxid such as `0x1f`.

@@ -11,7 +11,7 @@ use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
-use super::diagnosis::Diagnosis;
+use super::health::Health;
 use super::keyed::Keyed;
 use super::metrics::{Metrics, Tally};
 use super::recorded::Recorded;
@@ -39,8 +39,8 @@ pub struct Status {
     pub monitor: MonitorStatus,
     /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,
-    /// `mntr`: a member's trust state, and why it waits. `None` for a standalone server.
-    pub diagnosis: Option<Diagnosis>,
+    /// `srvr`, `stat`, `mntr`: the server's health.
+    pub health: Option<Health>,
     /// The size of the snapshot directory in bytes, for `dirs` and `conf`.
     pub data_dir_bytes: u64,
     /// Bytes in the log directory, as shown by the `dirs` and `conf` commands.

@@ -84,13 +84,16 @@ pub fn open_files() -> Option<u64> {
 /// Returns the free space and the total size of the file system that contains `folder`, in bytes. The free space counts
 /// only what an unprivileged user can write.
 pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
-    disk_space_of(&fs::File::open(folder).ok()?).ok()
+    rustix::fs::statvfs(folder).ok().map(free_and_total)
 }
 
 /// Like [`disk_space`], for an open file or folder.
 pub(super) fn disk_space_of(file: &fs::File) -> io::Result<(u64, u64)> {
-    let found = rustix::fs::fstatvfs(file)?;
-    Ok((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
+    Ok(free_and_total(rustix::fs::fstatvfs(file)?))
+}
+
+const fn free_and_total(found: rustix::fs::StatVfs) -> (u64, u64) {
+    (found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize))
 }
 
 /// The resident memory of this process and its memory limit, both in bytes.

@@ -5,6 +5,7 @@ use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{EnsembleReport, HistoryReport, ServingState};
 use zoo_core::wire::trust::Trust;
 
+use crate::admin::diagnosis::Wait::{Decision, Election};
 use crate::admin::diagnosis::{Diagnosis, Explanation};
 
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
@@ -38,11 +39,6 @@ pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {
     }
 }
 
-/// Whether a member only waits for votes or for a synchronization, which need no decision from the operator.
-pub fn is_ordinary_election(explanation: &Explanation) -> bool {
-    [START_VOTERS, AWAIT_LEADER].contains(&explanation.remedy.as_str())
-}
-
 fn of_waiting(history: &HistoryReport, leader: Option<ServerId>) -> Diagnosis {
     // No vote helps a diverged member. It waits for the operator.
     let waits_for = if history.trust == Trust::Diverged { Vec::new() } else { history.waits_for.clone() };
@@ -55,33 +51,41 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
     let declined = history.declined.map(|id| servers(&[id]));
     // An earlier refusal says nothing about the leader that the member is joining now.
     let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
-    let (cause, remedy) = match (history.trust, elected, &declined) {
+    let (cause, wait, remedy) = match (history.trust, elected, &declined) {
         (Trust::Diverged, ..) => {
-            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), DISCARD_OR_KEEP)
+            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), Decision, DISCARD_OR_KEEP)
         }
         _ if history.has_wrong_tree => {
-            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), AWAIT_SNAPSHOT)
+            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
         }
-        (Trust::Complete, Some(name), _) => (format!("has elected {name}, and is synchronizing"), AWAIT_LEADER),
-        (Trust::Empty, Some(name), _) => (format!("has no data yet, and is synchronizing with {name}"), AWAIT_LEADER),
+        (Trust::Complete, Some(name), _) => {
+            (format!("has elected {name}, and is synchronizing"), Election, AWAIT_LEADER)
+        }
+        (Trust::Empty, Some(name), _) => {
+            (format!("has no data yet, and is synchronizing with {name}"), Election, AWAIT_LEADER)
+        }
         (Trust::Recovering, Some(name), _) => {
-            (format!("may lack writes, and is synchronizing with {name}"), AWAIT_LEADER)
+            (format!("may lack writes, and is synchronizing with {name}"), Election, AWAIT_LEADER)
         }
-        _ if history.is_newly_restored => {
-            ("was restored from a snapshot, and has met no leader with the same data".to_owned(), RESTORE_OR_UNDO)
+        _ if history.is_newly_restored => (
+            "was restored from a snapshot, and has met no leader with the same data".to_owned(),
+            Decision,
+            RESTORE_OR_UNDO,
+        ),
+        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), Decision, CHOOSE_A_SIDE),
+        (Trust::Empty, None, None) => {
+            ("has no data, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
         }
-        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), CHOOSE_A_SIDE),
-        (Trust::Empty, None, None) => ("has no data, so its vote does not count yet".to_owned(), START_OR_INITIALIZE),
         (Trust::Recovering, None, None) => {
-            ("may have lost writes, so its vote does not count yet".to_owned(), START_OR_INITIALIZE)
+            ("may have lost writes, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
         }
-        (Trust::Complete, None, None) => ("has no leader".to_owned(), START_VOTERS),
+        (Trust::Complete, None, None) => ("has no leader".to_owned(), Election, START_VOTERS),
     };
     let reason = match waits_for {
         [] => format!("the member {cause}"),
         voters => format!("the member {cause}; it waits for {}", servers(voters)),
     };
-    Explanation { reason, remedy: remedy.to_owned() }
+    Explanation { wait, reason, remedy: remedy.to_owned() }
 }
 
 /// Names servers in a sentence: "server 2", or "servers 2, 3 and 5".
@@ -127,6 +131,7 @@ mod tests {
                 explanation.reason.contains(reason) && explanation.remedy == remedy,
                 "{history:?}: {explanation:?}"
             );
+            assert_eq!(explanation.wait == Election, [START_VOTERS, AWAIT_LEADER].contains(&remedy), "{history:?}");
         }
         assert_eq!(of_waiting(&history(Diverged, &[2]), None).waits_for, []);
     }

@@ -19,10 +19,15 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
+use crate::admin::health::Space;
 use crate::admin::scrub::ScrubStatus;
 
 /// Minimum time between two warnings. Without it, a slow disk would cause a warning for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
+
+/// The disk counts as slow if it has stalled this often within [`STALL_PERIOD`].
+const STALLS: usize = 3;
+const STALL_PERIOD: Duration = Duration::from_secs(600);
 
 /// Tracks how long the log thread's current disk operation has been running. Only warnings and health checks use it, so
 /// relaxed atomic ordering is enough.
@@ -30,6 +35,10 @@ const WARNING_PAUSE: Duration = Duration::from_secs(1);
 pub struct DiskActivity {
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
+    /// When the last stalls were counted, newest first; 0 if there were fewer.
+    stalls: [AtomicU64; STALLS],
+    /// The file system that is closest to being full.
+    space: Mutex<Option<Space>>,
     /// The state of the scrub, and when it was published.
     scrub: Mutex<Option<(ScrubStatus, Instant)>>,
 }
@@ -38,6 +47,29 @@ impl DiskActivity {
     /// Records the start time of the current disk operation. Pass `None` when the disk is idle.
     pub fn set_busy_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
+    }
+
+    /// Records a stall of the disk. Only the replica's thread may call this.
+    pub(super) fn note_stall(&self, now: Instant) {
+        self.stalls.iter().fold(now.0, |newer, slot| slot.swap(newer, Ordering::Relaxed));
+    }
+
+    /// Whether the disk has stalled repeatedly in the last minutes.
+    pub(super) fn is_slow(&self, now: Instant) -> bool {
+        let oldest = self.stalls[STALLS - 1].load(Ordering::Relaxed);
+        oldest != 0 && now.since(Instant(oldest)) < STALL_PERIOD
+    }
+
+    /// Publishes the free space. While a health check holds the lock, the value is dropped, because the log thread
+    /// must not wait. The next measurement then replaces it.
+    pub(super) fn publish_space(&self, space: Option<Space>) {
+        if let Ok(mut published) = self.space.try_lock() {
+            *published = space;
+        }
+    }
+
+    pub(super) fn space(&self) -> Option<Space> {
+        *self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Publishes the state of the scrub. Call this at startup, and whenever the state changes. It takes a lock.

@@ -1,4 +1,4 @@
-//! The progress that the server's threads report for health checks.
+//! Judges the server's health by the progress that its threads report.
 //!
 //! A health check only reads these values. It sends no message and waits for no thread. So a flood of checks costs the
 //! server nothing, and a check can still report a thread that is blocked.
@@ -18,8 +18,8 @@ use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
 use super::options::Options;
 use crate::admin::backup::BackupStatus;
-use crate::admin::diagnosis::Diagnosis;
-use crate::admin::health::{Health, Role, State};
+use crate::admin::health::{Health, LAG_MAX, Role, State, Warning};
+use crate::admin::scrub::ScrubStatus;
 
 /// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
 /// default minimum session timeout.
@@ -38,8 +38,8 @@ const STUCK_MIN: Duration = Duration::from_secs(5);
 pub(super) struct HealthMonitor {
     /// When each shard last ran its periodic work.
     shards: Vec<AtomicU64>,
-    /// The replica's condition, and when it was published.
-    replica: Mutex<(Condition, Instant)>,
+    /// The lock is held only to copy the pointer, because shards take it for four-letter commands.
+    replica: Mutex<Arc<Published>>,
     /// The state of the archive, and when it was published.
     backup: Mutex<Option<(BackupStatus, Instant)>>,
     disk: Arc<DiskActivity>,
@@ -48,6 +48,26 @@ pub(super) struct HealthMonitor {
     leader_serves: bool,
     late_after: Duration,
     stuck_after: Duration,
+}
+
+/// What the replica has published last.
+#[derive(Debug, Default)]
+struct Published {
+    condition: Condition,
+    at: Instant,
+    /// Since this time, a leader has had outstanding proposals and has committed none. Otherwise it equals `at`.
+    last_progress: Instant,
+}
+
+impl Published {
+    fn next(&self, condition: Condition, now: Instant) -> Self {
+        let waiting = |condition: &Condition| {
+            let ensemble = condition.ensemble.as_ref().filter(|ensemble| ensemble.outstanding_proposals > 0)?;
+            (ensemble.serving_state == ServingState::Leading).then_some((ensemble.epoch, ensemble.commits))
+        };
+        let is_stalled = waiting(&condition).is_some() && waiting(&condition) == waiting(&self.condition);
+        Self { condition, at: now, last_progress: if is_stalled { self.last_progress } else { now } }
+    }
 }
 
 impl HealthMonitor {
@@ -63,7 +83,7 @@ impl HealthMonitor {
         Self {
             shards: options.cores.shards.iter().map(|_| AtomicU64::new(now.0)).collect(),
             id: condition.ensemble.is_some().then_some(options.server_id),
-            replica: Mutex::new((condition, now)),
+            replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now })),
             backup: Mutex::default(),
             disk,
             io: options.io,
@@ -90,7 +110,7 @@ impl HealthMonitor {
     /// the lock to read the previous condition. The replica must not wait for that lock, because health checks run on a
     /// low-priority thread.
     pub(super) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
-        self.replica.try_lock().map(|mut published| *published = (condition, now)).is_ok()
+        self.replica.try_lock().map(|mut published| *published = Arc::new(published.next(condition, now))).is_ok()
     }
 
     /// Publishes the state of the archive.
@@ -98,17 +118,13 @@ impl HealthMonitor {
         *self.backup.lock().unwrap_or_else(PoisonError::into_inner) = Some((status, now));
     }
 
-    /// A member's diagnosis, as of the last published condition.
-    pub(super) fn diagnosis(&self) -> Option<Diagnosis> {
-        self.replica.lock().unwrap_or_else(PoisonError::into_inner).0.ensemble.as_ref().map(diagnose)
-    }
-
     /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
     /// ensemble member may serve clients (see `shard::lease`).
     pub(super) fn health(&self, lease: Instant, now: Instant) -> Health {
-        let (condition, published) = self.replica.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let published = self.replica.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let condition = &published.condition;
         let shards = self.shards.iter().map(|last| Instant(last.load(Ordering::Relaxed)));
-        let silence = now.since(shards.fold(published, Instant::min));
+        let silence = now.since(shards.fold(published.at, Instant::min));
         let state = if silence > self.stuck_after {
             State::Stuck
         } else if silence > self.late_after {
@@ -116,27 +132,52 @@ impl HealthMonitor {
         } else if self.disk.busy_for(now) > self.late_after {
             State::DiskHanging
         } else {
-            self.state_in_role(&condition, now <= lease)
+            self.state_in_role(&published, now <= lease)
         };
         let ensemble = condition.ensemble.as_ref();
-        Health {
+        let backup = self.backup.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let health = Health {
             role: role(condition.serving_state()),
             id: self.id,
             leader: ensemble.and_then(|ensemble| ensemble.leader),
             voters: ensemble.map(|ensemble| ensemble.voters),
             synced_voters: condition.synced_voters,
             io: Some(self.io_backend().to_owned()),
-            warnings: warnings(&condition),
+            disk: self.disk.space(),
+            backup: backup.map(|(status, published)| status.aged(now.since(published))),
+            scrub: self.disk.scrub(now),
             diagnosis: ensemble.map(diagnose),
             ..Health::new(state)
-        }
+        };
+        Health { warnings: self.warnings(condition, &health, now), ..health }
     }
 
-    fn state_in_role(&self, condition: &Condition, has_lease: bool) -> State {
+    /// The problems that do not stop writes yet, except those that the state already names.
+    fn warnings(&self, condition: &Condition, health: &Health, now: Instant) -> Vec<Warning> {
+        let ensemble = condition.ensemble.as_ref();
+        let applies = |warning: &Warning| match warning {
+            Warning::DiskFull => condition.is_disk_full && health.state != State::DiskFull,
+            Warning::DiskLow => !condition.is_disk_full && health.disk.is_some_and(|space| space.is_low()),
+            Warning::DiskSlow => self.disk.is_slow(now),
+            Warning::MemoryLow => condition.is_memory_low && health.state != State::MemoryFull,
+            Warning::TreeDiffered => ensemble.is_some_and(|ensemble| ensemble.digest_mismatches > 0),
+            Warning::FollowerLagging => {
+                let mut learners = ensemble.iter().flat_map(|ensemble| &ensemble.learners);
+                learners.any(|learner| learner.is_synced && !learner.is_observer && learner.lag > LAG_MAX)
+            }
+            Warning::BackupLate => health.backup.as_ref().is_some_and(BackupStatus::is_late),
+            Warning::DataDamaged => health.scrub.is_some_and(|scrub| scrub.unrepaired > 0),
+            Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
+            Warning::Unknown => false,
+        };
+        Warning::ALL.into_iter().filter(applies).collect()
+    }
+
+    fn state_in_role(&self, published: &Published, has_lease: bool) -> State {
+        let condition = &published.condition;
         let has_leader = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.leader.is_some());
         let has_diverged = condition.ensemble.as_ref().is_some_and(|it| it.history.trust == Trust::Diverged);
         match condition.serving_state() {
-            ServingState::Standalone => State::Serving,
             ServingState::Looking | ServingState::ReadOnly if has_diverged => State::Diverged,
             ServingState::ReadOnly => State::ReadOnly,
             ServingState::Looking if has_leader => State::Synchronizing,
@@ -144,8 +185,12 @@ impl HealthMonitor {
             ServingState::Leading | ServingState::Following | ServingState::Observing if !has_lease => {
                 State::LeaseExpired
             }
+            _ if condition.is_log_exhausted => State::DiskFull,
+            // A learner only forwards writes, so its own memory does not make them fail.
+            ServingState::Standalone | ServingState::Leading if condition.is_memory_low => State::MemoryFull,
+            _ if published.at.since(published.last_progress) > self.late_after => State::QuorumStalled,
             ServingState::Leading if !self.leader_serves => State::LeaderOnly,
-            ServingState::Leading | ServingState::Following | ServingState::Observing => State::Serving,
+            _ => State::Serving,
         }
     }
 }
@@ -160,26 +205,15 @@ const fn role(serving_state: ServingState) -> Option<Role> {
     }
 }
 
-/// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
-/// can still read. If memory is low, clients also need to reach the server to delete znodes.
-fn warnings(condition: &Condition) -> Vec<String> {
-    let has_differed = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
-    let all = [
-        (condition.is_disk_full, "the disk is full"),
-        (condition.is_memory_low, "memory is nearly full"),
-        (has_differed, "the tree has differed from the leader's"),
-    ];
-    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
-    use zoo_core::ids::Epoch;
-    use zoo_core::replica::message::{EnsembleReport, HistoryReport, SyncCounts};
+    use zoo_core::ids::{Epoch, Zxid};
+    use zoo_core::replica::message::{EnsembleReport, HistoryReport, LearnerReport, SyncCounts};
 
     use super::*;
+    use crate::admin::health::{Level, Space};
 
     const START: Instant = Instant(1_000_000);
 
@@ -227,6 +261,94 @@ mod tests {
         assert_eq!(state(200), State::DiskHanging);
     }
 
+    /// The health after the replica has published `condition` at `second`, while the shard runs and has a lease.
+    fn publish(health_monitor: &HealthMonitor, condition: Condition, second: u64) -> Health {
+        health_monitor.note_shard(0, after(second));
+        assert!(health_monitor.try_publish(condition, after(second)));
+        health_monitor.health(after(second), after(second))
+    }
+
+    #[test]
+    fn a_server_is_red_once_it_refuses_writes() {
+        use ServingState::{Following, Leading};
+        let judged = |condition| {
+            let health = publish(&health_monitor(10, Condition::default()), condition, 0);
+            (health.level(), health.state, health.warnings)
+        };
+        let full = Condition { is_disk_full: true, ..Condition::default() };
+        assert_eq!(judged(full.clone()), (Level::Degraded, State::Serving, vec![Warning::DiskFull]));
+        assert_eq!(judged(Condition { is_log_exhausted: true, ..full }), (Level::Unavailable, State::DiskFull, vec![]));
+        let low = |condition| judged(Condition { is_memory_low: true, ..condition });
+        for primary in [Condition::default(), member(Leading, None)] {
+            assert_eq!(low(primary), (Level::Unavailable, State::MemoryFull, vec![]));
+        }
+        assert_eq!(low(member(Following, None)), (Level::Degraded, State::Serving, vec![Warning::MemoryLow]));
+    }
+
+    #[test]
+    fn a_leader_is_stalled_only_if_its_proposals_wait_and_none_commits() {
+        let health_monitor = health_monitor(10, Condition::default());
+        for (second, outstanding, commits, state) in [
+            (0, 0, 1, State::Serving),
+            (10, 0, 1, State::Serving),
+            (20, 5, 1, State::Serving),
+            (30, 5, 2, State::Serving),
+            (34, 6, 2, State::Serving),
+            (35, 7, 2, State::QuorumStalled),
+            (36, 7, 3, State::Serving),
+        ] {
+            let mut condition = member(ServingState::Leading, None);
+            let ensemble = condition.ensemble.as_mut().unwrap();
+            (ensemble.outstanding_proposals, ensemble.commits) = (outstanding, commits);
+            assert_eq!(publish(&health_monitor, condition, second).state, state, "{second}");
+        }
+    }
+
+    #[test]
+    fn a_leader_warns_of_a_follower_that_lags() {
+        let warnings = |is_synced, lag| {
+            let (server, acked, mut condition) = (ServerId(2), Zxid::ZERO, member(ServingState::Leading, None));
+            let learner = LearnerReport { server, is_observer: false, is_synced, acked, lag, requests: 0, link: None };
+            condition.ensemble.as_mut().unwrap().learners.push(learner);
+            publish(&health_monitor(10, Condition::default()), condition, 0).warnings
+        };
+        assert_eq!(warnings(true, LAG_MAX + 1), [Warning::FollowerLagging]);
+        assert_eq!([warnings(true, LAG_MAX), warnings(false, LAG_MAX + 1)], [[], []]);
+    }
+
+    #[test]
+    fn the_disk_is_judged_by_its_space_and_its_recent_stalls() {
+        let health_monitor = health_monitor(0, Condition::default());
+        let warnings = |second| publish(&health_monitor, Condition::default(), second).warnings;
+        health_monitor.disk.publish_space(Some(Space { free: 1 << 30, total: 20 << 30 }));
+        assert_eq!(warnings(0), [Warning::DiskLow]);
+        health_monitor.disk.publish_space(Some(Space { free: 20 << 30, total: 1 << 40 }));
+        for second in [10, 20, 30] {
+            assert_eq!(warnings(second), []);
+            health_monitor.disk.note_stall(after(second));
+        }
+        assert_eq!([609, 610].map(warnings), [vec![Warning::DiskSlow], vec![]]);
+    }
+
+    #[test]
+    fn an_archiver_or_a_scrub_that_falls_silent_becomes_late() {
+        let health_monitor = health_monitor(0, Condition::default());
+        let warnings = |second| publish(&health_monitor, Condition::default(), second).warnings;
+        let backup = BackupStatus { lag_max: Duration::from_secs(300), ..BackupStatus::default() };
+        let scrub = ScrubStatus { interval: Duration::from_secs(1000), ..ScrubStatus::default() };
+        health_monitor.publish_backup(backup.clone(), START);
+        health_monitor.disk.publish_scrub(scrub, START);
+        assert_eq!([300, 301, 5600].map(|second| warnings(second).len()), [0, 1, 1]);
+        assert_eq!(warnings(5601), [Warning::BackupLate, Warning::ScrubLate]);
+
+        let failing = BackupStatus { error: Some("denied".to_owned()), ..backup };
+        health_monitor.publish_backup(failing.clone(), after(6000));
+        health_monitor.disk.publish_scrub(ScrubStatus { unrepaired: 1, ..scrub }, after(6000));
+        assert_eq!(warnings(6000), [Warning::BackupLate, Warning::DataDamaged], "the store has never worked");
+        health_monitor.publish_backup(BackupStatus { archived_zxid: Some(Zxid(1)), ..failing }, after(6000));
+        assert_eq!(warnings(6000), [Warning::DataDamaged], "one failure is no outage");
+    }
+
     #[test]
     fn a_long_synchronization_is_not_mistaken_for_a_stuck_thread() {
         let health_monitor = health_monitor(100, member(ServingState::Looking, Some(ServerId(2))));
@@ -239,7 +361,7 @@ mod tests {
         let looking = Condition { is_memory_low: true, ..member(ServingState::Looking, None) };
         let health = health_monitor(10, looking).health(START, START);
         assert_eq!((health.state, health.reason()), (State::Electing, "the member has no leader"));
-        assert_eq!(health.warnings, ["memory is nearly full"]);
+        assert_eq!(health.warnings, [Warning::MemoryLow]);
         for serving_state in [ServingState::Looking, ServingState::ReadOnly] {
             let mut diverged = member(serving_state, Some(ServerId(2)));
             diverged.ensemble.as_mut().unwrap().history.trust = Trust::Diverged;
@@ -247,7 +369,7 @@ mod tests {
             let health = health_monitor.health(START, START);
             assert!(health.state == State::Diverged && health.reason().contains("has diverged"), "{health:?}");
             let stuck = health_monitor.health(START, after(100)).to_json();
-            assert!(stuck["reason"] == State::Stuck.reason() && stuck["remedy"].is_null(), "{stuck}");
+            assert!(stuck["reason"] == State::Stuck.reason() && stuck["wait"].is_null(), "{stuck}");
         }
     }
 }

@@ -10,7 +10,6 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 pub use self::console::ClientPort;
-use zoo_core::ids::Zxid;
 
 use super::listings::TooLarge;
 use super::shard::{SharedState, StatusReports, ToShardInbox};
@@ -58,18 +57,8 @@ impl Inspector {
 
     /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
     pub fn health(&self) -> Health {
-        let shared = &self.shared;
-        // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
-        // between the two steps would count as inactivity. A healthy server could then look unresponsive.
-        let now = clock::now();
-        let health = shared.health_monitor.health(shared.lease.until(), now);
-        let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
-        Health {
-            state: if is_stopping { State::Stopping } else { health.state },
-            zxid: Some(Zxid(shared.newest.load(Ordering::Relaxed))),
-            connections: Some(shared.connections()),
-            ..health
-        }
+        let health = self.shared.health();
+        if self.shards[0].is_closed() { Health { state: State::Stopping, ..health } } else { health }
     }
 
     /// Collects the data for `command`, even if it is not in the whitelist of four-letter commands. Works in every

@@ -19,6 +19,7 @@ use crate::rt::{clock, process};
 use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
+use super::space_monitor::SpaceMonitor;
 
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_BATCH_MAX: usize = 64;
@@ -59,6 +60,7 @@ pub(super) fn run(
                 LogCommand::Core(Command::Tick) => {
                     tick(&mut core);
                     reporter.has_log_file.iter_mut().for_each(HasLogFile::on_tick);
+                    reporter.space.on_tick(activity, clock::now());
                 }
                 LogCommand::Core(command) => core.handle(command),
                 LogCommand::Configure { committed, last_seen } => {
@@ -138,6 +140,7 @@ fn save_configurations(
 pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
+    pub(super) space: SpaceMonitor,
     pub(super) has_log_file: Option<HasLogFile>,
 }
 

@@ -20,8 +20,9 @@
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | [`disk_monitor`] | warnings about a slow or hanging disk |
-//! | `health_monitor` | the progress of the threads, for health checks |
-//! | [`diagnosis`] | why a member waits, and the remedy |
+//! | `space_monitor` | measures the free disk space |
+//! | `health_monitor` | judges the server's health, from what its threads publish |
+//! | `diagnosis` | why a member waits, and the remedy |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
@@ -31,7 +32,7 @@ mod acceptor;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
-pub mod diagnosis;
+mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;
 mod health_monitor;
@@ -48,6 +49,7 @@ mod per_address;
 mod replica_loop;
 pub mod restore;
 mod shard;
+mod space_monitor;
 mod spool;
 mod storage_folder;
 pub mod takeover;

@@ -43,6 +43,7 @@ use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
 use super::replica_loop::{self, EnsembleWiring, Recovery, Wiring};
 use super::shard::{self, PortKind, SharedState, ToShardInbox};
+use super::space_monitor::SpaceMonitor;
 use super::storage_folder::{self, Folder, Recovered};
 
 /// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
@@ -308,10 +309,11 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
     let has_log_file = options.has_log_file.clone().map(HasLogFile::new);
+    let space = SpaceMonitor::new([options.log_folder.clone(), options.snapshot_folder.clone()]);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
-        let reporter = Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), has_log_file };
+        let reporter = Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), space, has_log_file };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter, &disk_activity);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);

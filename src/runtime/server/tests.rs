@@ -182,7 +182,8 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
         assert_eq!(ask(&server, command), answer, "{command}");
     }
     let mntr = ask(&server, "mntr");
-    assert!(mntr.starts_with(&format!("{not_serving}\nzk_trust_state\t")), "{mntr}");
+    assert!(mntr.starts_with(&format!("{not_serving}\nzk_health_level\t2\n")), "{mntr}");
+    assert!(mntr.contains("\nzk_trust_state\t"), "{mntr}");
     assert!(mntr.lines().skip(1).all(|line| line.starts_with("zk_") && line.split('\t').count() == 2), "{mntr}");
     let stream = TcpStream::connect(server.address()).expect("connects");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a live socket");

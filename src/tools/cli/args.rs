@@ -86,9 +86,9 @@ Examples:
 
 Exit codes:
   0  healthy
-  1  degraded: clients are served, but a server is down, not ready or has a warning
+  1  degraded: clients can write, but a server is down, not ready or has a warning
   2  invalid command line
-  3  unavailable: there is no quorum, or no server responds";
+  3  unavailable: clients cannot write, or no server responds";
 
 /// Options of `status`.
 #[derive(Args, Clone, Debug)]

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::Status;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::metrics::{Counter, Latency, Measure, Metrics};
 use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progress, ScrapeData, Voting, Window};
 use zoo_runtime::rt::memory::{self, Memory};
@@ -32,7 +33,7 @@ impl Exporter {
 
     /// The response body for a server that is still loading its data. Its counters are zero.
     pub(super) fn of_starting(&self, format: &Format) -> Vec<u8> {
-        let mut status = Status::default();
+        let mut status = Status { health: Some(Health::new(State::Starting)), ..Status::default() };
         status.monitor.metrics = Metrics::of(Counter::ALL, Measure::ALL, Latency::ALL);
         status.monitor.open_files = process::open_files();
         status.monitor.open_files_max = limits::open_files().ok().map(|limit| limit.soft);

@@ -8,9 +8,9 @@ use zoo_runtime::admin::health::{Health, State};
 use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
 
-/// The states that a readiness request may list in `?allow=` to count them as ready. The server does not serve all
-/// clients in these states, but it enters them only if the operator has enabled them in the configuration.
-const ALLOWABLE: [State; 2] = [State::ReadOnly, State::LeaderOnly];
+/// The states that a readiness request may list in `?allow=` to count them as ready. The operator has chosen the
+/// first two in the configuration. In the others, clients can still read, and may have to delete znodes.
+const ALLOWABLE: [State; 4] = [State::ReadOnly, State::LeaderOnly, State::DiskFull, State::MemoryFull];
 
 /// The liveness probe. It fails only if a restart would help.
 pub(super) fn live(context: &Context, request: &Request) -> Response {
@@ -22,7 +22,8 @@ pub(super) fn ready(context: &Context, request: &Request) -> Response {
     let names = parameter(request, "allow").unwrap_or_default();
     let parse = |name| State::parse(name).filter(|state| ALLOWABLE.contains(state));
     let Some(allowed) = names.split_terminator(',').map(parse).collect::<Option<Vec<_>>>() else {
-        return error_text(StatusCode::BAD_REQUEST, "the parameter allow accepts only read_only and leader_only");
+        let problem = "the parameter allow accepts only read_only, leader_only, disk_full and memory_full";
+        return error_text(StatusCode::BAD_REQUEST, problem);
     };
     respond(context, request, |state| state.is_ready() || allowed.contains(&state))
 }

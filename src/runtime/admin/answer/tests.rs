@@ -135,7 +135,7 @@ fn status() -> Status {
         watch_summary: WatchSummary { watchers: 2, paths: 3, watches: 4 },
         monitor: monitor(),
         ensemble: None,
-        diagnosis: None,
+        health: None,
         data_dir_bytes: 67_109_337,
         log_dir_bytes: 67_109_338,
         memory: Some(MemoryStatus { free_mb: 249, max_mb: 1000, total_mb: 256 }),

@@ -6,6 +6,7 @@
 //! | `apache` | Apache's families |
 //! | `window` | keeps earlier copies of Apache's summaries, so that quantiles cover only the last ten minutes |
 //! | `own` | the `zoo_*` and `process_*` families |
+//! | `health` | the `zoo_*` families of the server's health, which the alert rules read |
 //! | `histogram` | converts latencies to classic and native histograms |
 //! | `text`, `protobuf` | the two exposition formats |
 //! | `format` | chooses between them |
@@ -13,6 +14,7 @@
 mod apache;
 mod family;
 mod format;
+mod health;
 mod histogram;
 mod own;
 mod protobuf;
@@ -33,6 +35,7 @@ use super::Status;
 pub fn families(status: &Status, data: &ScrapeData, window: &Window, now: Instant) -> Vec<Family> {
     let mut families = apache::families(status, data.role(), window.start(now));
     families.extend(own::families(status, data));
+    families.extend(status.health.iter().flat_map(health::families));
     families.sort_unstable_by_key(|family| family.name);
     families
 }

@@ -7,10 +7,8 @@ use std::time::Duration;
 use zoo_core::ids::ServerId;
 use zoo_core::latency::{Histogram, Stage};
 use zoo_core::time::WallTime;
-use zoo_core::wire::trust::Trust;
 
-use super::family::{Family, Kind, Series, Value};
-use crate::admin::diagnosis::{Diagnosis, Explanation};
+use super::family::{Family, Kind, Series, Value, counter, gauge};
 use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::status::{Mode, MonitorStatus, Status};
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
@@ -115,14 +113,6 @@ impl ScrapeData {
     }
 }
 
-const fn gauge(name: &'static str, help: &'static str) -> Family {
-    Family::new(Kind::Gauge, name, help)
-}
-
-const fn counter(name: &'static str, help: &'static str) -> Family {
-    Family::new(Kind::Counter, name, help)
-}
-
 pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
     let mut families = Vec::from(of_identity(data));
     families.extend(of_requests(&status.monitor));
@@ -135,7 +125,6 @@ pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
         families.extend(of_progress(status, progress));
         families.extend(progress.voting.iter().flat_map(of_member));
     }
-    families.extend(status.diagnosis.iter().flat_map(of_diagnosis));
     if let Some(process) = &data.process {
         families.extend(of_process(process, &status.monitor));
     }
@@ -216,20 +205,6 @@ fn of_member(voting: &Voting) -> impl Iterator<Item = Family> {
     ];
     let leader = gauge("zoo_leader_id", "The myid of this member's leader.");
     families.into_iter().chain(voting.leader.map(|server| leader.with(server.0 as f64)))
-}
-
-fn of_diagnosis(diagnosis: &Diagnosis) -> [Family; 3] {
-    let series = diagnosis.explanation.iter().cloned().map(|Explanation { reason, remedy }| Series {
-        labels: vec![("reason", reason), ("remedy", remedy)],
-        value: Value::Number(1.0),
-    });
-    [
-        gauge("zoo_trust_state", "1 for this member's trust state, 0 for the others.")
-            .by("state", Trust::ALL.map(|trust| (trust.name(), trust == diagnosis.trust))),
-        gauge("zoo_waits_for", "Always 1. The label names a voter whose vote is missing or does not count.")
-            .by("server", diagnosis.waits_for.iter().map(|server| (server.0, true))),
-        Family { series: series.collect(), ..gauge("zoo_wait_info", "Always 1. Why this member does not serve.") },
-    ]
 }
 
 fn of_process(process: &Process, monitor: &MonitorStatus) -> impl Iterator<Item = Family> {

@@ -241,7 +241,7 @@ impl EventLoop {
             ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
             ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {
                 if self.hangs.note_slow(span) {
-                    self.output.stopwatch.count_slow_operation();
+                    self.count_stall(now.instant);
                 }
             }
             ToReplicaInbox::Stop => self.stop_at = Some(now.instant + self.drain_timeout),
@@ -278,13 +278,18 @@ impl EventLoop {
         }
         self.next_log_tick = now.instant + self.log_tick;
         if self.hangs.check(&self.disk_activity, now.instant) {
-            self.output.stopwatch.count_slow_operation();
+            self.count_stall(now.instant);
         }
         // The log core needs ticks so that it can check for free space while the disk is full. But ticks must never
         // fill the log thread's inbox, so send one only if the inbox is empty.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
         }
+    }
+
+    fn count_stall(&mut self, now: Instant) {
+        self.output.stopwatch.count_slow_operation();
+        self.disk_activity.note_stall(now);
     }
 
     /// Publishes the replica's condition for health checks: at once if its role has changed, and otherwise

@@ -123,10 +123,7 @@ impl State {
         let status = || self.local_status(shard, command);
         match command {
             FourLetterCommand::Envi => None,
-            _ if !self.serves(&shard.options) => {
-                let diagnosis = shard.shared.health_monitor.diagnosis();
-                Some(admin::answer_not_serving(command, &Status { diagnosis, ..status() }))
-            }
+            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(command, &status())),
             _ if kind(command).is_none() && !needs_helper_thread(command) => Some(admin::answer(command, &status())),
             _ => None,
         }
@@ -280,6 +277,9 @@ impl State {
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };
+        if matches!(command, FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Mntr) {
+            status.health = Some(shared.health());
+        }
         if admin::needs(command).monitor {
             status.monitor = MonitorStatus {
                 ephemerals: self.version.ephemeral_count() as u64,

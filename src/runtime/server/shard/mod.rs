@@ -65,7 +65,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
-use zoo_core::ids::SessionId;
+use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{ConnectionId, QueryKind, ServingState, ShardBatch, ShardItem, ToShard};
@@ -75,6 +75,7 @@ use zoo_core::watch::{WatchTable, Watcher};
 use zoo_core::wire::acl::Id;
 
 use crate::admin::FourLetterCommand;
+use crate::admin::health::{Health, State as HealthState};
 use crate::admin::metrics::Counter;
 use crate::admin::metrics::Metrics;
 use crate::admin::status::TRACE_MASK_DEFAULT;
@@ -198,6 +199,21 @@ impl SharedState {
     /// The total number of connections on all shards.
     pub(super) fn connections(&self) -> u64 {
         self.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// The server's health. The call waits for no thread.
+    pub(super) fn health(&self) -> Health {
+        // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
+        // between the two steps would count as inactivity. A healthy server could then look unresponsive.
+        let now = clock::now();
+        let health = self.health_monitor.health(self.lease.until(), now);
+        let is_stopping = self.is_stopping.load(Ordering::Relaxed);
+        Health {
+            state: if is_stopping { HealthState::Stopping } else { health.state },
+            zxid: Some(Zxid(self.newest.load(Ordering::Relaxed))),
+            connections: Some(self.connections()),
+            ..health
+        }
     }
 
     /// The shard with the fewest connections.

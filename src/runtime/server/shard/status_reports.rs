@@ -196,7 +196,7 @@ impl StatusReports {
                 // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
             }
-            status.diagnosis = Some(diagnose(ensemble));
+            status.health.iter_mut().for_each(|health| health.diagnosis = Some(diagnose(ensemble)));
             status.ensemble = Some(ensemble_status(ensemble, &query_result.replica, self.since));
         }
     }

@@ -9,21 +9,13 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Membership;
-use zoo_core::wire::trust::Trust;
-use zoo_runtime::admin::diagnosis::Diagnosis;
 use zoo_runtime::admin::health::{Health, Role, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
+use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{self, HostPort};
 use zoo_runtime::tls::Connector;
 
 const TIMED_OUT: &str = "no response in time";
-
-/// The kind of port that responded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Port {
-    Client,
-    Admin,
-}
 
 /// What one address reported.
 #[derive(Debug)]
@@ -36,6 +28,12 @@ pub(super) struct Answer {
 impl Answer {
     pub(super) fn health(&self) -> Option<&Health> {
         self.report.as_ref().ok().map(|(_, health)| health)
+    }
+
+    pub(super) fn to_server(&self) -> verdict::Server {
+        let finding =
+            self.report.clone().map_or(Finding::Unreachable, |(port, health)| Finding::Reported(port, health.into()));
+        verdict::Server { name: self.address.to_string(), finding, ..verdict::Server::default() }
     }
 }
 
@@ -76,15 +74,16 @@ impl Server {
         if response.starts_with("HTTP/") {
             return Ok((Port::Admin, self.ask_admin_port()?));
         }
-        let mut health = parse_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
-        if Srvr::parse(&response).and_then(|srvr| srvr.version).is_some_and(|version| version.contains("zoo-server")) {
+        let mut health = Health::from_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
+        let is_ours = Srvr::parse(&response).and_then(|srvr| srvr.version).is_some_and(|it| it.contains("zoo-server"));
+        if is_ours {
             health.io = field(&self.send("envi").unwrap_or_default(), "zoo.io=").map(str::to_owned);
         }
         if health.role.is_some_and(|role| role != Role::Standalone) {
             // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());
         }
-        if health.role != Some(Role::Standalone) {
+        if is_ours || health.role != Some(Role::Standalone) {
             add_mntr(&mut health, &self.send("mntr").unwrap_or_default());
         }
         Ok((Port::Client, health))
@@ -134,22 +133,6 @@ impl Server {
     }
 }
 
-/// Derives a server's health from the `Mode` line of its `srvr` response.
-fn of_mode(mode: &str) -> Option<Health> {
-    match mode {
-        "read-only" => Some(Health::new(State::ReadOnly)),
-        _ => Some(Health { role: Some(Role::parse(mode)?), ..Health::new(State::Serving) }),
-    }
-}
-
-fn parse_srvr(text: &str) -> Option<Health> {
-    if text.contains(NOT_SERVING) {
-        return Some(Health::new(State::NotServing));
-    }
-    let Srvr { mode, zxid, connections, .. } = Srvr::parse(text)?;
-    Some(Health { zxid, connections, ..of_mode(mode)? })
-}
-
 fn add_conf(health: &mut Health, text: &str) {
     health.id = field(text, "serverId=").and_then(|id| id.parse().ok()).map(ServerId);
     let membership = text.split_once("membership: \n").and_then(|(_, lines)| Membership::parse_text(lines).ok());
@@ -160,10 +143,7 @@ fn add_mntr(health: &mut Health, text: &str) {
     if health.role == Some(Role::Leader) {
         health.synced_voters = synced_voters(field(text, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
     }
-    health.diagnosis = Diagnosis::from_mntr(text);
-    if health.role.is_none() && health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Diverged) {
-        health.state = State::Diverged;
-    }
+    health.add_mntr(text);
 }
 
 fn parse_server_stats(object: &Value) -> Option<Health> {
@@ -174,7 +154,7 @@ fn parse_server_stats(object: &Value) -> Option<Health> {
     Some(Health {
         zxid: stats["last_processed_zxid"].as_i64().map(Zxid),
         connections: stats["num_alive_client_connections"].as_u64(),
-        ..of_mode(stats["server_state"].as_str()?)?
+        ..Health::from_mode(stats["server_state"].as_str()?)?
     })
 }
 
@@ -205,11 +185,11 @@ mod tests {
             connections: Some(2),
             ..Health::new(State::Serving)
         };
-        assert_eq!([parse_srvr(srvr), parse_server_stats(&stats)], [Some(follower.clone()), Some(follower)]);
+        assert_eq!([Health::from_srvr(srvr), parse_server_stats(&stats)], [Some(follower.clone()), Some(follower)]);
         let error = "This ZooKeeper instance is not currently serving requests";
-        for health in [parse_srvr(error), parse_server_stats(&json!({ "error": error }))] {
+        for health in [Health::from_srvr(error), parse_server_stats(&json!({ "error": error }))] {
             assert_eq!(health, Some(Health::new(State::NotServing)));
         }
-        assert_eq!([parse_srvr("SSH-2.0\r\n"), parse_server_stats(&Value::Null)], [None, None]);
+        assert_eq!([Health::from_srvr("SSH-2.0\r\n"), parse_server_stats(&Value::Null)], [None, None]);
     }
 }

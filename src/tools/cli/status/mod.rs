@@ -2,23 +2,23 @@
 
 mod ask;
 mod print;
-mod verdict;
 
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use zoo_runtime::admin::health::Level;
+use zoo_runtime::admin::verdict::Verdict;
 use zoo_runtime::client::{ConnectString, HostPort};
 
 use self::ask::Answer;
-use self::verdict::{Level, Verdict};
 use super::args::StatusArgs;
 use super::client_tls::TlsArgs;
 use super::logging::{print_error, print_line};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config::{self, ClientPort};
 
-/// The exit code if no server serves clients, or if none responds.
+/// The exit code if clients cannot write, or if no server responds.
 const EXIT_UNAVAILABLE: u8 = 3;
 
 /// The default ports of a local server. The admin port comes first, because it reports more.
@@ -32,7 +32,7 @@ pub(super) fn run(args: &StatusArgs) -> ExitCode {
             return ExitCode::from(EXIT_CONFIG);
         }
     };
-    let verdict = Verdict::of(&answers);
+    let verdict = Verdict::of(&answers.iter().map(Answer::to_server).collect::<Vec<_>>(), None);
     print_line(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
     ExitCode::from(match verdict.level {
         Level::Healthy => 0,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use zoo_runtime::admin::health::{Health, Role, State};
+use zoo_runtime::admin::verdict::{Port, Verdict};
 
-use super::ask::{Answer, Port};
-use super::verdict::Verdict;
+use super::ask::Answer;
 
 const HEADINGS: [&str; 9] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "IO", "NOTE"];
 
@@ -17,7 +17,7 @@ const UNREACHABLE: &str = "unreachable";
 const NO_REASON: &str = "To see the reason, ask the admin port, or add mntr to 4lw.commands.whitelist. An Apache server \
     gives its reason only in its log.";
 
-/// One row for each server, then the remedies and the verdict.
+/// One row for each server, then the backup and the scrub, the remedies and the verdict.
 pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
     let rows: Vec<_> = std::iter::once(HEADINGS.map(str::to_owned)).chain(answers.iter().map(row)).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
@@ -26,22 +26,37 @@ pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
         let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
         lines.push(cells.join("  ").trim_end().to_owned());
     }
+    let safeguards = safeguards(answers);
+    if !safeguards.is_empty() {
+        lines.push(String::new());
+        lines.extend(safeguards);
+    }
     lines.extend(remedies(answers).into_iter().flat_map(|remedy| [String::new(), remedy]));
-    lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reason)]);
+    lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reasons.join("; "))]);
     // Replace control characters, so that a server cannot send escape sequences to the terminal.
     lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
+}
+
+/// One line for each server's view of the archive, and one for each server's scrub.
+fn safeguards(answers: &[Answer]) -> Vec<String> {
+    let reports = || answers.iter().filter_map(|answer| Some((&answer.address, answer.health()?)));
+    let backups =
+        reports().filter_map(|(address, health)| Some(format!("{address} backup: {}", health.backup.as_ref()?)));
+    let scrubs = reports().filter_map(|(address, health)| Some(format!("{address} scrub: {}", health.scrub?)));
+    backups.chain(scrubs).collect()
 }
 
 /// One line for each remedy, with the servers to which it applies.
 fn remedies(answers: &[Answer]) -> Vec<String> {
     let mut servers = BTreeMap::<&str, Vec<String>>::new();
     for Answer { address, report } in answers {
-        let remedy = match report {
-            Ok((Port::Client, Health { state: State::NotServing, diagnosis: None, .. })) => Some(NO_REASON),
-            Ok((_, health)) => health.explanation().map(|explanation| explanation.remedy.as_str()),
-            Err(_) => None,
-        };
-        if let Some(remedy) = remedy {
+        let Ok((port, health)) = report else { continue };
+        let has_no_reason = *port == Port::Client && health.state == State::NotServing && health.diagnosis.is_none();
+        let mut remedies = Vec::from_iter(if has_no_reason { Some(NO_REASON) } else { health.remedy() });
+        for warning in &health.warnings {
+            remedies.push(warning.remedy());
+        }
+        for remedy in remedies {
             servers.entry(remedy).or_default().push(address.to_string());
         }
     }
@@ -56,7 +71,8 @@ fn row(answer: &Answer) -> [String; 9] {
     let note = match &answer.report {
         Ok((_, health)) => {
             let reason = (!health.state.is_ready()).then(|| health.reason());
-            reason.into_iter().chain(health.warnings.iter().map(String::as_str)).collect::<Vec<_>>().join("; ")
+            let warnings = health.warnings.iter().map(|warning| warning.reason().to_owned());
+            reason.map(str::to_owned).into_iter().chain(warnings).collect::<Vec<_>>().join("; ")
         }
         Err(problem) => problem.clone(),
     };
@@ -86,7 +102,7 @@ pub(super) fn json(answers: &[Answer], verdict: &Verdict) -> String {
     };
     let servers: Vec<_> = answers.iter().map(server).collect();
     let all = json!({
-        "verdict": verdict.level.name(), "reason": verdict.reason, "voters": verdict.voters, "servers": servers,
+        "verdict": verdict.level.name(), "reason": verdict.reasons.join("; "), "voters": verdict.voters, "servers": servers,
     });
     format!("{all:#}\n")
 }

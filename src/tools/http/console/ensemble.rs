@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::{Member, Membership};
+use zoo_runtime::admin::health::{Health, Level, State};
+use zoo_runtime::admin::verdict::{Finding, Port, Server};
 
 use super::options::Endpoint;
 use super::peers::{ProbeOutcome, Probed};
@@ -46,7 +48,46 @@ pub(super) struct MemberState {
     pub(super) console: Option<String>,
 }
 
+/// The page's name for the color of a level. `None` stands for a level that is not known for certain.
+pub(super) const fn style(level: Option<Level>) -> &'static str {
+    match level {
+        Some(Level::Healthy) => "healthy",
+        Some(Level::Degraded) => "degraded",
+        Some(Level::Unavailable) => "critical",
+        None => "uncertain",
+    }
+}
+
 impl MemberState {
+    /// The member as the verdict needs it.
+    pub(super) fn to_server(&self) -> Server {
+        let port = if self.is_self || self.console.is_some() { Port::Admin } else { Port::Client };
+        let finding = match (self.report.health.clone(), self.report.role) {
+            // `srvr` gives no reason, but the leader has told that the member is synchronizing.
+            (Some(health @ Health { state: State::NotServing, .. }), Role::Syncing) => {
+                Finding::Reported(port, Health { state: State::Synchronizing, ..health }.into())
+            }
+            (Some(health), _) => Finding::Reported(port, health.into()),
+            (None, Role::Standalone | Role::Leader | Role::Follower | Role::Observer) => {
+                Finding::Inferred(State::Serving)
+            }
+            (None, Role::Syncing) => Finding::Inferred(State::Synchronizing),
+            (None, Role::Looking | Role::ReadOnly | Role::Disconnected) => Finding::Inferred(State::NotServing),
+            (None, Role::Unresponsive) => Finding::Silent,
+            (None, Role::Down) => Finding::Down,
+            (None, Role::Unknown) => Finding::Unknown,
+        };
+        Server {
+            name: if self.is_self { "this server".to_owned() } else { format!("server {}", self.id) },
+            finding,
+            id: Some(ServerId(self.id)),
+            host: self.host.clone(),
+            is_voter: self.is_voter,
+            is_running: self.is_running,
+            lag: self.lag,
+        }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         json!({
             // Send the id as a string, because it can be too large for a JavaScript number.
@@ -54,6 +95,7 @@ impl MemberState {
             "host": self.host,
             "isSelf": self.is_self,
             "isVoter": self.is_voter,
+            "level": style(self.to_server().level()),
             "report": self.report.to_json(),
             "lag": self.lag,
             "source": self.source,
@@ -78,7 +120,7 @@ impl Evidence<'_> {
     /// The newest transaction that is known to be committed.
     pub(super) fn committed(&self) -> Zxid {
         let reports = [Some(self.own), self.leader_report()].into_iter().flatten();
-        reports.filter_map(|report| report.zxid).max().unwrap_or(Zxid::ZERO)
+        reports.filter_map(Report::zxid).max().unwrap_or(Zxid::ZERO)
     }
 
     fn report_of(&self, id: ServerId) -> Option<&Report> {
@@ -134,7 +176,7 @@ impl Evidence<'_> {
         if matches!(state.report.role, Role::Follower | Role::Observer) {
             // The lag is `committed` minus the member's zxid. `committed` was read before the member reported its zxid.
             // A write in between can only raise the member's zxid, so it cannot inflate the lag.
-            let zxid = state.report.zxid.filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
+            let zxid = state.report.zxid().filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
             let behind = zxid.map(|zxid| u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0));
             state.lag = state.lag.or(behind);
         }

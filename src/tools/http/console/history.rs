@@ -15,8 +15,6 @@ use zoo_core::time::{Instant, WallTime};
 use zoo_runtime::server::ServerSummary;
 use zoo_runtime::server::inspector::Unavailable;
 
-use super::report::Space;
-
 /// Maximum number of events kept. Beyond it, the oldest event is dropped.
 const EVENTS_MAX: usize = 32;
 
@@ -28,9 +26,6 @@ pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
     pub(super) summary: ServerSummary,
-    /// The disk space of one file system. The log and the snapshots may be on different file systems. In that case,
-    /// this describes the one with less free space.
-    pub(super) disk: Option<Space>,
 }
 
 /// A period that the page can show.
@@ -88,8 +83,6 @@ pub(super) struct History {
     failure: Option<Unavailable>,
     tracks: [Track; 3],
     events: VecDeque<(WallTime, Event)>,
-    /// The time of the last sample that showed a new slow sync.
-    pub(super) slow_sync_at: Option<Instant>,
 }
 
 impl History {
@@ -136,7 +129,6 @@ impl History {
             self.events.push_back((wall, Event::Role(role)));
         }
         if slow > 0 {
-            self.slow_sync_at = Some(sample.at);
             match self.events.back_mut() {
                 Some((wall, Event::SlowSyncs(count))) if sample.wall.0 - wall.0 < SLOW_SYNCS_TOGETHER_MS => {
                     *count += slow;

@@ -10,7 +10,7 @@
 //! | `options`, `state`, `reply` | startup options; shared state; JSON responses and errors |
 //! | `sampler`, `history` | sample this server in the background, and keep the last hour |
 //! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
-//! | `ensemble`, `verdict` | combine all evidence into the state of each member, and into one sentence |
+//! | `ensemble` | combines all evidence into the state of each member |
 //! | `overview` | the response that the page polls |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
 //! | `origin`, `access`, `logins` | reject cross-site requests; apply the rules of the client ports; store logins |
@@ -36,7 +36,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod verdict;
 
 use std::sync::Arc;
 

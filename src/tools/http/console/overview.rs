@@ -8,28 +8,25 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
-use zoo_runtime::admin::health::{Health, State};
+use zoo_runtime::admin::health::Level;
+use zoo_runtime::admin::verdict::Verdict;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::ServerSummary;
 
-use super::ensemble::{Evidence, MemberState};
+use super::ensemble::{Evidence, MemberState, style};
 use super::history::{Range, Sample};
 use super::peers::{OwnPorts, Target};
 use super::reply::{Failure, Reply, ok};
 use super::report::{Learner, Report, Role};
 use super::sampler;
 use super::state::lock;
-use super::verdict::Verdict;
 use crate::http::context::Context;
 use crate::http::exchange::{JSON, Request, parameter, whole};
 
 /// How long the handler waits for the probes that it has sent to other members. If a probe takes longer, its result
 /// appears in a later response.
 const PROBE_WAIT: Duration = Duration::from_millis(300);
-
-/// After a slow log sync, the console reports the disk as slow for this long.
-const SLOW_DISK_PERIOD: Duration = Duration::from_secs(300);
 
 /// `GET member`: this server's own report. It never probes other members.
 pub(super) async fn member(context: &Context) -> Reply {
@@ -56,17 +53,28 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
             vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
         }
     };
-    let verdict = Verdict::of(&members, summary.ensemble.as_ref().map(|(_, membership)| membership));
     let history = lock(&context.console.history);
     let state = json!({
         "at": sample.at.as_millis(),
         "wall": sample.wall.0,
-        "verdict": verdict.to_json(),
+        "verdict": verdict(&members, summary.ensemble.as_ref().map(|(_, membership)| membership)),
         "server": server(summary),
         "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
         "events": history.events(),
     });
     Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
+}
+
+pub(super) fn verdict(members: &[MemberState], membership: Option<&Membership>) -> Value {
+    let verdict = Verdict::of(&members.iter().map(MemberState::to_server).collect::<Vec<_>>(), membership);
+    let is_certain = verdict.level != Level::Healthy || members.iter().all(|it| it.report.role != Role::Unknown);
+    json!({
+        "level": style(is_certain.then_some(verdict.level)),
+        "title": verdict.title,
+        "headline": verdict.headline(),
+        "detail": verdict.detail,
+        "advice": verdict.advice,
+    })
 }
 
 fn server(summary: &ServerSummary) -> Value {
@@ -124,42 +132,17 @@ async fn members(
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     let summary = &sample.summary;
     let ensemble = summary.ensemble.as_ref().map(|(report, _)| report);
-    let health = context.inspector()?.health();
-    let role = match summary.serving_state {
-        ServingState::Looking if health.state == State::Synchronizing => Role::Syncing,
-        ServingState::Standalone => Role::Standalone,
-        ServingState::Looking => Role::Looking,
-        ServingState::ReadOnly => Role::ReadOnly,
-        ServingState::Leading => Role::Leader,
-        ServingState::Following => Role::Follower,
-        ServingState::Observing => Role::Observer,
-    };
-    let slow_sync_at = lock(&context.console.history).slow_sync_at;
+    let report = Report::new(context.inspector()?.health());
+    let leading = ensemble.filter(|it| report.role == Role::Leader && it.serving_state == ServingState::Leading);
     Ok(Report {
-        role,
         version: Some(format!("zoo-server {VERSION}")),
-        zxid: health.zxid,
-        connections: Some(summary.connections),
         znodes: Some(summary.znodes),
-        id: Some(summary.id),
         epoch: ensemble.map(|report| u64::from(report.epoch.0)),
         elections: ensemble.map(|report| report.elections),
         uptime_ms: Some(clock::now().since(summary.info.started).as_millis() as u64),
-        io: health.io.clone(),
-        disk: sample.disk,
-        is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
-        diagnosis: health.diagnosis.clone(),
-        warnings: warnings(health),
-        learners: ensemble.filter(|_| role == Role::Leader).map(|report| report.learners.iter().map(learner).collect()),
+        learners: leading.map(|report| report.learners.iter().map(learner).collect()),
+        ..report
     })
-}
-
-/// Returns the problems that the health checks have found. Omits any health state that is already clear from the
-/// member's role, such as a running election.
-fn warnings(health: Health) -> Vec<String> {
-    use State::{DiskHanging, LeaseExpired, Stuck, Unresponsive};
-    let is_abnormal = matches!(health.state, DiskHanging | LeaseExpired | Stuck | Unresponsive);
-    is_abnormal.then(|| health.state.reason().to_owned()).into_iter().chain(health.warnings).collect()
 }
 
 fn learner(report: &LearnerReport) -> Learner {

@@ -151,7 +151,7 @@ async fn examine(id: ServerId, target: Target, previous: ProbeOutcome) -> ProbeO
     let ask = async |endpoint: Option<Endpoint>| {
         let endpoint = endpoint.ok_or(ProbeError::Unintelligible)?;
         let report = probe::ask(&endpoint).await?;
-        let is_other = report.id.is_some_and(|reported| reported != id);
+        let is_other = report.id().is_some_and(|reported| reported != id);
         if is_other { Err(ProbeError::Unintelligible) } else { Ok(ProbeOutcome::Answered(Box::new(report), endpoint)) }
     };
     let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));

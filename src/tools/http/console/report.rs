@@ -6,18 +6,11 @@
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::MEMBERS_MAX;
-use zoo_runtime::admin::diagnosis::Diagnosis;
-use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr};
+use zoo_runtime::admin::health::{self, Health, State};
+use zoo_runtime::admin::srvr::Srvr;
 
 /// Maximum number of characters of a string in a member's report. Longer strings are truncated.
 const TEXT_CHARS_MAX: usize = 80;
-
-const WARNINGS_MAX: usize = 4;
-
-/// A disk counts as nearly full if its free space is below both of these limits: the disk's size divided by
-/// `DISK_FREE_PART`, and [`DISK_FREE_ENOUGH`] bytes.
-const DISK_FREE_PART: u64 = 10;
-const DISK_FREE_ENOUGH: u64 = 10 << 30;
 
 /// The state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,24 +58,22 @@ impl Role {
         matches!(self, Self::Leader | Self::Follower | Self::Observer)
     }
 
-    /// Parses a role that a member can report about itself.
-    fn parse(name: &str) -> Option<Self> {
-        use Role::{Follower, Leader, Looking, Observer, ReadOnly, Standalone, Syncing};
-        let roles = [Standalone, Leader, Follower, Observer, Syncing, Looking, ReadOnly];
-        roles.into_iter().find(|role| role.name() == name)
+    /// The role of a member that has reported this health.
+    const fn of(health: &Health) -> Self {
+        match (health.role, health.state) {
+            (Some(health::Role::Standalone), _) => Self::Standalone,
+            (Some(health::Role::Leader), _) => Self::Leader,
+            (Some(health::Role::Follower), _) => Self::Follower,
+            (Some(health::Role::Observer), _) => Self::Observer,
+            (None, State::Synchronizing) => Self::Syncing,
+            (None, State::ReadOnly) => Self::ReadOnly,
+            (None, _) => Self::Looking,
+        }
     }
-}
 
-/// The available bytes and the size of a file system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Space {
-    pub(super) free: u64,
-    pub(super) total: u64,
-}
-
-impl Space {
-    pub(super) fn is_low(self) -> bool {
-        self.free < (self.total / DISK_FREE_PART).min(DISK_FREE_ENOUGH)
+    /// Parses a role that a leader can report about a learner.
+    fn parse(name: &str) -> Option<Self> {
+        [Self::Follower, Self::Observer, Self::Syncing].into_iter().find(|role| role.name() == name)
     }
 }
 
@@ -97,53 +88,45 @@ pub(super) struct Learner {
 }
 
 /// The status that a member reports about itself. A report that is parsed from `srvr` output fills only `role`,
-/// `version`, `zxid`, `connections` and `znodes`.
+/// `health`, `version` and `znodes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) role: Role,
+    /// `None` if the member has reported nothing, and `role` is inferred.
+    pub(super) health: Option<Health>,
     pub(super) version: Option<String>,
-    pub(super) zxid: Option<Zxid>,
-    pub(super) connections: Option<u64>,
     pub(super) znodes: Option<u64>,
-    pub(super) id: Option<ServerId>,
     pub(super) epoch: Option<u64>,
     pub(super) elections: Option<u64>,
     pub(super) uptime_ms: Option<u64>,
-    /// The name of the I/O backend.
-    pub(super) io: Option<String>,
-    pub(super) disk: Option<Space>,
-    /// Whether a log sync was slow recently.
-    pub(super) is_disk_slow: bool,
-    /// The member's other problems, each worded as a clause that can be inserted into a sentence.
-    pub(super) warnings: Vec<String>,
-    /// The member's trust state, and why it waits.
-    pub(super) diagnosis: Option<Diagnosis>,
     /// The leader's learners. Only a leader's report has this list.
     pub(super) learners: Option<Vec<Learner>>,
 }
 
 impl Report {
+    pub(super) fn new(health: Health) -> Self {
+        Self { role: Role::of(&health), health: Some(health), ..Self::default() }
+    }
+
+    pub(super) fn id(&self) -> Option<ServerId> {
+        self.health.as_ref()?.id
+    }
+
+    pub(super) fn zxid(&self) -> Option<Zxid> {
+        self.health.as_ref()?.zxid
+    }
+
+    /// The body of the health probes, with the console's role and further keys.
     pub(super) fn to_json(&self) -> Value {
         let learner = |one: &Learner| json!({ "id": one.id.0, "role": one.role.name(), "lag": one.lag });
-        let mut object = json!({
-            "id": self.id.map(|id| id.0),
-            "role": self.role.name(),
-            "version": self.version,
-            // Send the zxid as a string, because it can be too large for a JavaScript number.
-            "zxid": self.zxid.map(|zxid| zxid.to_string()),
-            "epoch": self.epoch,
-            "connections": self.connections,
-            "znodes": self.znodes,
-            "elections": self.elections,
-            "uptimeMs": self.uptime_ms,
-            "io": self.io,
-            "disk": self.disk.map(|disk| json!({ "free": disk.free, "total": disk.total })),
-            "isDiskLow": self.disk.is_some_and(Space::is_low),
-            "isDiskSlow": self.is_disk_slow,
-            "warnings": self.warnings,
-            "learners": self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()),
-        });
-        Diagnosis::add_to_json(self.diagnosis.as_ref(), &mut object);
+        let mut object = self.health.as_ref().map_or_else(|| json!({}), Health::to_json);
+        object["role"] = json!(self.role.name());
+        object["version"] = json!(self.version);
+        object["znodes"] = json!(self.znodes);
+        object["epoch"] = json!(self.epoch);
+        object["elections"] = json!(self.elections);
+        object["uptimeMs"] = json!(self.uptime_ms);
+        object["learners"] = json!(self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()));
         object
     }
 
@@ -152,44 +135,25 @@ impl Report {
             let role = Role::parse(one["role"].as_str()?)?;
             Some(Learner { id: ServerId(one["id"].as_i64()?), role, lag: one["lag"].as_u64() })
         };
-        let warnings = value["warnings"].as_array().into_iter().flatten();
-        let disk = value["disk"]["free"].as_u64().zip(value["disk"]["total"].as_u64());
         Some(Self {
-            role: Role::parse(value["role"].as_str()?)?,
             version: value["version"].as_str().map(short),
-            zxid: value["zxid"].as_str().and_then(parse_hex).map(Zxid),
-            connections: value["connections"].as_u64(),
             znodes: value["znodes"].as_u64(),
-            id: value["id"].as_i64().map(ServerId),
             epoch: value["epoch"].as_u64(),
             elections: value["elections"].as_u64(),
             uptime_ms: value["uptimeMs"].as_u64(),
-            io: value["io"].as_str().map(short),
-            disk: disk.map(|(free, total)| Space { free, total }),
-            is_disk_slow: value["isDiskSlow"] == true,
-            warnings: warnings.filter_map(Value::as_str).map(short).take(WARNINGS_MAX).collect(),
-            diagnosis: Diagnosis::from_json(value),
             learners: value["learners"]
                 .as_array()
                 .map(|all| all.iter().take(MEMBERS_MAX).filter_map(learner).collect()),
+            ..Self::new(Health::from_json(value)?)
         })
     }
 
     /// Parses the output of `srvr`. Returns `None` for any other text, such as the message that the command is not
     /// whitelisted.
     pub(super) fn from_srvr(text: &str) -> Option<Self> {
-        if text.contains(NOT_SERVING) {
-            return Some(Self { role: Role::Looking, ..Self::default() });
-        }
-        let Srvr { mode, version, zxid, connections, znodes } = Srvr::parse(text)?;
-        Some(Self {
-            role: Role::parse(mode)?,
-            version: version.map(product),
-            zxid,
-            connections,
-            znodes,
-            ..Self::default()
-        })
+        let srvr = Srvr::parse(text);
+        let (version, znodes) = (srvr.and_then(|srvr| srvr.version).map(product), srvr.and_then(|srvr| srvr.znodes));
+        Some(Self { version, znodes, ..Self::new(Health::from_srvr(text)?) })
     }
 }
 

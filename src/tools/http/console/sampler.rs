@@ -10,12 +10,10 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use zoo_runtime::admin::FourLetterCommand;
-use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::StatusReports;
+use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::Unavailable;
 
 use super::history::Sample;
-use super::report::Space;
 use super::state::lock;
 use crate::http::context::Context;
 
@@ -64,15 +62,6 @@ async fn take_sample(context: &Context) -> Result<Sample, Unavailable> {
     let inspector = context.inspector()?;
     let reports = timeout(GATHER_TIMEOUT, inspector.gather(FourLetterCommand::Srvr)).await;
     let reports = reports.map_err(|_| Unavailable::Unresponsive)??;
-    tokio::task::spawn_blocking(|| finish(reports)).await.ok().flatten().ok_or(Unavailable::Stopping)
-}
-
-/// Builds a sample from the gathered status, and adds the free disk space. This may block on a hanging file system.
-fn finish(reports: StatusReports) -> Option<Sample> {
-    let (at, wall) = (clock::now(), clock::wall());
-    let summary = reports.into_summary()?;
-    let folders = [&summary.info.log_folder, &summary.info.data_folder];
-    let spaces = folders.into_iter().filter_map(|folder| process::disk_space(folder));
-    let disk = spaces.min().map(|(free, total)| Space { free, total });
-    Some(Sample { at, wall, summary, disk })
+    let summary = reports.into_summary().ok_or(Unavailable::Stopping)?;
+    Ok(Sample { at: clock::now(), wall: clock::wall(), summary })
 }

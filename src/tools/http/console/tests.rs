@@ -15,8 +15,7 @@ use zoo_core::pipeline::auth;
 use zoo_core::quorum::{HostPort, Membership};
 use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
-use zoo_core::wire::trust::Trust;
-use zoo_runtime::admin::diagnosis::{Diagnosis, Explanation};
+use zoo_runtime::admin::health::{self, Health, State, Warning};
 use zoo_runtime::server::inspector::ClientPort;
 use zoo_runtime::server::{self, ServerSummary};
 
@@ -26,10 +25,10 @@ use super::ensemble::{Evidence, MemberState};
 use super::history::{History, Range, Sample, interval};
 use super::logins::{ATTEMPT_BURST, ATTEMPT_PERIOD, IDLE_MAX, LOGINS_MAX, Logins};
 use super::options::{Options, Policy};
+use super::overview::verdict;
 use super::peers::{OwnPorts, ProbeOutcome, Probed, Target};
 use super::probe::ProbeError;
-use super::report::{Report, Role, Space};
-use super::verdict::{Level, Verdict};
+use super::report::{Report, Role};
 use crate::http::exchange::{Interface, Peer};
 
 fn ip(text: &str) -> IpAddr {
@@ -43,21 +42,6 @@ fn at(seconds: u64) -> Instant {
 fn ensemble(count: i64) -> Membership {
     let lines: Vec<_> = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888")).collect();
     Membership::parse_text(&lines.join("\n")).unwrap()
-}
-
-fn verdict(roles: &[Role]) -> Verdict {
-    Verdict::of(&members(roles), Some(&ensemble(roles.len() as i64)))
-}
-
-fn members(roles: &[Role]) -> Vec<MemberState> {
-    let member = |(id, &role): (i64, &Role)| MemberState {
-        id,
-        is_voter: true,
-        is_running: role != Role::Down,
-        report: Report { role, ..Report::default() },
-        ..MemberState::default()
-    };
-    (1..).zip(roles).map(member).collect()
 }
 
 #[test]
@@ -98,12 +82,7 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
     let mut history = History::default();
     for second in (0..=4200).step_by(10) {
         summary.slow_syncs = second / 100 % 7 + 1;
-        history.add(Ok(Sample {
-            at: at(second),
-            wall: WallTime(second as i64 * 1000),
-            summary: summary.clone(),
-            disk: None,
-        }));
+        history.add(Ok(Sample { at: at(second), wall: WallTime(second as i64 * 1000), summary: summary.clone() }));
     }
     let points = |range| serde_json::from_str::<Vec<Value>>(&history.points(range, 0)).unwrap();
     assert_eq!((points(Range::Minutes).len(), points(Range::Hour).len()), (31, 361));
@@ -112,51 +91,30 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
 }
 
 #[test]
-fn the_verdict_names_the_cause() {
-    use Role::{Down, Follower, Leader, Looking, Syncing, Unknown};
-    for (roles, level, headline, detail) in [
-        (&[Leader, Follower, Follower, Follower, Follower][..], Level::Healthy, "All 5 servers are", "any 2 servers"),
-        (&[Leader, Follower, Follower, Follower, Down], Level::Degraded, "Server 5 is down.", "any one server"),
-        (
-            &[Leader, Follower, Follower, Syncing, Down],
-            Level::Degraded,
-            "leader, and server 5 is down",
-            "one more failure",
-        ),
-        (&[Leader, Follower, Unknown], Level::Uncertain, "the role of server 3 is unknown", "read and write."),
-        (&[Looking, Looking, Down], Level::Critical, "an election is in progress", "neither"),
-        (
-            &[Looking, Looking, Down, Down, Down],
-            Level::Critical,
-            "2 of 5 voting servers are reachable, and 3",
-            "neither",
-        ),
-    ] {
-        let verdict = verdict(roles);
-        assert!(verdict.level == level && verdict.headline.contains(headline), "{verdict:?}");
-        assert!(verdict.detail.contains(detail), "{verdict:?}");
-    }
-    let with_disk = |free: u64, total: u64| {
-        let report = Report { role: Role::Standalone, disk: Some(Space { free, total }), ..Report::default() };
-        Verdict::of(&[MemberState { report, ..MemberState::default() }], None).level
+fn the_page_has_the_colors_of_the_verdict() {
+    use health::Role::{Follower, Leader};
+    let colors = |own: Health, third: ProbeOutcome| {
+        // Take the detour through JSON, as the report of another member does.
+        let (membership, own) = (&ensemble(3), &Report::from_json(&Report::new(own).to_json()).unwrap());
+        let probed = &BTreeMap::from([(ServerId(3), Probed { outcome: third, committed: Zxid::ZERO })]);
+        let evidence =
+            Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts: &[], probed };
+        let members = evidence.members();
+        let levels =
+            std::iter::once(verdict(&members, Some(membership))).chain(members.iter().map(MemberState::to_json));
+        levels.map(|object| object["level"].as_str().unwrap().to_owned()).collect::<Vec<_>>().join(" ")
     };
-    assert_eq!([with_disk(1 << 30, 20 << 30), with_disk(20 << 30, 1 << 40)], [Level::Degraded, Level::Healthy]);
-}
-
-#[test]
-fn the_verdict_repeats_why_a_member_waits() {
-    use Role::{Down, Follower, Leader, Looking};
-    let explanation = Some(Explanation { reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
-    let diagnosis = Some(Diagnosis { trust: Trust::Diverged, waits_for: Vec::new(), explanation });
-    let report = Report { role: Looking, diagnosis, ..Report::default() };
-    for roles in [[Looking, Leader, Follower], [Looking, Looking, Down], [Looking, Down, Down]] {
-        let mut members = members(&roles);
-        members[0].report = Report::from_json(&report.to_json()).unwrap();
-        let verdict = Verdict::of(&members, Some(&ensemble(3)));
-        let text = format!("{} {}", verdict.headline, verdict.advice.join(" "));
-        assert!(text.contains("Server 1 reports that it is odd. Mend it."), "{text}");
-        assert!(!text.contains("election"), "no election will help: {text}");
-    }
+    let own = |role, state| Health { role: Some(role), ..Health::new(state) };
+    let address = HostPort { host: "zk3".into(), port: 1 };
+    let srvr =
+        |text| ProbeOutcome::Answered(Report::from_srvr(text).unwrap().into(), Endpoint::Client(address.clone()));
+    let (serving, follows) = (|| own(Follower, State::Serving), || srvr("Mode: follower\n"));
+    let warned = Health { warnings: vec![Warning::BackupLate], ..serving() };
+    assert_eq!(colors(serving(), follows()), "healthy healthy healthy healthy");
+    assert_eq!(colors(serving(), ProbeOutcome::Nothing), "uncertain healthy healthy uncertain");
+    assert_eq!(colors(warned, follows()), "degraded degraded healthy healthy");
+    assert_eq!(colors(serving(), srvr("Mode: follower\nHealth: disk_hanging\n")), "degraded healthy healthy critical");
+    assert_eq!(colors(own(Leader, State::DiskHanging), follows()), "critical critical healthy healthy");
 }
 
 #[test]

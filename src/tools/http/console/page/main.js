@@ -29,7 +29,8 @@ function currentVerdict() {
     others.length > 0 && `The ensemble may still be serving. Open the console of another server: ${[...new Set(others)].join(", ")}.`,
   ];
   return {
-    level: "offline",
+    // A server that gives a reason is known to accept no writes. Without contact, the browser's network may be at fault.
+    level: failure.code === "OFFLINE" ? "offline" : "critical",
     title: { STARTING: "Starting", STOPPING: "Stopping", UNRESPONSIVE: "Not responding" }[failure.code] ?? "No contact",
     headline: failure.message,
     detail: `${state ? `The figures below are from ${clock(state.wall)}. ` : ""}The page keeps trying.`,

@@ -1,34 +1,36 @@
 
 // The overview: the members, the key figures, the load and the recent events.
 
-/** The label and the level of each role. */
+/** The label of each role. */
 const ROLES = {
-  standalone: ["Standalone", "healthy"],
-  leader: ["Leader", "healthy"],
-  follower: ["Follower", "healthy"],
-  observer: ["Observer", "healthy"],
-  syncing: ["Catching up", "degraded"],
-  looking: ["Looking for a leader", "degraded"],
-  "read-only": ["Read-only", "degraded"],
-  disconnected: ["Disconnected", "degraded"],
-  unresponsive: ["Not responding", "critical"],
-  down: ["Down", "critical"],
-  unknown: ["Unknown", "uncertain"],
+  standalone: "Standalone",
+  leader: "Leader",
+  follower: "Follower",
+  observer: "Observer",
+  syncing: "Catching up",
+  looking: "Looking for a leader",
+  "read-only": "Read-only",
+  disconnected: "Disconnected",
+  unresponsive: "Not responding",
+  down: "Down",
+  unknown: "Unknown",
 };
+
+const sentence = (clause) => `${clause[0].toUpperCase()}${clause.slice(1)}.`;
 
 const memberName = (member) => (model.state.server.isStandalone ? "Server" : `Server ${member.id}`);
 
 function memberCard(member) {
-  const { report } = member;
-  const [role, level] = report.trust === "diverged" ? ["Diverged", "critical"] : ROLES[report.role];
-  const { disk } = report;
+  const { report, level } = member;
+  const role = report.trust === "diverged" ? "Diverged" : ROLES[report.role];
+  const { disk, scrub } = report;
   // If the report has no epoch, use the epoch of its last transaction.
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
-  const reason = report.reason && `${report.reason[0].toUpperCase()}${report.reason.slice(1)}.`;
+  const problems = [report.level === "unavailable" && report.reason, ...(report.warnings ?? [])].filter(Boolean).map(sentence);
   // Show the version only if the members differ, as during a migration or an upgrade.
   const versions = new Set(model.state.members.map((other) => other.report.version).filter(Boolean));
-  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source, reason].filter(Boolean).join(" ");
+  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source, ...problems].filter(Boolean).join(" ");
   const pairs = [
     ["Last zxid", report.zxid && h("span.code", null, report.zxid)],
     report.role === "leader" ? ["Learners", count(report.learners?.length)] : ["Lag", lag],
@@ -38,20 +40,40 @@ function memberCard(member) {
     ["Connections", count(report.connections)],
     ["Uptime", duration(report.uptimeMs)],
     ["I/O backend", report.io],
+    ["Last scrub", scrub && (scrub.age_s == null ? "none yet" : `${duration(scrub.age_s * 1000)} ago`)],
+    ["Repaired files", scrub?.repairs ? count(scrub.repairs) : null],
   ];
   return h("li.member", { class: `${level} ${report.role}`, "data-member": member.id },
     h("header", null,
       h("h3", null, memberName(member)),
-      h("span.badge", { class: report.role === "leader" ? "leader" : level }, role)),
+      h("span.badge", { class: report.role === "leader" && level !== "critical" ? "leader" : level }, role)),
     h("p.where", null, h("span.code", null, member.host),
       member.isSelf && h("span.tag", null, "this server"),
       !member.isVoter && !model.state.server.isStandalone && report.role !== "observer" && h("span.tag", null, "no vote"),
       member.console && h("a", { href: member.console, "aria-label": `Console of server ${member.id}` }, "console", icon("external"))),
     facts(pairs),
     disk && h("div.disk", null,
-      h("span", null, report.isDiskSlow ? "Disk, recently slow" : "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),
-      meter(1 - disk.free / disk.total, (report.isDiskSlow || report.isDiskLow) && "degraded")),
+      h("span", null, "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),
+      meter(1 - disk.free / disk.total, [report.state, ...report.warning_names].some((name) => name.startsWith("disk_")) && level)),
     note !== "" && h("p.source", null, note));
+}
+
+/** This server's view of the archive. */
+function backupFacts() {
+  const { backup } = model.state.members.find((member) => member.isSelf).report;
+  if (!backup) return empty("Archiving is off. Set zoo.backup.store to be able to restore any second.");
+  const hasSpan = backup.restorable_from_ms != null;
+  return [
+    facts([
+      ["Lag", duration(backup.lag_ms)],
+      ["Restorable from", hasSpan ? dateTime(backup.restorable_from_ms) : "nothing yet"],
+      ["Restorable to", hasSpan ? dateTime(backup.restorable_to_ms) : null],
+      ["Newest snapshot", backup.snapshot_age_s == null ? null : `${duration(backup.snapshot_age_s * 1000)} ago`],
+      ["Log held back", size(backup.held_bytes)],
+      ["Gaps", count(backup.gaps)],
+    ]),
+    backup.error != null && h("p.problem.failure", null, `The last attempt failed: ${backup.error}`),
+  ];
 }
 
 function keyFigures() {
@@ -80,19 +102,21 @@ const KINDS = [["read", "Reads", 1], ["write", "Writes", 2]];
 
 function overviewView() {
   const [members, note, figures, range, events] = [h("ul.members"), h("p.footnote"), h("div.figures"), h("div"), h("div")];
+  const backup = card("Backup", null, h("div.backup"));
   const rates = chart("Requests per second", { format: compact, isFilled: true });
   const latencies = chart("Latency", { format: latency, isLog: true });
   const element = h("div.stack", null,
     h("h2.unseen", null, "Servers"), members, note,
     h("div.heading", null, h("h2", null, "Load on this server"), range), figures,
     h("div.columns", null, card("Requests per second", null, rates.element), card("Latency", null, latencies.element)),
-    card("Recent events on this server", null, events));
+    backup, card("Recent events on this server", null, events));
 
   function update() {
     patch(members, model.state.members.map(memberCard));
     patch(note, model.state.members.some((member) => member.lag != null) &&
       "The servers report at different moments, so their zxids differ under load. That difference does not count as lag.");
     patch(figures, keyFigures());
+    patch(backup.querySelector(".backup"), backupFacts());
     patch(range, rangeChoice(update));
     patch(events, eventList());
     rates.draw(KINDS.map(([kind, name, color]) => ({ name, color, value: (point) => rateOf(point, point.kinds[kind]) })));

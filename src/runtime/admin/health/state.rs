@@ -1,0 +1,170 @@
+//! The states of a server, and how severe each one is.
+
+/// How well a server or an ensemble does its job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// Green: no problem is known.
+    Healthy = 0,
+    /// Amber: clients can write, but something needs an operator.
+    Degraded = 1,
+    /// Red: clients cannot write.
+    Unavailable = 2,
+}
+
+impl Level {
+    /// The name of this level. It is stable, so scripts can rely on it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+/// Whether a server serves clients, or why it does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// The server is importing or recovering its data.
+    Starting,
+    /// The server has no leader.
+    Electing,
+    /// A leader was elected, and the members synchronize their data.
+    Synchronizing,
+    /// An established leader lacks committed writes of this member. The member stays out until an operator decides.
+    Diverged,
+    /// The server has no leader, and serves only read-only clients.
+    ReadOnly,
+    /// The server still has its role, but its leader or its quorum has stopped responding. It therefore holds back all
+    /// responses to clients.
+    LeaseExpired,
+    /// The server is the leader, and accepts no clients because of `leaderServes=no`.
+    LeaderOnly,
+    /// The server serves clients.
+    Serving,
+    /// The server is the leader. Its followers respond, but too few of them acknowledge its proposals.
+    QuorumStalled,
+    /// The log has used up its space. The server refuses writes, and still serves reads.
+    DiskFull,
+    /// The server is the leader or standalone, and refuses writes that add data. It still serves reads and deletes.
+    MemoryFull,
+    /// A disk operation has not finished, so writes and new sessions wait.
+    DiskHanging,
+    /// A shard thread or the replica thread is overloaded or blocked.
+    Unresponsive,
+    /// A shard or the replica has stopped making progress. Only this state calls for a restart.
+    Stuck,
+    /// The server is shutting down.
+    Stopping,
+    /// The server does not serve clients, and gives no reason. No server reports this state about itself. It stands for
+    /// a response from a client port or from an Apache server, which contains no reason.
+    NotServing,
+}
+
+impl State {
+    /// All states.
+    pub const ALL: [Self; 16] = [
+        Self::Starting,
+        Self::Electing,
+        Self::Synchronizing,
+        Self::Diverged,
+        Self::ReadOnly,
+        Self::LeaseExpired,
+        Self::LeaderOnly,
+        Self::Serving,
+        Self::QuorumStalled,
+        Self::DiskFull,
+        Self::MemoryFull,
+        Self::DiskHanging,
+        Self::Unresponsive,
+        Self::Stuck,
+        Self::Stopping,
+        Self::NotServing,
+    ];
+
+    /// The state with this [name](Self::name).
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| state.name() == name)
+    }
+
+    /// The name of this state. It is stable, so scripts can rely on it.
+    pub const fn name(self) -> &'static str {
+        self.texts().0
+    }
+
+    /// The explanation for an operator.
+    pub const fn reason(self) -> &'static str {
+        self.texts().1
+    }
+
+    const fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Starting => ("starting", "the server is loading its data"),
+            Self::Electing => ("electing", "the server has no leader"),
+            Self::Synchronizing => ("synchronizing", "a leader was elected and the members are synchronizing"),
+            Self::Diverged => ("diverged", "the leader lacks committed writes of this server"),
+            Self::ReadOnly => ("read_only", "the server has no leader and serves only read-only clients"),
+            Self::LeaseExpired => ("lease_expired", "the leader or the quorum does not respond, so clients wait"),
+            Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
+            Self::Serving => ("serving", "the server serves clients"),
+            Self::QuorumStalled => ("quorum_stalled", "too few followers acknowledge writes, so writes wait"),
+            Self::DiskFull => ("disk_full", "the disk is full, so writes are refused"),
+            Self::MemoryFull => ("memory_full", "memory is nearly full, so writes that add data are refused"),
+            Self::DiskHanging => ("disk_hanging", "a disk operation has not finished, so writes wait"),
+            Self::Unresponsive => ("unresponsive", "a server thread is overloaded or blocked"),
+            Self::Stuck => ("stuck", "a server thread makes no progress; restart the server"),
+            Self::Stopping => ("stopping", "the server is shutting down"),
+            Self::NotServing => ("not_serving", "the server does not serve clients"),
+        }
+    }
+
+    /// What to do about a [fault](Self::is_fault), in whole sentences. `None` in all other states.
+    pub const fn remedy(self) -> Option<&'static str> {
+        Some(match self {
+            Self::LeaseExpired => "Check whether the other members are paused or overloaded, and the network to them.",
+            Self::QuorumStalled => "Check the disks of the followers.",
+            Self::DiskFull => FREE_DISK_SPACE,
+            Self::MemoryFull => FREE_MEMORY,
+            Self::DiskHanging => {
+                "Check the disk and the kernel's log. Read the server's log before you stop it, because it may be \
+                 restoring lost data files."
+            }
+            Self::Unresponsive => "Check whether the machine lacks CPU time or swaps.",
+            Self::Stuck => "Restart the server, and report a bug with its log.",
+            Self::Starting
+            | Self::Electing
+            | Self::Synchronizing
+            | Self::Diverged
+            | Self::ReadOnly
+            | Self::LeaderOnly
+            | Self::Serving
+            | Self::Stopping
+            | Self::NotServing => return None,
+        })
+    }
+
+    /// Whether the server cannot do its job, although it may have a role. The role alone would look healthy.
+    pub const fn is_fault(self) -> bool {
+        self.remedy().is_some()
+    }
+
+    /// Whether the process should keep running.
+    pub const fn is_live(self) -> bool {
+        !matches!(self, Self::Stuck)
+    }
+
+    /// Whether the server serves all requests of all clients.
+    pub const fn is_ready(self) -> bool {
+        matches!(self, Self::Serving)
+    }
+
+    /// Whether the server accepts writes: from its clients or, with `leaderServes=no`, from its followers.
+    pub const fn accepts_writes(self) -> bool {
+        matches!(self, Self::Serving | Self::LeaderOnly)
+    }
+}
+
+pub(super) const FREE_DISK_SPACE: &str =
+    "Free some space with `zoo-server purge`, or enlarge the disk. Do not delete log files by hand.";
+
+pub(super) const FREE_MEMORY: &str = "Delete znodes, or restart the server with a higher memory limit.";

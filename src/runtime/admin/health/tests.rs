@@ -1,0 +1,158 @@
+use std::time::Duration;
+
+use serde_json::json;
+use zoo_core::time::WallTime;
+use zoo_core::wire::trust::Trust;
+
+use super::*;
+use crate::admin::backup::Span;
+use crate::admin::diagnosis::Wait;
+
+fn complete(state: State) -> Health {
+    let seconds = Duration::from_secs;
+    let backup = BackupStatus {
+        lag: seconds(7),
+        lag_max: seconds(300),
+        archived_zxid: Some(Zxid(0x3_0000_0010)),
+        restorable: Some(Span { from: WallTime(1_000), to: WallTime(86_401_000) }),
+        snapshot_age: Some(seconds(90)),
+        held_bytes: 11,
+        failures: 12,
+        gaps: 13,
+        error: Some("the store is away".to_owned()),
+    };
+    Health {
+        state,
+        role: Some(Role::Leader),
+        id: Some(ServerId(1)),
+        leader: Some(ServerId(2)),
+        zxid: Some(Zxid(0x3_0000_001f)),
+        voters: Some(5),
+        synced_voters: Some(4),
+        connections: Some(6),
+        io: Some("epoll".to_owned()),
+        disk: Some(Space { free: 8, total: 9 }),
+        backup: Some(backup),
+        scrub: Some(ScrubStatus {
+            age: Some(seconds(20)),
+            waited: seconds(20),
+            interval: seconds(21),
+            repairs: 22,
+            unrepaired: 23,
+        }),
+        warnings: Warning::ALL.into(),
+        diagnosis: Some(Diagnosis::default()),
+    }
+}
+
+#[test]
+fn json_keeps_every_state_and_field() {
+    for health in State::ALL.into_iter().flat_map(|state| [complete(state), Health::new(state)]) {
+        assert_eq!(Health::from_json(&health.to_json()), Some(health));
+    }
+    assert_eq!(Health::from_json(&json!(["serving"])), None);
+}
+
+#[test]
+fn mntr_keeps_the_judgment_and_the_figures() {
+    for health in State::ALL.map(complete) {
+        let mut read = Health::new(State::Serving);
+        read.add_mntr(&health.to_mntr());
+        let Health { state, warnings, diagnosis, backup, scrub, .. } = health;
+        assert_eq!(read, Health { warnings, diagnosis, backup, scrub, ..Health::new(state) });
+    }
+    let mut health = complete(State::Serving);
+    health.backup.as_mut().unwrap().error = Some("x\nzk_health_state\tstuck".to_owned());
+    let text = health.to_mntr();
+    assert!(text.lines().all(|line| line.split('\t').count() == 2) && !text.contains("\tstuck"), "{text}");
+    assert!(text.contains("zk_backup_lag_ms\t7000\n") && text.contains("zk_scrub_age_s\t20\n"), "{text}");
+}
+
+#[test]
+fn an_explanation_is_shown_only_while_the_member_waits() {
+    let explanation = Explanation { wait: Wait::Decision, reason: "it is odd".into(), remedy: "Mend it.".into() };
+    let diagnosis =
+        Some(Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2)], explanation: Some(explanation) });
+    let waiting = Health { diagnosis, ..Health::new(State::Electing) };
+    assert_eq!((waiting.reason(), waiting.remedy()), ("it is odd", Some("Mend it.")));
+    let mut read = Health::new(State::NotServing);
+    read.add_mntr(&waiting.to_mntr());
+    assert_eq!([Some(read), Health::from_json(&waiting.to_json())], [Some(waiting.clone()), Some(waiting.clone())]);
+
+    let stuck = Health { state: State::Stuck, ..waiting };
+    assert_eq!((stuck.reason(), stuck.remedy()), (State::Stuck.reason(), State::Stuck.remedy()));
+    assert!(!format!("{} {}", stuck.to_json(), stuck.to_mntr()).contains("odd"));
+}
+
+#[test]
+fn srvr_shows_a_fault_and_nothing_else() {
+    for state in State::ALL {
+        let line = complete(state).to_srvr();
+        assert_eq!(line.is_some(), state.is_fault());
+        let read = Health::from_srvr(&format!("Mode: leader\n{}", line.unwrap_or_default())).unwrap();
+        assert_eq!(
+            (read.state, read.role),
+            (if state.is_fault() { state } else { State::Serving }, Some(Role::Leader))
+        );
+    }
+}
+
+#[test]
+fn a_server_that_cannot_accept_writes_is_red_whatever_its_warnings() {
+    for state in State::ALL {
+        let levels = [Health::new(state).level(), complete(state).level()];
+        if matches!(state, State::Serving | State::LeaderOnly) {
+            assert_eq!(levels, [Level::Healthy, Level::Degraded]);
+        } else {
+            assert!(levels == [Level::Unavailable; 2] && !state.is_ready(), "{state:?}");
+        }
+    }
+}
+
+#[test]
+fn names_of_a_later_release_do_not_look_healthy() {
+    let read = |object| Health::from_json(&object).unwrap();
+    assert_eq!(read(json!({ "state": "on_fire" })).level(), Level::Unavailable);
+    assert_eq!(read(json!({ "state": "serving", "warning_names": vec!["smoke"; 1000] })).warnings, [Warning::Unknown]);
+}
+
+#[test]
+fn the_figures_read_as_sentences() {
+    let health = complete(State::Serving);
+    assert_eq!(
+        health.backup.unwrap().to_string(),
+        "lag 7 s; restorable from 1970-01-01T00:00:01.000Z to 1970-01-02T00:00:01.000Z; gaps: 13; \
+         last error: the store is away"
+    );
+    assert_eq!(health.scrub.unwrap().to_string(), "last pass 20 s ago; repaired files: 22; damaged files: 23");
+    assert_eq!(
+        BackupStatus::default().aged(Duration::from_secs(7300)).to_string(),
+        "lag 2 h 1 min; nothing to restore"
+    );
+    assert_eq!(ScrubStatus::default().to_string(), "no complete pass yet");
+}
+
+#[test]
+fn the_guide_lists_every_state_and_warning() {
+    let guide = include_str!("../../../guide/monitoring.md");
+    for name in State::ALL.map(State::name).into_iter().chain(Warning::ALL.map(Warning::name)) {
+        assert!(guide.contains(&format!("| `{name}` |")), "{name}");
+    }
+}
+
+/// `tests/admin/test_alerts.py` checks the rules with the names that they mention. This test checks these names.
+#[test]
+fn the_alert_rules_name_every_warning_and_nothing_unknown() {
+    let named = |selector: &str| -> Vec<_> {
+        let values = crate::admin::dashboard::ALERTS.split(selector).skip(1).filter_map(|rest| rest.split('"').nth(1));
+        values.flat_map(|value| value.split('|')).collect()
+    };
+    // The rule for this warning reads the lag itself, so that it can name the follower.
+    let mut warnings = [named("{warning="), vec![Warning::FollowerLagging.name()]].concat();
+    warnings.sort_unstable();
+    let mut all = Warning::ALL.map(Warning::name);
+    all.sort_unstable();
+    assert_eq!(warnings, all);
+    let states = named("{state=");
+    assert!(!states.is_empty() && states.iter().all(|name| State::parse(name).is_some()), "{states:?}");
+}

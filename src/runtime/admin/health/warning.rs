@@ -1,0 +1,138 @@
+//! The problems that need an operator, but do not stop writes yet.
+
+use super::state::{FREE_DISK_SPACE, FREE_MEMORY};
+
+/// A member lags if it is more than this many transactions behind the leader. The limit is high because a busy ensemble
+/// normally has thousands of proposals in flight.
+pub const LAG_MAX: u64 = 50_000;
+
+/// A disk counts as nearly full if its free space is below both of these limits: the disk's size divided by
+/// `DISK_FREE_PART`, and [`DISK_FREE_ENOUGH`] bytes.
+const DISK_FREE_PART: u64 = 10;
+const DISK_FREE_ENOUGH: u64 = 10 << 30;
+
+/// A problem that makes a server [degraded](super::Level::Degraded).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// The log cannot grow beyond the space that it has already allocated.
+    DiskFull,
+    /// A file system of the server [is nearly full](Space::is_low).
+    DiskLow,
+    /// The disk has stalled several times in the last minutes.
+    DiskSlow,
+    /// The server would refuse new data if it were the leader.
+    MemoryLow,
+    /// The tree's digest has differed from the leader's since startup.
+    TreeDiffered,
+    /// On a leader: a follower lags by more than [`LAG_MAX`].
+    FollowerLagging,
+    /// The archive [lacks recent writes](crate::admin::backup::BackupStatus::is_late).
+    BackupLate,
+    /// The scrub has found damage that it has not repaired.
+    DataDamaged,
+    /// The scrub [is overdue](crate::admin::scrub::ScrubStatus::is_late).
+    ScrubLate,
+    /// A warning of a later release. No server reports it about itself.
+    Unknown,
+}
+
+impl Warning {
+    /// All warnings that a server can report about itself.
+    pub const ALL: [Self; 9] = [
+        Self::DiskFull,
+        Self::DiskLow,
+        Self::DiskSlow,
+        Self::MemoryLow,
+        Self::TreeDiffered,
+        Self::FollowerLagging,
+        Self::BackupLate,
+        Self::DataDamaged,
+        Self::ScrubLate,
+    ];
+
+    /// Parses the [names](Self::name) that another server has sent. The result has each warning at most once.
+    pub(super) fn parse_all<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Self> {
+        let mut all = Vec::new();
+        for name in names {
+            let warning = Self::ALL.into_iter().find(|known| known.name() == name).unwrap_or(Self::Unknown);
+            if !all.contains(&warning) {
+                all.push(warning);
+            }
+        }
+        all
+    }
+
+    /// The name of this warning. It is stable, so scripts can rely on it.
+    pub const fn name(self) -> &'static str {
+        self.texts().0
+    }
+
+    /// The problem, as a clause in lower case.
+    pub const fn reason(self) -> &'static str {
+        self.texts().1
+    }
+
+    /// What to do, in whole sentences.
+    pub const fn remedy(self) -> &'static str {
+        self.texts().2
+    }
+
+    const fn texts(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::DiskFull => ("disk_full", "the disk is full", FREE_DISK_SPACE),
+            Self::DiskLow => ("disk_low", "the disk is nearly full", FREE_DISK_SPACE),
+            Self::DiskSlow => (
+                "disk_slow",
+                "the disk stalls repeatedly",
+                "Check whether other programs use the disk. Every write waits for the log.",
+            ),
+            Self::MemoryLow => ("memory_low", "memory is nearly full", FREE_MEMORY),
+            Self::TreeDiffered => (
+                "tree_differed",
+                "the tree has differed from the leader's",
+                "Keep the files `*.replaced` in zoo-1, and report a bug. A restart clears this warning.",
+            ),
+            Self::FollowerLagging => (
+                "follower_lagging",
+                "a follower lags behind",
+                "Check the follower's disk, CPU and network. Its clients read old data.",
+            ),
+            Self::BackupLate => (
+                "backup_late",
+                "the archive lacks recent writes",
+                "Check that the server can write to zoo.backup.store. Its log gives the error.",
+            ),
+            Self::DataDamaged => (
+                "data_damaged",
+                "data files are damaged and not repaired yet",
+                "Do not restart the server. Its log says what prevents the repair.",
+            ),
+            Self::ScrubLate => (
+                "scrub_late",
+                "the scrub is overdue",
+                "Check the server's log, and whether the disk can read all data files within zoo.scrub.interval.",
+            ),
+            Self::Unknown => (
+                "unknown",
+                "it has a problem that this release does not know",
+                "Ask that server's /health/ready, or read its log.",
+            ),
+        }
+    }
+}
+
+/// The available bytes and the size of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// The bytes that an unprivileged user can still write.
+    pub free: u64,
+    /// The size in bytes.
+    pub total: u64,
+}
+
+impl Space {
+    /// Whether the file system is nearly full.
+    pub fn is_low(self) -> bool {
+        self.free < (self.total / DISK_FREE_PART).min(DISK_FREE_ENOUGH)
+    }
+}

@@ -1,0 +1,159 @@
+//! Judges an ensemble by the health of its servers, for `zoo-server status` and the web console.
+//!
+//! The two callers know different things. The console has the configuration and evidence about every member, while
+//! `status` has only the responses of the addresses that it was given. More knowledge makes the wording more precise.
+//! The rules for the level are the same.
+
+mod outage;
+mod problems;
+mod server;
+#[cfg(test)]
+mod tests;
+
+use zoo_core::quorum::{Membership, Quorums};
+
+use self::problems::Problem;
+use self::server::names;
+pub use self::server::{Finding, Port, Server};
+use super::health::{Level, Role};
+
+/// A summary of the ensemble's health, with advice for each problem.
+#[derive(Debug)]
+pub struct Verdict {
+    /// Whether clients can write, and whether anything needs an operator.
+    pub level: Level,
+    /// One or two words, such as "No quorum".
+    pub title: &'static str,
+    /// Why the ensemble has this level. Each reason is a clause in lower case. There is at least one.
+    pub reasons: Vec<String>,
+    /// What the state means for clients.
+    pub detail: String,
+    /// What to do, most urgent first.
+    pub advice: Vec<String>,
+    /// The number of voters, if a server has reported it.
+    pub voters: Option<u64>,
+}
+
+impl Verdict {
+    /// Judges these servers. If the caller knows the ensemble's `membership`, `servers` must include every member.
+    pub fn of(servers: &[Server], membership: Option<&Membership>) -> Self {
+        let ensemble = Ensemble { servers, membership };
+        ensemble.outage().unwrap_or_else(|| match ensemble.problems() {
+            problems if problems.is_empty() => ensemble.healthy(),
+            problems => ensemble.verdict(Level::Degraded, "Degraded", problems, &ensemble.tolerance()),
+        })
+    }
+
+    /// The most urgent reasons, as one sentence.
+    pub fn headline(&self) -> String {
+        let text = match &self.reasons[..] {
+            [first, second] => format!("{first}, and {second}"),
+            [first, rest @ ..] if !rest.is_empty() => format!("{first}, with {} more problems", rest.len()),
+            only => only.concat(),
+        };
+        sentence(&text)
+    }
+}
+
+/// What the caller knows about the ensemble.
+struct Ensemble<'a> {
+    servers: &'a [Server],
+    membership: Option<&'a Membership>,
+}
+
+impl Ensemble<'_> {
+    /// The servers that report that they accept writes.
+    fn working(&self) -> impl Iterator<Item = &Server> {
+        self.servers.iter().filter(|server| server.health().is_some_and(|health| health.state.accepts_writes()))
+    }
+
+    fn leader(&self) -> Option<&Server> {
+        self.working().find(|server| server.role() == Some(Role::Leader))
+    }
+
+    fn voters(&self) -> Option<u64> {
+        // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
+        self.leader().into_iter().chain(self.working()).chain(self.servers).find_map(|server| server.health()?.voters)
+    }
+
+    /// The number of voters that are in sync with the leader, if the leader has reported it.
+    fn synced_voters(&self) -> Option<u64> {
+        self.leader()?.health()?.synced_voters
+    }
+
+    fn is_standalone(&self) -> bool {
+        self.membership.is_none() && self.working().all(|server| server.role() == Some(Role::Standalone))
+    }
+
+    fn verdict(&self, level: Level, title: &'static str, problems: Vec<Problem>, detail: &str) -> Verdict {
+        let advice = match &problems[..] {
+            [only] => vec![only.remedy.clone()],
+            all => all.iter().map(Problem::advice).collect(),
+        };
+        let reasons = problems.into_iter().map(|problem| problem.reason).collect();
+        Verdict { level, title, reasons, detail: detail.to_owned(), advice, voters: self.voters() }
+    }
+
+    fn healthy(&self) -> Verdict {
+        let unknown = || self.servers.iter().filter(|server| server.finding == Finding::Unknown);
+        let (title, reason, advice) = if unknown().next().is_some() {
+            let advice = "Open the leader's console, or set admin.console.members to tell this server where to ask.";
+            let reason = format!("the ensemble has a leader, but the role of {} is unknown", names(unknown(), "and"));
+            ("Serving", reason, vec![advice.to_owned()])
+        } else {
+            ("Healthy", self.all_serving(), Vec::new())
+        };
+        let (detail, voters) = (self.tolerance(), self.voters());
+        Verdict { level: Level::Healthy, title, reasons: vec![reason], detail, advice, voters }
+    }
+
+    fn all_serving(&self) -> String {
+        let asked =
+            self.working().filter(|server| matches!(server.role(), Some(Role::Leader | Role::Follower))).count();
+        match (self.membership.map(|_| self.servers.len()), self.voters()) {
+            _ if self.is_standalone() => "the server serves clients".to_owned(),
+            (Some(1), _) => "the only server is in service".to_owned(),
+            (Some(2), _) => "both servers are in service".to_owned(),
+            (Some(count), _) => format!("all {count} servers are in service"),
+            (None, Some(voters)) if self.synced_voters().is_some() || asked as u64 >= voters => {
+                format!("{voters} of {voters} voters are in the quorum")
+            }
+            (None, Some(voters)) => {
+                format!("the ensemble has a quorum; only {asked} of its {voters} voters were asked")
+            }
+            (None, None) => "the ensemble has a quorum; ask the admin ports to learn the number of voters".to_owned(),
+        }
+    }
+
+    /// A message that says whether clients can read and write, and how many more servers may fail before the quorum is
+    /// lost.
+    fn tolerance(&self) -> String {
+        if self.is_standalone() {
+            return "It has no replicas, so clients depend on this one machine.".to_owned();
+        }
+        let voters = || self.servers.iter().filter(|server| server.is_voter);
+        let Some(membership) = self.membership.filter(|_| voters().all(|server| server.finding != Finding::Unknown))
+        else {
+            return "Clients can read and write.".to_owned();
+        };
+        let in_service = voters().filter(|server| server.level().is_some_and(|level| level != Level::Unavailable));
+        let serving: Vec<_> = in_service.filter_map(|server| server.id).collect();
+        let survives = |lost| membership.contains_quorum(serving.iter().copied().filter(|id| id != lost));
+        if !membership.contains_quorum(serving.iter().copied()) {
+            return "Too few servers are known to be in service. Writes may be waiting.".to_owned();
+        }
+        if !serving.iter().all(survives) {
+            return "Clients can read and write, but one more failure can stop the ensemble.".to_owned();
+        }
+        let spare =
+            if membership.quorums == Quorums::Majority { serving.len() - (voters().count() / 2 + 1) } else { 1 };
+        let servers = if spare == 1 { "any one server".to_owned() } else { format!("any {spare} servers") };
+        format!("Clients can read and write. The ensemble survives the failure of {servers}.")
+    }
+}
+
+/// Turns a clause into a sentence.
+fn sentence(clause: &str) -> String {
+    let mut letters = clause.chars();
+    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).chain(['.']).collect()
+}

@@ -1,0 +1,168 @@
+use zoo_core::ids::ServerId;
+use zoo_core::wire::trust::Trust;
+
+use super::*;
+use crate::admin::diagnosis::{Diagnosis, Explanation, Wait};
+use crate::admin::health::{Health, LAG_MAX, State, Warning};
+
+fn reported(health: Health) -> Finding {
+    Finding::Reported(Port::Admin, Box::new(health))
+}
+
+fn with(role: Role, state: State) -> Health {
+    Health { role: Some(role), voters: Some(3), ..Health::new(state) }
+}
+
+fn serving(role: Role) -> Finding {
+    reported(with(role, State::Serving))
+}
+
+fn servers(findings: &[Finding]) -> Vec<Server> {
+    let server = |(id, finding): (i64, &Finding)| Server {
+        name: format!("server {id}"),
+        id: Some(ServerId(id)),
+        is_voter: true,
+        is_running: *finding != Finding::Down,
+        finding: finding.clone(),
+        ..Server::default()
+    };
+    (1..).zip(findings).map(server).collect()
+}
+
+fn membership(count: usize) -> Membership {
+    let lines: Vec<_> = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888")).collect();
+    Membership::parse_text(&lines.join("\n")).unwrap()
+}
+
+/// The verdict of the console, which knows the membership. Checks that `status` would give the same level.
+fn of_members(findings: &[Finding]) -> Verdict {
+    let verdict = Verdict::of(&servers(findings), Some(&membership(findings.len())));
+    assert_eq!(verdict.level, Verdict::of(&servers(findings), None).level, "{findings:?}");
+    verdict
+}
+
+/// The verdict of `status`.
+fn of_addresses(findings: &[Finding]) -> String {
+    let verdict = Verdict::of(&servers(findings), None);
+    format!("{}: {}", verdict.level.name(), verdict.reasons.join("; "))
+}
+
+#[test]
+fn a_verdict_claims_only_what_is_known() {
+    let leader = |synced| reported(Health { synced_voters: Some(synced), ..with(Role::Leader, State::Serving) });
+    assert_eq!(of_addresses(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
+    assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
+    assert_eq!(
+        of_addresses(&[serving(Role::Follower), serving(Role::Observer)]),
+        "healthy: the ensemble has a quorum; only 1 of its 3 voters were asked"
+    );
+    assert_eq!(of_addresses(&[leader(3), Finding::Unreachable]), "degraded: server 2 is unreachable");
+    assert_eq!(
+        of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Finding::Unreachable]),
+        "unavailable: none of these servers is in a quorum; the ensemble has 5 voters"
+    );
+    let follower = || serving(Role::Follower);
+    assert_eq!(of_members(&[leader(2), follower(), follower()]).level, Level::Degraded);
+    assert_eq!(of_members(&[leader(2), follower(), Finding::Down]).headline(), "Server 3 is down.");
+}
+
+#[test]
+fn independent_servers_are_not_healthy() {
+    let (leader, standalone) = (|| serving(Role::Leader), || serving(Role::Standalone));
+    assert_eq!(of_addresses(&[leader(), leader()]), "degraded: more than one server claims to lead");
+    for other in [Role::Standalone, Role::Follower] {
+        assert!(of_addresses(&[standalone(), serving(other)]).starts_with("degraded: these servers are not"));
+    }
+    assert_eq!(of_members(&[leader(), standalone()]).headline(), "Server 2 reports that it is standalone.");
+    let same_server = Finding::Reported(Port::Client, Box::new(with(Role::Standalone, State::Serving)));
+    assert_eq!(of_addresses(&[standalone(), same_server]), "healthy: the server serves clients");
+}
+
+#[test]
+fn the_verdict_names_the_cause() {
+    use Finding::{Down, Unknown};
+    let (leader, follower) = (|| serving(Role::Leader), || serving(Role::Follower));
+    let (looking, syncing) = (|| reported(Health::new(State::Electing)), Finding::Inferred(State::Synchronizing));
+    let five = |fourth, fifth| vec![leader(), follower(), follower(), fourth, fifth];
+    for (findings, level, headline, detail) in [
+        (five(follower(), follower()), Level::Healthy, "All 5 servers are", "any 2 servers"),
+        (five(follower(), Down), Level::Degraded, "Server 5 is down.", "any one server"),
+        (five(syncing, Down), Level::Degraded, "leader, and server 5 is down", "one more failure"),
+        (vec![leader(), follower(), Unknown], Level::Healthy, "the role of server 3 is unknown", "read and write."),
+        (vec![looking(), looking(), Down], Level::Unavailable, "an election is in progress", "neither"),
+        (
+            vec![looking(), looking(), Down, Down, Down],
+            Level::Unavailable,
+            "2 of 5 voting servers are reachable, and 3",
+            "neither",
+        ),
+    ] {
+        let verdict = of_members(&findings);
+        assert!(verdict.level == level && verdict.headline().contains(headline), "{verdict:?}");
+        assert!(verdict.detail.contains(detail), "{verdict:?}");
+    }
+}
+
+#[test]
+fn a_fault_stops_the_ensemble_if_all_writes_pass_through_that_server() {
+    let (follower, inferred) = (|| serving(Role::Follower), || Finding::Inferred(State::Serving));
+    for state in State::ALL.into_iter().filter(|state| state.is_fault()) {
+        let faulty = |role| reported(Health { id: Some(ServerId(1)), ..with(role, state) });
+        let check = |verdict: Verdict, level| {
+            assert!(verdict.level == level && verdict.reasons[0].contains(state.reason()), "{verdict:?}");
+            assert!(verdict.advice[0].contains(state.remedy().unwrap()), "{verdict:?}");
+        };
+        check(Verdict::of(&servers(&[faulty(Role::Standalone)]), None), Level::Unavailable);
+        check(of_members(&[faulty(Role::Leader), inferred(), inferred()]), Level::Unavailable);
+        check(of_members(&[faulty(Role::Follower), serving(Role::Leader), follower()]), Level::Degraded);
+
+        let level = if state == State::LeaseExpired { Level::Degraded } else { Level::Unavailable };
+        check(of_members(&[faulty(Role::Leader), follower(), follower()]), level);
+        check(of_members(&[faulty(Role::Leader), serving(Role::Leader), follower()]), Level::Degraded);
+        let of_other = reported(Health { leader: Some(ServerId(3)), ..with(Role::Follower, State::Serving) });
+        check(of_members(&[faulty(Role::Leader), of_other, inferred()]), Level::Degraded);
+    }
+}
+
+#[test]
+fn every_warning_degrades_the_ensemble() {
+    let leader = |warning| reported(Health { warnings: vec![warning], ..with(Role::Leader, State::Serving) });
+    for warning in Warning::ALL {
+        let verdict = of_members(&[leader(warning), serving(Role::Follower), serving(Role::Follower)]);
+        assert_eq!(verdict.level, Level::Degraded);
+        assert_eq!(verdict.reasons, [format!("server 1 reports that {}", warning.reason())]);
+        assert_eq!(verdict.advice, [warning.remedy()]);
+    }
+    let mut servers = servers(&[leader(Warning::FollowerLagging), serving(Role::Follower)]);
+    servers[1].lag = Some(LAG_MAX + 1);
+    assert_eq!(Verdict::of(&servers, Some(&membership(2))).reasons, ["server 2 lags behind the leader"]);
+}
+
+#[test]
+fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
+    let waiting = |wait| {
+        let explanation = Some(Explanation { wait, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
+        let diagnosis = Some(Diagnosis { trust: Trust::Recovering, waits_for: Vec::new(), explanation });
+        reported(Health { diagnosis, ..Health::new(State::Electing) })
+    };
+    let looking = reported(Health::new(State::Electing));
+    for [second, third] in
+        [[serving(Role::Leader), serving(Role::Follower)], [looking, Finding::Down], [Finding::Down, Finding::Down]]
+    {
+        let text = |wait| {
+            let verdict = of_members(&[waiting(wait), second.clone(), third.clone()]);
+            format!("{} {}", verdict.headline(), verdict.advice.join(" "))
+        };
+        let decision = text(Wait::Decision);
+        assert!(decision.contains("Server 1 reports that it is odd. Mend it."), "{decision}");
+        assert!(!decision.contains("election"), "no election will help: {decision}");
+        assert!(!text(Wait::Election).contains("odd"));
+    }
+}
+
+#[test]
+fn the_backup_guide_has_the_section_that_the_advice_names() {
+    let verdict = of_members(&[reported(Health::new(State::Electing)), Finding::Down, Finding::Down]);
+    let section = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
+    assert!(include_str!("../../../guide/backup.md").contains(&format!("## {section}\n")));
+}
