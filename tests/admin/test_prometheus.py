@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import TEST_ENV
+from tests.admin.alerts import PROGRAMS, promtool
 from tests.admin.exposition import metrics_keys, request
 from tests.lib.client import NO_NODE, OK, Client
 from tests.lib.commands import zoo_server
@@ -27,13 +27,13 @@ from tests.lib.frames import OPEN, Op, create_body, path_version, path_watch, se
 from tests.lib.servers import die_with_parent, free_port
 from tests.lib.wait import wait_for
 
-PROGRAMS = os.path.join(TEST_ENV, "prometheus")
 WAIT_SECONDS_MAX = 120.0
 SESSION_MS = 600_000
 # A busy machine must cause neither an election nor a disk alert, because the test counts both.
-CONFIG = {"syncLimit": 120, "initLimit": 120, "maxSessionTimeout": SESSION_MS, "fsync.warningthresholdms": 600_000, "snapCount": 100}
-# These depend on the machine that runs the test. They keep their ten minutes of `for`; all others fire at once.
-MACHINE_ALERTS = ("ZooSlowRequests", "ZooDiskSpaceLow")
+CONFIG = {"syncLimit": 120, "initLimit": 120, "maxSessionTimeout": SESSION_MS, "fsync.warningthresholdms": 600_000, "snapCount": 100,
+          "zoo.backup.interval": "1s", "zoo.scrub.interval": "5s"}
+# These depend on the machine that runs the test. They keep their minutes of `for`; all others fire at once.
+MACHINE_ALERTS = ("ZooSlowRequests", "ZooDiskSpaceLow", "ZooMemoryHigh")
 VARIABLES = {"$job": "zoo", "$namespace": ".*", "$instance": ".*", "$__rate_interval": "5m"}
 DATA = bytes(100)
 STAT_BYTES = 68
@@ -42,11 +42,6 @@ EPHEMERAL = 1
 
 def printed(*arguments):
     return zoo_server("dashboard", *arguments, check=True).stdout
-
-
-def promtool(*arguments, text=None):
-    done = subprocess.run([os.path.join(PROGRAMS, "promtool"), *arguments], input=text, capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 class Prometheus:
@@ -130,7 +125,7 @@ class Prometheus:
 
         def problems():
             rules = self.rules()
-            alerts = [alert for rule in rules for alert in rule["alerts"]]
+            alerts = [alert for rule in rules for alert in rule.get("alerts", ())]
             for text in (text for alert in alerts for text in alert["annotations"].values()):
                 assert not re.search(r"<no value>|<error|\{\{|  ", text), text
             firing = {(alert["labels"]["alertname"], alert["labels"].get("instance")) for alert in alerts if alert["state"] == "firing"}
@@ -280,14 +275,19 @@ def check_failures(ensemble, servers, leader, follower):
             prometheus.wait_alerts(what, alerts)
         print(f"{what}: {sorted(alerts, key=str) or 'no alert'}")
 
+    def down(*ids):
+        return {("ZooVoterMissing", None), *((alert, str(each)) for each in ids for alert in ("ZooServerDown", "ZooServerUnavailable"))}
+
     (survivor,) = set(ensemble.ids) - {leader, follower}
     expect("healthy", set())
     ensemble.kill(follower)
-    expect("one member is down", {("ZooServerDown", str(follower)), ("ZooVoterMissing", None)})
+    expect("one member is down", down(follower))
     ensemble.kill(leader)
-    expect("the quorum is lost", {("ZooServerDown", str(follower)), ("ZooServerDown", str(leader)), ("ZooNoLeader", None),
-                                  ("ZooServerNotServing", str(survivor))})
-    ensemble.start([leader, follower], WAIT_SECONDS_MAX)
+    outage = {("ZooNoLeader", None), ("ZooEnsembleUnavailable", None)}
+    expect("the quorum is lost", down(follower, leader) | outage | {("ZooServerUnavailable", str(survivor))})
+    ensemble.kill(survivor)
+    expect("all members are down", down(*ensemble.ids) | outage)
+    ensemble.start(ensemble.ids, WAIT_SECONDS_MAX)
     expect("recovered", set())
 
 
@@ -299,7 +299,7 @@ def test_dashboard_and_alerts(new_ensemble, cleanup):
                for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
     ensemble = new_ensemble(config=CONFIG)
     for member in ensemble.members.values():
-        member.keys.update(metrics_keys())
+        member.keys.update(metrics_keys() | {"zoo.backup.store": os.path.join(ensemble.folder, "archive")})
     leader = ensemble.start(seconds_max=WAIT_SECONDS_MAX)
     follower = leader % 3 + 1
     load = Load(ensemble)
@@ -313,7 +313,8 @@ def test_dashboard_and_alerts(new_ensemble, cleanup):
                 prometheus.wait_values("the first scrapes", {'count(rate(zoo_requests_total{operation="delete"}[5m]))': 3})
                 prometheus.wait_data("dashboard queries without data", queries + choices)
                 # A rule with a misspelled name would be silent, so each one must have data without its limit.
-                limited = [re.fullmatch(r"(.*) [<>] [\d.]+", rule["query"], re.DOTALL) for rule in prometheus.rules()]
+                queries_of_rules = (re.sub(r" offset \w+", "", rule["query"]) for rule in prometheus.rules())
+                limited = [re.fullmatch(r"(.*) (?:[<>]|==) [\d.]+", query, re.DOTALL) for query in queries_of_rules]
                 prometheus.wait_data("rules without data", [match[1] for match in limited if match])
         finally:
             load.stop.set()

@@ -2,12 +2,60 @@
 # Save them as a file, and list that file under `rule_files` in prometheus.yml.
 #
 # Servers with the same `job` and `namespace` labels count as one ensemble. The `namespace` label may be absent.
-# The limits are starting points. Adjust them to your disks and clients.
+#
+# The first group repeats the servers' own judgment, which the probes, `zoo-server status` and the web console also show.
+# The other groups watch trends and events. Their limits are starting points. Adjust them to your disks and clients.
 groups:
-  - name: zoo-server-availability
+  # The order matters, because the alerts read what the rules before them have recorded.
+  - name: zoo-server-health
     rules:
+      # A server that is down reports nothing, so an alert on its metrics would resolve in the middle of the outage.
+      # These four rules therefore remember. Each one renews its own last value, which survives a day without Prometheus.
+
+      # Every ensemble that was ever seen, with its number of voters, or 0 for a standalone server. To forget one, add
+      # this rule before it, and keep it for a day:
+      #   - {record: "zoo:ensemble:retired", expr: vector(1), labels: {job: JOB, namespace: NAMESPACE}}
+      - record: zoo:ensemble:voters
+        expr: >-
+          (max by (job, namespace) (zoo_voters)
+          or 0 * group by (job, namespace) (zoo_role{role="standalone"} == 1)
+          or max by (job, namespace) (last_over_time(zoo:ensemble:voters[1d]))
+          or 0 * group by (job, namespace) (zoo_build_info))
+          unless on (job, namespace) zoo:ensemble:retired
+
+      # The level of each target that has been a zoo-server. One that does not answer is red.
+      - record: zoo:server:level
+        expr: >-
+          zoo_health_level
+          or 2 + 0 * (up and on (job, instance) last_over_time(zoo:server:level[1d]))
+
+      # The last state and the last warnings of each target. They stay while the server is down or starting.
+      - record: zoo:server:state
+        expr: >-
+          (zoo_health_state unless on (job, instance) zoo_role{role="starting"} == 1)
+          or (last_over_time(zoo:server:state[1d]) and on (job, instance) up)
+
+      - record: zoo:server:warning
+        expr: >-
+          (zoo_health_warning unless on (job, instance) zoo_role{role="starting"} == 1)
+          or (last_over_time(zoo:server:warning[1d]) and on (job, instance) up)
+
+      - alert: ZooEnsembleUnavailable
+        # All writes pass through the leader. Apache's leaders have `leader_uptime` too, but no level.
+        expr: >-
+          zoo:ensemble:voters unless on (job, namespace)
+          ((leader_uptime or zoo_role{role="standalone"} == 1) unless on (job, instance) zoo_health_level == 2)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Clients of {{ $labels.job }} cannot write."
+          description: >-
+            No leader or standalone server accepts writes. Run `zoo-server status` with the admin ports of all servers.
+            It gives the reason and the remedy.
+
       - alert: ZooNoLeader
-        expr: max by (job, namespace) (zoo_voters) unless on (job, namespace) leader_uptime
+        expr: (zoo:ensemble:voters > 0) unless on (job, namespace) leader_uptime
         for: 1m
         labels:
           severity: critical
@@ -18,19 +66,42 @@ groups:
             that are down, and check the network between the quorum and election ports.
 
       - alert: ZooVoterMissing
-        expr: max by (job, namespace) (quorum_size - synced_followers - 1 and on (job, namespace) zoo_voters) > 0
+        expr: >-
+          zoo:ensemble:voters - (max by (job, namespace) (synced_followers + 1) or 0 * zoo:ensemble:voters) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "The ensemble {{ $labels.job }} lacks {{ $value }} of its voters."
           description: >-
-            The ensemble works, but it tolerates fewer failures. Do not restart other members now. Run
-            `zoo-server status` with all addresses to find the missing member, and read that member's log.
+            They are not in sync with a leader, so the ensemble tolerates fewer failures. Do not restart other members
+            now. Run `zoo-server status` with all addresses to find the missing member, and read that member's log.
+
+      - alert: ZooTargetsVanished
+        expr: zoo:ensemble:voters unless on (job, namespace) zoo:server:level
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has lost all servers of {{ $labels.job }}."
+          description: >-
+            Service discovery no longer lists them, so nothing watches them. Check the pods, their Service and the
+            scrape configuration. If you have removed the ensemble, record `zoo:ensemble:retired` for it, as the
+            monitoring guide describes.
+
+      - alert: ZooNeverScraped
+        expr: absent(zoo:ensemble:voters) unless on () zoo:ensemble:retired
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus has the alert rules of zoo-server, but knows no such server."
+          description: >-
+            None of these alerts can fire. Add the servers' admin ports or metrics ports to the scrape configuration.
 
       - alert: ZooServerDown
         # The second part limits the rule to targets that have been a zoo-server.
-        expr: up == 0 and on (job, instance) last_over_time(zoo_build_info[1d])
+        expr: up == 0 and on (job, instance) zoo:server:level
         for: 2m
         labels:
           severity: critical
@@ -39,19 +110,42 @@ groups:
           description: >-
             The process has stopped, hangs or is unreachable. If it has stopped, the end of its log gives the reason.
 
-      - alert: ZooServerNotServing
-        expr: zoo_role{role=~"starting|looking|read-only"} == 1
+      - alert: ZooServerUnavailable
+        # This rule ignores the cause, so it also fires for a server that alternates between several red states.
+        expr: zoo:server:level == 2
         for: 5m
         labels:
-          severity: warning
+          severity: critical
         annotations:
-          summary: "The server {{ $labels.instance }} remains in the state {{ $labels.role }}."
+          summary: "The server {{ $labels.instance }} accepts no writes."
           description: >-
-            It accepts no writes. A starting server is loading its data. In the other states, it cannot reach a leader
-            or is still synchronizing with one. `zoo-server status` on its admin port gives the reason and the remedy.
+            It is down, is loading its data, has no leader or has a fault. `zoo-server status` on its admin port gives
+            the reason and the remedy.
+
+      - alert: ZooDiskHanging
+        expr: zoo:server:state{state="disk_hanging"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs."
+          description: >-
+            A disk operation has not finished, so writes wait. Check the disk and the kernel's log. Read the server's
+            log before you stop it, because it may be restoring lost data files.
+
+      - alert: ZooWritesRefused
+        expr: zoo:server:state{state=~"disk_full|memory_full"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The server {{ $labels.instance }} refuses writes ({{ $labels.state }})."
+          description: >-
+            Reads still work. For a full disk, run `zoo-server purge` or enlarge the disk. For full memory, delete
+            znodes, or restart the server with a higher limit.
 
       - alert: ZooMemberDiverged
-        expr: zoo_trust_state{state="diverged"} == 1
+        expr: zoo:server:state{state="diverged"} == 1
         labels:
           severity: critical
         annotations:
@@ -61,6 +155,101 @@ groups:
             If the ensemble's is, stop the member and run `zoo-server discard`. See "Resolve a diverged member" in the
             operating guide.
 
+      - alert: ZooDigestMismatch
+        expr: zoo:server:warning{warning="tree_differed"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The data of {{ $labels.instance }} has differed from the leader's."
+          description: >-
+            Its clients may have read wrong data. The member replaces its tree with a snapshot. Compare the members
+            with the command `hash`, and keep the files `*.replaced` for a bug report. A restart clears this alert.
+
+      - alert: ZooDataDamaged
+        expr: zoo:server:warning{warning="data_damaged"} == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The server {{ $labels.instance }} has damaged data files that it has not repaired."
+          description: >-
+            Do not restart it, because its memory may have the only whole copy. Its log says what prevents the repair.
+
+      - alert: ZooScrubLate
+        expr: zoo:server:warning{warning="scrub_late"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} is overdue."
+          description: >-
+            Damage to its data files could go unnoticed until a restart needs them. Read the server's log.
+
+      - alert: ZooBackupLate
+        expr: zoo:server:warning{warning="backup_late"} == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive lacks recent writes of {{ $labels.instance }}."
+          description: >-
+            The loss of all servers would lose these writes. `zoo-server status` on the admin port shows the lag and the
+            last error. Once the held log exceeds zoo.backup.hold, the archive gets a gap.
+
+      - alert: ZooDiskSpaceLow
+        # The sum keeps one alert firing while the disk goes from nearly full to full.
+        expr: >-
+          sum without (warning, state)
+          (zoo:server:warning{warning=~"disk_low|disk_full"} or zoo:server:state{state="disk_full"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full."
+          description: >-
+            A server with a full disk rejects writes. Lower autopurge.snapRetainCount, or enlarge the disk.
+            Do not delete log files by hand.
+
+      - alert: ZooDiskStalls
+        expr: zoo:server:warning{warning="disk_slow"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} stalls repeatedly."
+          description: >-
+            Log operations took longer than fsync.warningthresholdms. Stalls delay writes and can cause elections. Look
+            for other users of the disk and for I/O limits, or move dataLogDir to a disk of its own.
+
+      - alert: ZooMemoryHigh
+        # A server refuses new data from 75% of its limit at the earliest. The first part warns before that.
+        expr: >-
+          process_resident_memory_bytes / zoo_memory_limit_bytes > 0.7
+          or sum without (warning, state)
+          (zoo:server:warning{warning="memory_low"} or zoo:server:state{state="memory_full"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The server {{ $labels.instance }} is close to its memory limit."
+          description: >-
+            The whole tree must fit in memory. Check znode_count, approximate_data_size and watch_count for a leak in a
+            client, or raise the limit.
+
+      - alert: ZooFollowerLagging
+        # This covers the warning `follower_lagging`, names the follower, and also counts a smaller lag if it lasts.
+        expr: zoo_learner_lag_transactions > 10000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Server {{ $labels.learner }} of {{ $labels.job }} lags {{ $value }} transactions behind the leader."
+          description: >-
+            Its clients wait longer, and the leader drops it if it exceeds syncLimit. Check its disk, CPU and network.
+
+  - name: zoo-server-stability
+    rules:
       - alert: ZooFrequentElections
         expr: max by (job, namespace) (changes(zoo_epoch[30m])) > 5
         for: 1m
@@ -82,40 +271,6 @@ groups:
           description: >-
             Look for disk failures in the server's log, and for the out-of-memory killer in the kernel's log.
 
-      - alert: ZooDigestMismatch
-        expr: (digest_mismatches_count and on (job, instance) zoo_build_info) > 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "The data of {{ $labels.instance }} has differed from the leader's."
-          description: >-
-            Its clients may have read wrong data. The member replaces its tree with a snapshot. Compare the members
-            with the command `hash`, and keep the files `*.replaced` for a bug report. A restart clears this alert.
-
-  - name: zoo-server-performance
-    rules:
-      - alert: ZooFollowerLagging
-        expr: zoo_learner_lag_transactions > 10000
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Server {{ $labels.learner }} of {{ $labels.job }} lags {{ $value }} transactions behind the leader."
-          description: >-
-            Its clients wait longer, and the leader drops it if it exceeds syncLimit. Check its disk, CPU and network.
-
-      - alert: ZooDiskStalls
-        expr: increase(zoo_slow_syncs_total[10m]) > 2
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The disk of {{ $labels.instance }} stalls repeatedly."
-          description: >-
-            Log operations took longer than fsync.warningthresholdms. Stalls delay writes and can cause elections. Look
-            for other users of the disk and for I/O limits, or move dataLogDir to a disk of its own.
-
       - alert: ZooDataFilesLost
         expr: increase(zoo_lost_data_files_total[1h]) > 0
         labels:
@@ -126,6 +281,30 @@ groups:
             The running server restores them, but a stopped server would lose data. The log names the files. Replace
             cleanup jobs with autopurge or "zoo-server purge".
 
+      - alert: ZooDataRepaired
+        expr: increase(zoo_scrub_repairs_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The scrub of {{ $labels.instance }} has repaired a damaged data file."
+          description: >-
+            No data was lost, but the disk may be failing. Check its SMART data and the kernel's log.
+
+      - alert: ZooBackupGap
+        # A server that has just started knows no gaps yet, so compare with the highest earlier count.
+        expr: >-
+          max by (job, namespace) (zoo_backup_gaps)
+          - max by (job, namespace) (max_over_time(zoo_backup_gaps[1h] offset 1h)) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of {{ $labels.job }} has a new gap."
+          description: >-
+            The servers have purged transactions that were not archived, so these moments cannot be restored.
+            `zoo-server backup list` shows the gap. Raise zoo.backup.hold to outlast longer outages of the store.
+
+  - name: zoo-server-performance
+    rules:
       - alert: ZooSlowRequests
         # Prometheus stores either the native or the classic form of a histogram, so the rule asks for both.
         expr: >-
@@ -142,28 +321,6 @@ groups:
 
   - name: zoo-server-capacity
     rules:
-      - alert: ZooDiskSpaceLow
-        expr: min without (directory) (zoo_disk_available_bytes / zoo_disk_size_bytes) < 0.1
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The disk of {{ $labels.instance }} has only {{ $value | humanizePercentage }} free."
-          description: >-
-            A server with a full disk rejects writes. Lower autopurge.snapRetainCount, or enlarge the disk.
-            Do not delete log files by hand.
-
-      - alert: ZooMemoryHigh
-        expr: process_resident_memory_bytes / zoo_memory_limit_bytes > 0.8
-        for: 10m
-        labels:
-          severity: warning
-        annotations:
-          summary: "The server {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit."
-          description: >-
-            The whole tree must fit in memory. Check znode_count, approximate_data_size and watch_count for a leak in a
-            client, or raise the limit.
-
       - alert: ZooFileDescriptorsHigh
         expr: (process_open_fds / process_max_fds and on (job, instance) zoo_build_info) > 0.8
         for: 5m

@@ -30,15 +30,18 @@ fn with_quantiles(panel: Panel, histogram: &str, matchers: &str) -> Panel {
 }
 
 pub(super) fn overview() -> Line {
-    let state = r#"2 * (max(zoo_role{#, role="standalone"}) > 0) or group(leader_uptime{#}) or vector(0)"#;
-    let states = [("No leader", "red"), ("Has leader", "green"), ("Standalone", "green")];
+    let writable = r#"(leader_uptime{#} or zoo_role{#, role="standalone"} == 1)
+                      unless on (instance) zoo_health_level{#} == 2"#;
+    let degraded = "group(zoo_health_level{#} > 0 or up{#} == 0 or quorum_size{#} - synced_followers{#} > 1)";
+    let state = &format!("(({degraded} or vector(0)) and on () ({writable})) or vector(2)");
+    let states = [("Healthy", "green"), ("Degraded", "orange"), ("No writes", "red")];
     vec![
-        Panel::stat("Ensemble", "none", "Without a leader, no client can write.").states(states).query("", state),
+        Panel::stat("Ensemble", "none", "`zoo-server status` gives the reason.").states(states).query("", state),
         Panel::stat("Servers serving", "none", "Servers that accept clients.")
             .query("", "sum(zoo_serving{#}) or vector(0)"),
-        Panel::stat("Servers not serving", "none", "Servers that are down, starting or in an election.")
+        Panel::stat("Servers unavailable", "none", "Servers that are down or cannot accept writes.")
             .red_from(1.0)
-            .query("", "count(up{#} == 0 or zoo_serving{#} == 0) or vector(0)"),
+            .query("", "count(up{#} == 0 or zoo_health_level{#} == 2) or vector(0)"),
         Panel::stat("Requests", "reqps", "Requests answered, including pings.")
             .query("", "sum(rate(zoo_requests_total{@}[]))"),
         Panel::stat("Read p99", "s", "99% of reads take less time in the server.")
@@ -70,11 +73,12 @@ pub(super) fn roles() -> Panel {
 }
 
 /// The rows below the overview, with their titles.
-pub(super) fn details() -> [(&'static str, Vec<Line>); 6] {
+pub(super) fn details() -> [(&'static str, Vec<Line>); 7] {
     [
         ("Requests", requests()),
         ("Replication", replication()),
         ("Disk", disk()),
+        ("Backup and scrub", backup()),
         ("Clients", clients()),
         ("Data", data()),
         ("Process", process()),
@@ -157,6 +161,18 @@ fn disk() -> Vec<Line> {
                 .per_server(r#"snapshottime{@, quantile="0.5"}"#),
         ],
     ]
+}
+
+fn backup() -> Vec<Line> {
+    let span = "zoo_backup_restorable_to_timestamp_seconds{@} - zoo_backup_restorable_from_timestamp_seconds{@}";
+    vec![vec![
+        Panel::graph("Backup lag", "s", "The loss of all servers would lose the writes of this time.")
+            .per_server("zoo_backup_lag_seconds{@}"),
+        Panel::graph("Restorable span", "s", "How far back any second can be restored. A gap starts a new span.")
+            .per_server(span),
+        Panel::graph("Last scrub", "s", "Time since all data files were last checked.")
+            .per_server("zoo_scrub_age_seconds{@}"),
+    ]]
 }
 
 fn clients() -> Vec<Line> {
