@@ -45,6 +45,13 @@ impl Sub<Duration> for Instant {
 #[repr(transparent)]
 pub struct WallTime(pub i64);
 
+impl WallTime {
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0).max(0).cast_unsigned())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

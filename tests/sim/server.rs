@@ -843,7 +843,11 @@ impl World {
                 }
             }
             Command::Keep(after) => self.note_kept(server, after),
-            Command::Snapshot(_) | Command::EmergencySnapshot(_) | Command::Tick | Command::Close => {}
+            Command::Snapshot(_)
+            | Command::EmergencySnapshot(_)
+            | Command::Hold(_)
+            | Command::Tick
+            | Command::Close => {}
         }
         self.command(server, command);
     }

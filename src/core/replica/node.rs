@@ -13,7 +13,9 @@ use super::message::{
 };
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
+use crate::ids::HistoryId;
 use crate::pipeline::Pipeline;
+use crate::storage::archive::Committed;
 use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
 use crate::time::Instant;
@@ -199,6 +201,20 @@ impl Replica {
     /// The published version of the tree. Shards start with this version.
     pub fn published_version(&self) -> &Version {
         self.common.published()
+    }
+
+    /// How much of the history may be archived. `None` while a member does not serve, because its published version may
+    /// then be uncommitted.
+    pub fn committed(&self) -> Option<Committed> {
+        let zxid = self.common.published().zxid().min(self.common.log_durable());
+        let origin = self.member().map_or(HistoryId::UNKNOWN, Member::origin);
+        let is_serving = !matches!(self.serving_state(), ServingState::Looking | ServingState::ReadOnly);
+        is_serving.then_some(Committed { zxid, origin })
+    }
+
+    /// Takes a snapshot after the next write.
+    pub fn request_snapshot(&mut self) {
+        self.common.snapshots_mut().request();
     }
 
     /// Whether everything that was accepted is durable and published.

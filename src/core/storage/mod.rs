@@ -15,10 +15,12 @@
 //! | [`retention`] | which old snapshots and segments may be purged |
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
+//! | [`archive`] | backups: snapshots and committed transactions in a directory or an object store |
 //! | [`dump`] | file inspection for operator tools |
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
 pub mod apache;
+pub mod archive;
 mod blocking;
 pub mod core;
 pub mod disk;

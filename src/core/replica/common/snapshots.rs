@@ -56,6 +56,13 @@ impl Snapshots {
         self.is_running = false;
     }
 
+    /// Makes a snapshot due, unless one is running.
+    pub(crate) fn request(&mut self) {
+        if !self.is_running {
+            self.trigger.fire();
+        }
+    }
+
     /// Records the size of the last snapshot in bytes.
     pub(crate) fn note_len(&mut self, len: u64) {
         self.trigger.written(len);

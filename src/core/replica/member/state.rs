@@ -21,6 +21,7 @@ use super::role::Role;
 use super::stats::Stats;
 use super::{events, transitions, trust};
 use crate::election::{self, Election};
+use crate::ids::HistoryId;
 use crate::ids::SessionId;
 use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
@@ -348,6 +349,10 @@ impl Member {
 
     pub(crate) fn trust(&self, common: &Common) -> Trust {
         trust::of(&self.options, &self.disk, common.log_end())
+    }
+
+    pub(crate) fn origin(&self) -> HistoryId {
+        self.disk.epochs().lineage.origin()
     }
 
     pub(crate) const fn commits(&self) -> u64 {

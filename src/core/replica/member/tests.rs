@@ -336,7 +336,7 @@ impl World {
                 let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
                 self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
             }
-            Command::Keep(_) => {}
+            Command::Keep(_) | Command::Hold(_) => {}
             Command::Install { source, .. } => {
                 let done = Event::Log(Report::Installed { zxid: source.info().zxid });
                 if let Some(backlog) = &mut self.installing {

@@ -140,6 +140,17 @@ impl Options {
     }
 }
 
+/// The files that the archiver still needs. The default holds nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hold {
+    /// The records after this zxid.
+    pub after: Zxid,
+    /// The limit on the segments that stay only for this reason, in bytes. Beyond it, the oldest ones are purged.
+    pub bytes_max: u64,
+    /// The snapshot that is being uploaded.
+    pub snapshot: Option<Zxid>,
+}
+
 /// A request to the log core.
 pub enum Command {
     /// Append the batch. [`Report::Durable`] confirms it. Zxids must increase from batch to batch.
@@ -177,6 +188,8 @@ pub enum Command {
     ///
     /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
     Keep(Option<Zxid>),
+    /// Keep files for the archiver. This replaces the previous hold. A full disk ends it.
+    Hold(Hold),
     /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,
     /// the core also writes the marker, which records how far the log is durable.
     Tick,

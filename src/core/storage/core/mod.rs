@@ -68,7 +68,9 @@ use self::buffers::SpareBuffers;
 use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
-pub use self::interface::{Command, FileEvent, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ShortSegments};
+pub use self::interface::{
+    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ShortSegments,
+};
 pub use self::kept::KEPT_SUFFIX;
 use self::kept::Kept;
 use self::marker::MarkerWriter;
@@ -221,6 +223,7 @@ impl LogCore {
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
             Command::Install { source, log_id } => self.handle_control(Control::Install { source, log_id }),
             Command::Keep(after) => self.purge.keep_after(after),
+            Command::Hold(hold) => self.handle_hold(hold),
             Command::Tick => self.handle_tick(),
             Command::Close => {
                 self.lifecycle = Lifecycle::Closing;

@@ -109,6 +109,7 @@ impl LogCore {
         self.controls = old.controls;
         self.controls.limit_barriers(durable);
         self.guard.continue_from(old.guard);
+        self.purge.continue_from(&old.purge);
         self.buffers = old.buffers;
         self.zeroing = old.zeroing.restarted();
         self.marker.request(durable);

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use super::LogCore;
 use super::background::Background;
-use super::interface::{KEPT_BYTES_MAX, Report};
+use super::interface::{Hold, KEPT_BYTES_MAX, Report};
 use super::kept::is_kept;
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};
@@ -54,6 +54,7 @@ pub(super) fn is_purged(name: &str) -> bool {
 pub(super) struct Purge {
     /// Another server still needs the records whose zxid is higher than this one.
     kept_after: Option<Zxid>,
+    hold: Hold,
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
     /// Unusable files, which the next purge removes. They are either corrupted snapshots, or old segments that an
@@ -90,6 +91,11 @@ impl Purge {
         self.kept_after = zxid;
     }
 
+    /// Keeps the hold when the log core reopens its directory.
+    pub(super) const fn continue_from(&mut self, old: &Self) {
+        self.hold = old.hold;
+    }
+
     /// Counts bytes written to the log or to a snapshot, to measure how far the purge lags behind new writes.
     pub(super) fn count_written(&mut self, len: usize) {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
@@ -111,6 +117,9 @@ impl LogCore {
         let chosen = &mut self.purge.chosen;
         chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
+        // The snapshot that is being uploaded waits for a later purge.
+        let held = self.purge.hold.snapshot.map(snapshot_name);
+        self.purge.leftovers.extend(chosen.extract_if(.., |name| Some(&*name) == held.as_ref()));
         self.choose_segments();
     }
 
@@ -118,21 +127,44 @@ impl LogCore {
     /// those servers still need them.
     pub(super) fn purge_kept(&mut self) {
         let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
-        if self.purge.kept_after.take().is_some() && may_purge {
+        let was_held = std::mem::take(&mut self.purge.hold) != Hold::default();
+        if (self.purge.kept_after.take().is_some() || was_held) && may_purge {
             self.choose_segments();
         }
     }
 
+    /// Purges the segments that only the previous hold has kept, without waiting for the next snapshot.
+    pub(super) fn handle_hold(&mut self, hold: Hold) {
+        let was_holding = self.held_bytes() > 0;
+        self.purge.hold = hold;
+        if self.space.is_full() {
+            self.purge.hold = Hold::default();
+        }
+        if was_holding && !self.is_rebuilding() && !self.guard.needs_restore() {
+            self.choose_segments();
+        }
+    }
+
+    /// The size of the segments that no snapshot needs, and that the hold keeps. Short segments count as whole ones.
+    pub fn held_bytes(&self) -> u64 {
+        let (in_use, Hold { after, bytes_max, .. }) = (&self.segments.in_use, self.purge.hold);
+        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
+        let covered = if may_purge { covered_segments(in_use, self.snapshots.on_disk[0]) } else { 0 };
+        let held = covered.saturating_sub(covered_segments(in_use, after)) as u64;
+        held.min(bytes_max / self.options.segment_len) * self.options.segment_len
+    }
+
     /// Selects the segments to delete. A segment can be deleted once the oldest snapshot covers all its records. If
     /// another server still needs those records, the segment is kept anyway. The segments kept for that reason may take
-    /// at most `KEPT_BYTES_MAX` bytes in total.
+    /// at most `KEPT_BYTES_MAX` bytes in total. The hold works in the same way, with its own limit.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
+        let held_max = (self.purge.hold.bytes_max / self.options.segment_len) as usize;
         for left in (0..covered_segments(&self.segments.in_use, oldest)).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
-            if base > kept_after && left < kept_max {
+            if base > kept_after && left < kept_max || base > self.purge.hold.after && left < held_max {
                 break;
             }
             self.purge.chosen.push(segment_name(sequence));

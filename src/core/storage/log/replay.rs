@@ -48,6 +48,35 @@ impl LogIndex {
         })
     }
 
+    /// Like [`read_between`], but `take` also gets the position at which each piece starts within its segment. A later
+    /// call with that `hint` skips the frames before it. A hint that is in another segment, or after `after`, is ignored.
+    pub(crate) fn read_between(
+        &self,
+        disk: &mut dyn Disk,
+        after: Zxid,
+        through: Zxid,
+        hint: Option<Position>,
+        mut take: impl FnMut(Option<Position>, &mut dyn Iterator<Item = Record<'_>>) -> bool,
+    ) -> Result<(), StorageError> {
+        let mut replay = self.replay(after)?;
+        replay.through = Some(through);
+        let first = self.segments.get(replay.next).map(|segment| segment.header.sequence);
+        let hint = hint.filter(|hint| Some(hint.sequence) == first && hint.zxid <= after);
+        replay.open = hint.map(|at| OpenSegment { at, ahead: Vec::new() });
+        let mut start = hint;
+        while let Some(piece) = replay.next_piece(disk)? {
+            let mut records = piece.records().take_while(|record| record.zxid <= through);
+            if !take(start, &mut records) || replay.is_through(replay.at) {
+                return Ok(());
+            }
+            drop(records);
+            start = replay.open.as_ref().map(|open| open.at);
+            replay.recycle(piece);
+        }
+        let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
+        Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
+    }
+
     /// Reads a segment up to the position `through`. Returns the records of each frame in a separate buffer.
     pub(crate) fn frames(
         &self,
@@ -83,17 +112,7 @@ pub fn read_between(
     through: Zxid,
     mut take: impl FnMut(&mut dyn Iterator<Item = Record<'_>>) -> bool,
 ) -> Result<(), StorageError> {
-    let index = LogIndex::read_back_to(disk, after)?;
-    let mut replay = index.replay(after)?;
-    replay.through = Some(through);
-    while let Some(piece) = replay.next_piece(disk)? {
-        if !take(&mut piece.records().take_while(|record| record.zxid <= through)) || replay.is_through(replay.at) {
-            return Ok(());
-        }
-        replay.recycle(piece);
-    }
-    let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
-    Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
+    LogIndex::read_back_to(disk, after)?.read_between(disk, after, through, None, |_, records| take(records))
 }
 
 /// The error for a log whose oldest records are missing. The log must reach back to the snapshot, or to the first

@@ -29,18 +29,23 @@ impl Applied {
 
     pub(super) fn segment(&mut self, segment: &ReplaySegment) -> Result<(), StorageError> {
         for record in segment.records() {
-            let unusable = |what: String| StorageError::Unusable {
+            self.record(record.zxid, record.payload).map_err(|what| StorageError::Unusable {
                 file: segment.name.clone(),
                 offset: record.offset,
                 zxid: record.zxid,
                 what,
-            };
-            let txn = TxnRecord::decode(record.payload).map_err(|error| unusable(error.to_string()))?;
-            if txn.header.zxid != record.zxid {
-                return Err(unusable(format!("its header has zxid {}", txn.header.zxid)));
-            }
-            self.transaction(&txn, record.payload);
+            })?;
         }
+        Ok(())
+    }
+
+    /// Decodes and applies the record `zxid`. The error says why it is not a transaction.
+    pub(in crate::storage) fn record(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String> {
+        let txn = TxnRecord::decode(payload).map_err(|error| error.to_string())?;
+        if txn.header.zxid != zxid {
+            return Err(format!("its header has zxid {}", txn.header.zxid));
+        }
+        self.transaction(&txn, payload);
         Ok(())
     }
 

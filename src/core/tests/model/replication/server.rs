@@ -250,7 +250,7 @@ impl Server {
                 assert_eq!(source.info().digest, self.folder.tree().view().digest(), "the snapshot at {zxid}");
                 events.extend([Event::Log(Report::Installed { zxid }), unlimited_space()]);
             }
-            Command::Keep(_) | Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
     }

@@ -1,0 +1,326 @@
+//! The state machine that writes an archive. Every member runs one, and they coordinate only through the store.
+//!
+//! Once per interval, a *round* reads what the others have written and decides what this server writes. The server that
+//! wrote the last link continues. Another takes over when the archive has lacked something for three rounds. If two
+//! write at once, the store accepts one object, and the other server only watches from then on.
+//!
+//! A *step* writes at most one log object, and does a slice of a background job: an upload or a removal.
+
+mod jobs;
+mod lag;
+mod round;
+
+use std::time::Duration;
+
+use self::jobs::Jobs;
+use self::lag::Lag;
+use self::round::{Attachment, Silence};
+use super::error::ArchiveError;
+use super::format::{Fingerprint, Kind, Link, Stamp, log_name, push_record};
+use super::source::{Local, Source};
+use super::store::{Created, Store};
+use crate::ids::Zxid;
+use crate::random::Random;
+use crate::storage::disk::DiskError;
+use crate::storage::error::StorageError;
+use crate::storage::log::Position;
+use crate::time::{Instant, WallTime};
+
+/// The first pause after a failure. It doubles up to the interval.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The pause grows to this many intervals if only the operator can help, because each attempt lists the whole archive.
+const REFUSAL_INTERVALS: u32 = 6;
+/// After this many failed reads in a row, the server's log counts as damaged. One read can fail because of a purge.
+const FAILED_READS_MAX: u32 = 3;
+
+/// What an archiver is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// A server archives while it runs.
+    Continuous {
+        /// How far back a restore must reach (`zoo.backup.keep`). `None` removes nothing.
+        keep: Option<Duration>,
+    },
+    /// One backup now. The archiver waits for no other writer, uploads the newest snapshot, and removes nothing.
+    Once,
+    /// Like `Once`, but into a new timeline, whatever the archive holds.
+    NewTimeline,
+}
+
+/// Options of an [`Archiver`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// See [`Mode`].
+    pub mode: Mode,
+    /// The time between two rounds (`zoo.backup.interval`).
+    pub interval: Duration,
+    /// Whether no other server can write, because only one is configured.
+    pub is_alone: bool,
+    /// The uncompressed length at which an object ends, in bytes.
+    pub object_len: usize,
+    /// A log shorter than this is no reason for a snapshot, in bytes. A small tree would otherwise get thousands a day.
+    pub log_len_min: u64,
+}
+
+impl Options {
+    /// The defaults.
+    pub const fn new(mode: Mode, is_alone: bool) -> Self {
+        Self { mode, interval: Duration::from_secs(10), is_alone, object_len: 8 << 20, log_len_min: 256 << 20 }
+    }
+}
+
+/// What an archiver knows, and what it needs from its server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The last time at which all that was committed then can now be restored.
+    pub complete_at: Option<Instant>,
+    /// The number of the server's timeline.
+    pub timeline: Option<u32>,
+    /// Its last transaction.
+    pub archived: Option<Stamp>,
+    /// The first snapshot after its last gap.
+    pub first_snapshot: Option<Stamp>,
+    /// The newest snapshot after its last gap.
+    pub newest_snapshot: Option<Stamp>,
+    /// The number of its gaps.
+    pub gaps: u64,
+    /// The bytes that this archiver has written.
+    pub written_bytes: u64,
+    /// The number of failed steps.
+    pub failures: u64,
+    /// The last failure, until the work that failed succeeds.
+    pub error: Option<ArchiveError>,
+    /// The snapshot that the archiver is reading. The server should keep its file.
+    pub uploading: Option<Zxid>,
+}
+
+impl Status {
+    /// The server should keep the records after this zxid. They include the archive's last one, for the comparison.
+    pub fn needs_after(&self) -> Zxid {
+        self.archived.map_or(Zxid::ZERO, |last| Zxid(last.zxid.0 - 1))
+    }
+}
+
+/// The time on both clocks.
+#[derive(Clone, Copy)]
+struct Now {
+    instant: Instant,
+    wall: WallTime,
+}
+
+/// Copies a server's committed history into a store. See the module documentation.
+pub struct Archiver {
+    options: Options,
+    random: Random,
+    /// `None` until the first round, and after a failure.
+    attachment: Option<Attachment>,
+    /// The id of the last timeline that this server was attached to.
+    known: Option<u64>,
+    /// Whether the store has passed the test of conditional writes.
+    is_probed: bool,
+    next_round: Instant,
+    /// The pause after the last failure, or zero after a success.
+    pause: Duration,
+    silence: Silence,
+    failed_reads: u32,
+    hint: Option<Position>,
+    jobs: Jobs,
+    lag: Lag,
+    wants_snapshot: bool,
+    status: Status,
+}
+
+impl Archiver {
+    /// `seed` must be random, because the ids of timelines come from it.
+    pub fn new(options: Options, seed: u64) -> Self {
+        Self {
+            options,
+            random: Random::split_mix(seed),
+            attachment: None,
+            known: None,
+            is_probed: false,
+            next_round: Instant(0),
+            pause: Duration::ZERO,
+            silence: Silence::default(),
+            failed_reads: 0,
+            hint: None,
+            jobs: Jobs::default(),
+            lag: Lag::default(),
+            wants_snapshot: false,
+            status: Status::default(),
+        }
+    }
+
+    /// The state after the last step.
+    pub const fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// When the next step has work. It is in the past while the archiver is busy.
+    pub fn due(&self) -> Instant {
+        let is_busy = self.attachment.as_ref().is_some_and(|it| it.goal.is_some() || self.jobs.is_busy());
+        if is_busy { Instant(0) } else { self.next_round }
+    }
+
+    /// Makes the next step begin a round, for example because the server stops.
+    pub const fn hurry(&mut self) {
+        self.next_round = Instant(0);
+    }
+
+    /// Whether the server should write a snapshot, because the archive needs a newer one than it has. Asks only once.
+    pub fn take_snapshot_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_snapshot)
+    }
+
+    /// Does the next piece of work, if one is due. It blocks on the store and on the disk.
+    ///
+    /// # Errors
+    /// Any error is also in the status. The archiver tries again by itself, after a pause.
+    pub fn step(
+        &mut self,
+        store: &dyn Store,
+        source: Source<'_>,
+        instant: Instant,
+        wall: WallTime,
+    ) -> Result<(), ArchiveError> {
+        if instant < self.due() {
+            return Ok(());
+        }
+        let mut hint = self.hint.take();
+        let result = self.try_step(store, source, &mut hint, Now { instant, wall });
+        self.hint = hint;
+        if let Some(attachment) = &self.attachment {
+            attachment.report(&mut self.status);
+            if attachment.newest_snapshot.is_some() {
+                self.lag.confirm(attachment.verified);
+            }
+        }
+        self.status.complete_at = self.lag.complete_at();
+        self.status.uploading = self.jobs.uploading();
+        self.status.error = result.as_ref().err().cloned().or_else(|| self.jobs.error().cloned());
+        let job_result = match result {
+            Ok(job_result) => {
+                self.pause = Duration::ZERO;
+                job_result
+            }
+            Err(error) => {
+                self.back_off(&error, instant);
+                Err(error)
+            }
+        };
+        job_result.inspect_err(|_| self.status.failures += 1)
+    }
+
+    /// The outer error is that of the log. The inner one is that of a job, which does not hold up the log.
+    fn try_step(
+        &mut self,
+        store: &dyn Store,
+        source: Source<'_>,
+        hint: &mut Option<Position>,
+        now: Now,
+    ) -> Result<Result<(), ArchiveError>, ArchiveError> {
+        let is_round = now.instant >= self.next_round;
+        if is_round {
+            self.next_round = now.instant + self.options.interval;
+            source.committed.inspect(|committed| self.lag.note(now.instant, committed.zxid));
+        }
+        let Some(committed) = source.committed.filter(|committed| committed.zxid > Zxid::ZERO) else {
+            // There is nothing to archive yet, but the operator should learn of a wrong address now.
+            self.attachment = None;
+            self.open(store)?;
+            self.lag.confirm(Zxid::ZERO);
+            return Ok(Ok(()));
+        };
+        let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
+        if self.failed_reads >= FAILED_READS_MAX {
+            // Give up the log before the newest snapshot. If the damage is after it, only a new snapshot helps.
+            local.reach = local.reach.max(local.newest_snapshot(Zxid::MAX)?.unwrap_or_default());
+        }
+        // A leader's snapshot begins a new log, which may have another history.
+        let attachment = self.attachment.take().filter(|attachment| attachment.log_id == local.log_id);
+        let attachment = match attachment {
+            Some(attachment) if !is_round => Some(attachment),
+            attachment => self.round(store, &mut local, attachment, now)?,
+        };
+        let Some(mut attachment) = attachment else { return Ok(Ok(())) };
+        if let Some(goal) = attachment.goal {
+            self.append(store, &mut local, &mut attachment, goal, now)?;
+        }
+        let job_result = self.step_job(store, &mut local, &mut attachment, now);
+        self.attachment = Some(attachment);
+        Ok(job_result)
+    }
+
+    fn back_off(&mut self, error: &ArchiveError, now: Instant) {
+        self.attachment = None;
+        let intervals =
+            if matches!(error, ArchiveError::Store(_) | ArchiveError::Source(_)) { 1 } else { REFUSAL_INTERVALS };
+        self.pause = (2 * self.pause).max(PAUSE_MIN).min(intervals * self.options.interval);
+        self.next_round = now + self.pause;
+        match error {
+            // A lack of descriptors or memory says nothing about the files.
+            ArchiveError::Source(StorageError::Disk(DiskError::Failed { operation, .. })) if *operation != "read" => {}
+            ArchiveError::Source(_) => self.failed_reads = self.failed_reads.saturating_add(1),
+            _ => {}
+        }
+        self.wants_snapshot |= self.failed_reads >= FAILED_READS_MAX && matches!(error, ArchiveError::Source(_));
+    }
+
+    /// Writes the next link: records, or a gap if the server's log does not reach back.
+    fn append(
+        &mut self,
+        store: &dyn Store,
+        local: &mut Local<'_>,
+        attachment: &mut Attachment,
+        goal: Zxid,
+        now: Now,
+    ) -> Result<(), ArchiveError> {
+        let tip = attachment.timeline.tip;
+        let (before, mut body) = (tip.last.zxid, Vec::new());
+        attachment.goal = None;
+        let (kind, last, fingerprint) = if local.reach <= before {
+            let mut last = (before, 0);
+            local.read(before, |record| {
+                push_record(&mut body, record.zxid, record.payload);
+                last = (record.zxid, record.payload.len());
+                body.len() < self.options.object_len
+            })?;
+            if body.is_empty() {
+                // Only the start of an epoch is new, and that is no transaction.
+                attachment.verified = local.committed.zxid;
+                return Ok(());
+            }
+            let payload = &body[body.len() - last.1..];
+            (Kind::Records, Stamp::of(last.0, payload), Some(Fingerprint::of(payload)))
+        } else if self.may_leave_gap(local) {
+            let base = local.base()?;
+            let (last, fingerprint) = local.describe(base, now.wall)?;
+            (Kind::Gap, last, fingerprint)
+        } else {
+            return Ok(());
+        };
+        let (writer, origin) = (local.log_id, local.committed.origin);
+        let mut link =
+            Link { kind, before, last, fingerprint, previous: tip.crc, writer, origin, written: now.wall, ..tip };
+        let object = link.seal(&body);
+        let len = object.len() as u64;
+        if store.create(&log_name(attachment.timeline.number, before), object)? == Created::Exists {
+            // Another member was faster, or the response to an earlier attempt was lost. The next round sees which.
+            self.next_round = self.next_round.min(now.instant + PAUSE_MIN);
+            return Ok(());
+        }
+        attachment.timeline.push(link, len);
+        (attachment.verified, attachment.goal) = (last.zxid, Some(goal).filter(|&goal| goal > last.zxid));
+        (self.failed_reads, self.status.written_bytes) = (0, self.status.written_bytes + len);
+        if kind == Kind::Gap {
+            tracing::error!(
+                target: "backup",
+                from_zxid = %before, to_zxid = %last.zxid,
+                "the archive has a gap, because this server's log no longer has these transactions; no time within it \
+                 can be restored"
+            );
+            attachment.read_snapshots(store)?;
+        }
+        Ok(())
+    }
+}

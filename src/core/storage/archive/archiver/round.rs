@@ -1,0 +1,228 @@
+//! A round: finds the server's timeline, reads what the others have added, and decides whether this server writes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Archiver, Mode, Now, Status};
+use crate::ids::Zxid;
+use crate::storage::archive::attach::{self, Comparison};
+use crate::storage::archive::error::ArchiveError;
+use crate::storage::archive::format::{HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, Manifest, Stamp, start_name};
+use crate::storage::archive::source::Local;
+use crate::storage::archive::store::{Created, Store};
+use crate::storage::archive::timeline::{Root, Timeline};
+use crate::time::Instant;
+
+/// The number of silent rounds after which another member takes over.
+const TAKEOVER_ROUNDS: u32 = 3;
+/// The number of silent rounds before a member leaves a gap. Another one may still have the records.
+const GAP_ROUNDS: u32 = 2 * TAKEOVER_ROUNDS;
+/// How often the archive is listed again, and retention runs.
+const RENEWAL: Duration = Duration::from_hours(1);
+
+/// The timeline that the server's history continues.
+pub(super) struct Attachment {
+    pub(super) timeline: Timeline,
+    /// The log that was compared to the timeline.
+    pub(super) log_id: u64,
+    /// The timeline has the server's history up to here.
+    pub(super) verified: Zxid,
+    /// Whether this server writes in this round.
+    pub(super) is_in_charge: bool,
+    /// How far the log is still to be written in this round.
+    pub(super) goal: Option<Zxid>,
+    pub(super) first_snapshot: Option<Stamp>,
+    pub(super) newest_snapshot: Option<Manifest>,
+    /// When to list the archive again. Retention may have removed objects that the chain would lead through.
+    pub(super) expires: Instant,
+    /// The number that the next timeline would get.
+    next_number: u32,
+}
+
+impl Attachment {
+    /// Reads the manifests that the status and the jobs need.
+    pub(super) fn read_snapshots(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
+        self.timeline.list_snapshots(store)?;
+        let current = self.timeline.current_snapshots();
+        self.first_snapshot = self.timeline.first_manifest(store, current)?.map(|manifest| manifest.stamp);
+        self.newest_snapshot = self.timeline.first_manifest(store, current.iter().rev())?;
+        Ok(())
+    }
+
+    pub(super) fn report(&self, status: &mut Status) {
+        status.timeline = Some(self.timeline.number);
+        status.archived = Some(self.timeline.end());
+        status.first_snapshot = self.first_snapshot;
+        status.newest_snapshot = self.newest_snapshot.map(|manifest| manifest.stamp);
+        status.gaps = self.timeline.ranges().len() as u64 - 1;
+    }
+
+    /// Catches up with the other writers. Returns `false` if the timeline must be chosen again.
+    fn refresh(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Instant) -> Result<bool, ArchiveError> {
+        let committed = local.committed.zxid;
+        // A member catches up within a round. If it commits and stays behind, it may be a restored copy.
+        let is_suspect = committed < self.timeline.end().zxid && committed != self.verified;
+        if is_suspect || now >= self.expires {
+            return Ok(false);
+        }
+        let start = store.read(&start_name(self.timeline.number), HEADER_LEN)?;
+        let is_there = start.is_some_and(|start| Link::decode(&start) == Ok(self.timeline.start));
+        if !is_there || store.read(&start_name(self.next_number), HEADER_LEN)?.is_some() {
+            return Ok(false);
+        }
+        self.timeline.follow(store)?;
+        let end = self.timeline.end().zxid;
+        if self.verified < end && end <= committed {
+            if attach::compare(store, &self.timeline, local)? == Comparison::Differs {
+                return Ok(false);
+            }
+            self.verified = end;
+        }
+        if self.timeline.current_snapshots().is_empty() {
+            self.read_snapshots(store)?;
+        }
+        Ok(true)
+    }
+}
+
+/// Counts the rounds in which the archive has lacked something, and nobody has written.
+#[derive(Default)]
+pub(super) struct Silence {
+    /// The timeline's id and its end, or `None` if the server is attached to none.
+    at: Option<(u64, Zxid)>,
+    rounds: u32,
+}
+
+impl Archiver {
+    /// Returns `None` if the server cannot tell yet which timeline it continues.
+    pub(super) fn round(
+        &mut self,
+        store: &dyn Store,
+        local: &mut Local<'_>,
+        mut attachment: Option<Attachment>,
+        now: Now,
+    ) -> Result<Option<Attachment>, ArchiveError> {
+        if let Some(old) = &mut attachment
+            && !old.refresh(store, local, now.instant)?
+        {
+            attachment = None;
+        }
+        let mut attachment = match attachment.map_or_else(|| self.attach(store, local, now), Ok) {
+            // The member that has begun the timeline will soon write a record that this one can compare.
+            Err(ArchiveError::Unproven(_)) if !self.is_urgent() && self.count_silence(None, true) < TAKEOVER_ROUNDS => {
+                return Ok(None);
+            }
+            attachment => attachment?,
+        };
+        let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
+        let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();
+        let at = Some((tip.timeline, tip.last.zxid));
+        if !is_lacking || self.silence.at != at {
+            self.failed_reads = 0;
+        }
+        let rounds = self.count_silence(at, is_lacking);
+        // A member that is behind has nothing to write, and its comparison does not cover the timeline's end.
+        let is_current = committed >= tip.last.zxid;
+        attachment.is_in_charge =
+            is_current && (self.is_urgent() || tip.writer == local.log_id || rounds >= TAKEOVER_ROUNDS);
+        attachment.goal = (attachment.is_in_charge && committed > attachment.verified).then_some(committed);
+        self.jobs.begin_round(&attachment, now.wall);
+        Ok(Some(attachment))
+    }
+
+    /// Whether there is no other writer to wait for.
+    const fn is_urgent(&self) -> bool {
+        self.options.is_alone || !matches!(self.options.mode, Mode::Continuous { .. })
+    }
+
+    pub(super) fn may_leave_gap(&self, local: &Local<'_>) -> bool {
+        // The snapshot of an Apache leader may be named after the start of its epoch, although it has nothing new.
+        let may_be_nothing = local.committed.zxid == local.reach && local.reach.counter() == 0;
+        self.is_urgent() || self.silence.rounds >= GAP_ROUNDS && !may_be_nothing
+    }
+
+    fn count_silence(&mut self, at: Option<(u64, Zxid)>, is_lacking: bool) -> u32 {
+        // A retry comes sooner than an interval, so it does not count.
+        let rounds = self.silence.rounds.saturating_add(self.pause.is_zero().into());
+        self.silence = Silence { at, rounds: if is_lacking && self.silence.at == at { rounds } else { 0 } };
+        self.silence.rounds
+    }
+
+    /// Makes an empty store an archive, and tests once that the store refuses to overwrite an object.
+    pub(super) fn open(&mut self, store: &dyn Store) -> Result<Root, ArchiveError> {
+        let root = Root::read(store)?;
+        let create = || store.create(MARKER_NAME, Bytes::from_static(MARKER));
+        if !root.has_marker {
+            create()?;
+        }
+        if !self.is_probed && !self.options.is_alone && create()? == Created::New {
+            return Err(ArchiveError::Unconditional);
+        }
+        self.is_probed = true;
+        Ok(root)
+    }
+
+    fn attach(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Now) -> Result<Attachment, ArchiveError> {
+        let root = self.open(store)?;
+        // A folder without its first link keeps its number, because its objects would be in the way.
+        let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
+        let is_forced = self.options.mode == Mode::NewTimeline && self.known.is_none();
+        let chosen = if is_forced { None } else { attach::choose(store, &root, local, self.known)? };
+        let timeline = match chosen {
+            Some(timeline) => timeline,
+            None => {
+                let timeline = self.begin_timeline(store, local, next_number, now)?;
+                next_number += 1;
+                timeline
+            }
+        };
+        if self.known.replace(timeline.id()) != Some(timeline.id()) {
+            tracing::info!(target: "backup", timeline = timeline.number, last_zxid = %timeline.end().zxid, "archiving");
+        }
+        let renewal = match self.options.mode {
+            Mode::Continuous { keep: Some(keep) } => RENEWAL.min(keep / 4),
+            _ => RENEWAL,
+        };
+        let mut attachment = Attachment {
+            log_id: local.log_id,
+            verified: timeline.end().zxid.min(local.committed.zxid),
+            timeline,
+            is_in_charge: false,
+            goal: None,
+            first_snapshot: None,
+            newest_snapshot: None,
+            expires: now.instant + renewal,
+            next_number,
+        };
+        attachment.read_snapshots(store)?;
+        self.jobs.request_retention(now.instant, renewal);
+        Ok(attachment)
+    }
+
+    /// Returns the timeline with this number. If another member has just begun it, compares it like any other.
+    fn begin_timeline(
+        &mut self,
+        store: &dyn Store,
+        local: &mut Local<'_>,
+        number: u32,
+        now: Now,
+    ) -> Result<Timeline, ArchiveError> {
+        let before = local.base()?;
+        let (last, fingerprint) = local.describe(before, now.wall)?;
+        let (timeline, writer, origin) = (self.random.next_u64(), local.log_id, local.committed.origin);
+        let (kind, written) = (Kind::Start, now.wall);
+        let mut start =
+            Link { kind, timeline, before, last, fingerprint, previous: 0, writer, origin, written, crc: 0 };
+        if store.create(&start_name(number), start.seal(&[]))? == Created::New {
+            return Ok(Timeline::new(number, start));
+        }
+        let root = Root { has_marker: true, timelines: vec![number], folders: Vec::new() };
+        match attach::choose(store, &root, local, self.known) {
+            Ok(Some(timeline)) => Ok(timeline),
+            // The next round examines the whole archive again.
+            Ok(None) | Err(ArchiveError::Foreign | ArchiveError::Missing { .. }) => Err(ArchiveError::Unproven(before)),
+            Err(error) => Err(error),
+        }
+    }
+}

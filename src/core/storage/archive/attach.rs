@@ -1,0 +1,125 @@
+//! Decides which timeline a server's history continues.
+//!
+//! Zxids do not identify a history, and neither does an origin. Standalone servers and Apache leaders have no origin,
+//! and a restored copy of the files keeps its origin but uses zxids again. So the transactions decide: the server and
+//! the timeline must have the same one at the end of the shorter of the two.
+//!
+//! That transaction may be gone, for example after a long outage of the store. Weaker evidence then shows whether the two
+//! are *related*: the origin, the id of the log, or an earlier comparison.
+//!
+//! | Transactions | Related | Result |
+//! |---|---|---|
+//! | equal | | The server continues the timeline. |
+//! | cannot be compared | yes | The same, with a gap if its log does not reach back. |
+//! | differ | yes | A copy of the files was restored. The server begins a timeline. |
+//! | differ | no, but the server's history began with a restore | The server begins a timeline. |
+//! | differ, or cannot be compared | no | An error: the archive is foreign, or may be. |
+
+use super::error::ArchiveError;
+use super::source::{Local, Lookup};
+use super::store::Store;
+use super::timeline::{Root, Timeline};
+use crate::ids::{Epoch, Zxid};
+
+/// How a server's history compares to a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Comparison {
+    /// One is a prefix of the other.
+    Equal,
+    Differs,
+    Unknown,
+}
+
+pub(super) fn compare(
+    store: &dyn Store,
+    timeline: &Timeline,
+    local: &mut Local<'_>,
+) -> Result<Comparison, ArchiveError> {
+    let (tip, own) = (timeline.tip, local.committed);
+    if tip.last.zxid == Zxid::ZERO && local.reach == Zxid::ZERO {
+        return Ok(Comparison::Equal);
+    }
+    let is_behind = own.zxid < tip.last.zxid;
+    let ours = local.look_up(own.zxid.min(tip.last.zxid))?;
+    let theirs = match tip.fingerprint {
+        _ if is_behind => look_up(store, timeline, own.zxid)?,
+        Some(fingerprint) => Lookup::Found(tip.last, fingerprint),
+        None => Lookup::Unknown,
+    };
+    if ours != Lookup::Unknown && theirs != Lookup::Unknown {
+        return Ok(if ours == theirs { Comparison::Equal } else { Comparison::Differs });
+    }
+    // A transaction with a lower zxid cannot be later in the same history.
+    let is_later = is_behind && matches!(ours, Lookup::Found(stamp, _) if stamp.time > tip.last.time);
+    let differs = is_later || own.origin.contradicts(tip.origin) || is_restored_since(timeline, local);
+    Ok(if differs { Comparison::Differs } else { Comparison::Unknown })
+}
+
+fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup, ArchiveError> {
+    let mut found = Lookup::Unknown;
+    if zxid > timeline.first_zxid() && zxid.counter() > 0 {
+        timeline.records(store, Zxid(zxid.0 - 1), &mut |first, payload| {
+            found = Lookup::of(zxid, first, payload);
+            false
+        })?;
+    }
+    Ok(found)
+}
+
+/// Whether a restore lies between the timeline and the server's history. Without an origin, only the epoch shows that.
+fn is_restored_since(timeline: &Timeline, local: &Local<'_>) -> bool {
+    let (tip, own) = (timeline.tip, local.committed);
+    let leap = own.zxid.epoch().0.saturating_sub(tip.last.zxid.epoch().0);
+    own.origin.is_restored() && own.origin != tip.origin || leap >= Epoch::RESTORE_LEAP
+}
+
+fn is_related(timeline: &Timeline, local: &Local<'_>, known: Option<u64>) -> bool {
+    let origin = local.committed.origin;
+    let links = [timeline.start, timeline.tip];
+    known == Some(timeline.id())
+        || links.iter().any(|it| it.writer == local.log_id || it.origin.0 != 0 && it.origin == origin)
+}
+
+/// Returns the timeline that the server continues, or `None` if it must begin one. `known` is the id of the timeline that
+/// it has continued so far.
+///
+/// Another ensemble may have begun a later timeline, such as a restored copy for tests. So all timelines are examined.
+pub(super) fn choose(
+    store: &dyn Store,
+    root: &Root,
+    local: &mut Local<'_>,
+    known: Option<u64>,
+) -> Result<Option<Timeline>, ArchiveError> {
+    let (mut has_branched, mut is_restored, mut doubt) = (false, false, None);
+    for (age, &number) in root.timelines.iter().rev().enumerate() {
+        let compared = Timeline::read(store, number).and_then(|it| Ok((compare(store, &it, local)?, it)));
+        let (comparison, timeline) = match compared {
+            Err(error) if error.is_damage() => {
+                doubt = doubt.or_else(|| (age == 0).then_some(error));
+                continue;
+            }
+            compared => compared?,
+        };
+        let is_related = is_related(&timeline, local, known);
+        let continues =
+            comparison == Comparison::Equal || comparison == Comparison::Unknown && is_related && !has_branched;
+        match &timeline.damage {
+            None if continues => return Ok(Some(timeline)),
+            Some(error) if continues => {
+                tracing::error!(target: "backup", %error, "cannot continue a damaged timeline, beginning a new one");
+                return Ok(None);
+            }
+            _ if is_related => has_branched = true,
+            _ if comparison == Comparison::Unknown && age == 0 => {
+                doubt = Some(ArchiveError::Unproven(timeline.end().zxid))
+            }
+            _ => is_restored |= is_restored_since(&timeline, local),
+        }
+    }
+    match doubt {
+        // The newest timeline may be the one that another member has just begun for this history.
+        Some(error) => Err(error),
+        None if has_branched || is_restored || root.timelines.is_empty() => Ok(None),
+        None => Err(ArchiveError::Foreign),
+    }
+}

@@ -1,0 +1,99 @@
+//! The errors of the archive, with their remedies.
+
+use thiserror::Error;
+
+use super::store::StoreError;
+use crate::ids::Zxid;
+use crate::storage::error::StorageError;
+
+/// Why an archive cannot be read or written.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ArchiveError {
+    /// The store has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The server's own files cannot be read.
+    #[error(transparent)]
+    Source(#[from] StorageError),
+    /// The place is empty, or holds other files.
+    #[error("this is not an archive: {0}")]
+    NoArchive(String),
+    /// An object has the wrong content.
+    #[error("{object} is damaged: {what}")]
+    Damaged {
+        /// Its name in the archive.
+        object: String,
+        /// A description of the problem.
+        what: String,
+    },
+    /// Another object shows that this one must exist.
+    #[error("{object} is missing")]
+    Missing {
+        /// Its name in the archive.
+        object: String,
+    },
+    /// The objects are whole, but they do not cover the target. The text says what they cover.
+    #[error("{0}")]
+    OutOfReach(String),
+    /// Each of these timelines has a state at the target.
+    #[error("the timelines {0} and {1} both cover the target")]
+    Ambiguous(u32, u32),
+    /// The server's transactions differ from the archive's.
+    #[error("the archive belongs to another ensemble: its transactions are not this server's")]
+    Foreign,
+    /// The server and the archive have no transaction in common that they could compare.
+    #[error(
+        "cannot tell whether the archive belongs to this ensemble: it ends at {0}, which is not in this server's log"
+    )]
+    Unproven(Zxid),
+    /// Two members could overwrite each other's objects.
+    #[error(
+        "the store ignores conditional writes (If-None-Match), so two members could overwrite each other's objects"
+    )]
+    Unconditional,
+}
+
+impl ArchiveError {
+    pub(super) fn damaged(object: &str, what: impl ToString) -> Self {
+        Self::Damaged { object: object.to_owned(), what: what.to_string() }
+    }
+
+    /// Whether an object is damaged or missing, so that trying again does not help.
+    pub const fn is_damage(&self) -> bool {
+        matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+    }
+
+    /// The kind of error as a clause. Unlike the full text, it has no address and no response of the store.
+    pub const fn summary(&self) -> &'static str {
+        match self {
+            Self::Store(_) => "a request to the store has failed",
+            Self::Source(_) => "the server's own files cannot be read",
+            Self::NoArchive(_) => "the store holds files that are not an archive",
+            Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
+            Self::OutOfReach(_) | Self::Ambiguous(..) => "the archive does not cover the target",
+            Self::Foreign => "the archive belongs to another ensemble",
+            Self::Unproven(_) => "the archive may belong to another ensemble",
+            Self::Unconditional => "the store ignores conditional writes",
+        }
+    }
+
+    /// What the operator can do.
+    pub const fn advice(&self) -> &'static str {
+        match self {
+            Self::Store(_) => "check that the store can be reached and has space, and that this user may use it",
+            Self::Source(_) => "check the data folder with `zoo-server log verify` and `zoo-server snapshot verify`",
+            Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",
+            Self::Damaged { .. } | Self::Missing { .. } => {
+                "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
+                 restored. For a whole backup, run `zoo-server backup create --new-timeline`"
+            }
+            Self::OutOfReach(_) => "`zoo-server backup list` shows what can be restored",
+            Self::Ambiguous(..) => "choose one with --timeline; `zoo-server backup list` shows them",
+            Self::Foreign | Self::Unproven(_) => {
+                "give each ensemble a store of its own. If this is the right store, run \
+                 `zoo-server backup create --new-timeline` once"
+            }
+            Self::Unconditional => "use a store that supports them, or a directory",
+        }
+    }
+}

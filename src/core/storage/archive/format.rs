@@ -1,0 +1,356 @@
+//! The names and bytes of an archive's objects. All numbers are big endian, and zxids in names have 16 hex digits.
+//!
+//! ```text
+//! archive.json                 marks the place as an archive
+//! timeline.N                   the first link of timeline N
+//! N/log/ZXID                   the link that follows ZXID: records, or a gap
+//! N/snapshot/ZXID              the manifest of a snapshot; it is written after its parts
+//! N/part/ZXID.UPLOAD.NUMBER    whole frames of a snapshot file, as it lies on the writer's disk
+//! ```
+//!
+//! Every object but the first is a header and a body. The body is one block of snappy, or empty.
+//!
+//! ```text
+//! offset size
+//!      0    8  magic "zooarchv"
+//!      8    4  format version
+//!     12    4  kind: 1 start of a timeline, 2 records, 3 gap, 4 manifest, 5 part
+//!     16    8  id of the timeline: drawn at random when it began
+//!     24    4  bytes of the body
+//!     28    4  CRC32 of the body
+//!     32   64  eight fields, which depend on the kind: see `Link`, `Manifest` and `Part`
+//!     96    4  CRC32 of bytes 0..96
+//! ```
+//!
+//! A record is its payload's length (4 bytes), its zxid (8 bytes) and the payload. Each link has the CRC of the header
+//! before it. This *chain* ties a record to all earlier ones, whichever member has written them.
+
+use bytes::Bytes;
+
+use crate::ids::{HistoryId, Zxid};
+use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
+use crate::time::WallTime;
+use crate::wire::jute::Reader;
+use crate::wire::txn::TxnHeader;
+
+pub(super) const MARKER_NAME: &str = "archive.json";
+pub(super) const MARKER: &[u8] = b"{\"archive\": \"zoo-server\", \"format\": 1}\n";
+
+const MAGIC_WORD: &[u8; 8] = b"zooarchv";
+const FORMAT_VERSION: u32 = 1;
+const VERSION: usize = 8;
+const KIND: usize = 12;
+const TIMELINE: usize = 16;
+const BODY_LEN: usize = 24;
+const BODY_CRC: usize = 28;
+const FIELDS: usize = 32;
+const CRC: usize = 96;
+/// The length of a header. A gap is the only log object of this length, so a listing shows the gaps.
+pub(super) const HEADER_LEN: usize = 100;
+const RECORD_HEADER_LEN: usize = 12;
+/// Snappy cannot compress better than this. The limit keeps a small hostile object from allocating gigabytes.
+const RATIO_MAX: usize = 22;
+
+pub(super) fn start_name(timeline: u32) -> String {
+    format!("timeline.{timeline}")
+}
+
+/// Parses the number of a timeline from the name of its folder.
+pub(super) fn timeline_number(name: &str) -> Option<u32> {
+    name.parse().ok().filter(|number: &u32| number.to_string() == name && *number < u32::MAX)
+}
+
+pub(super) fn log_name(timeline: u32, before: Zxid) -> String {
+    format!("{timeline}/log/{:016x}", before.0)
+}
+
+pub(super) fn manifest_name(timeline: u32, zxid: Zxid) -> String {
+    format!("{timeline}/snapshot/{:016x}", zxid.0)
+}
+
+/// Parses the name of a log object or a manifest within its folder.
+pub(super) fn zxid_of(name: &str) -> Option<Zxid> {
+    i64::from_str_radix(name, 16).ok().filter(|zxid| *zxid >= 0 && format!("{zxid:016x}") == name).map(Zxid)
+}
+
+/// A point in a history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// The zxid of the last transaction.
+    pub zxid: Zxid,
+    /// The time that the leader gave that transaction. If it is unknown, a time at which this was the newest state.
+    pub time: WallTime,
+}
+
+impl Stamp {
+    pub(super) fn of(zxid: Zxid, payload: &[u8]) -> Self {
+        Self { zxid, time: TxnHeader::decode(&mut Reader::new(payload)).map_or(WallTime(0), |header| header.time) }
+    }
+}
+
+/// Tells apart the transactions that different histories have at one zxid. It covers the session, the request id, the
+/// time and the type. The rest is left out, because an Apache leader may encode it anew for each learner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Fingerprint(u32);
+
+impl Fingerprint {
+    pub(super) fn of(payload: &[u8]) -> Self {
+        Self(crc32fast::hash(&payload[..payload.len().min(TxnHeader::LEN)]).max(1))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Start = 1,
+    Records = 2,
+    /// The transactions up to `last` are lost. A snapshot follows.
+    Gap = 3,
+    Manifest = 4,
+    Part = 5,
+}
+
+/// A valid header.
+#[derive(Clone, Copy, Debug)]
+struct Header {
+    kind: Kind,
+    timeline: u64,
+    fields: [u64; 8],
+    crc: u32,
+}
+
+fn seal(kind: Kind, timeline: u64, fields: [u64; 8], body: &[u8]) -> Bytes {
+    let mut object = vec![0; HEADER_LEN];
+    if !body.is_empty() {
+        object = vec![0; HEADER_LEN + snap::raw::max_compress_len(body.len())];
+        let len = snap::raw::Encoder::new().compress(body, &mut object[HEADER_LEN..]);
+        object.truncate(HEADER_LEN + len.expect("a body is far shorter than 4 GiB"));
+    }
+    let (header, body) = object.split_at_mut(HEADER_LEN);
+    header[..VERSION].copy_from_slice(MAGIC_WORD);
+    put_u32(header, VERSION, FORMAT_VERSION);
+    put_u32(header, KIND, kind as u32);
+    put_u64(header, TIMELINE, timeline);
+    put_u32(header, BODY_LEN, body.len() as u32);
+    put_u32(header, BODY_CRC, crc32fast::hash(body));
+    fields.iter().enumerate().for_each(|(index, field)| put_u64(header, FIELDS + 8 * index, *field));
+    put_u32(header, CRC, crc32fast::hash(&header[..CRC]));
+    object.into()
+}
+
+fn header(object: &[u8]) -> Result<Header, &'static str> {
+    let header = object.get(..HEADER_LEN).ok_or("it ends within its header")?;
+    let crc = get_u32(header, CRC);
+    if &header[..VERSION] != MAGIC_WORD || crc != crc32fast::hash(&header[..CRC]) {
+        return Err("its header does not match its CRC");
+    }
+    let kinds = [Kind::Start, Kind::Records, Kind::Gap, Kind::Manifest, Kind::Part];
+    let kind = kinds.into_iter().find(|kind| *kind as u32 == get_u32(header, KIND));
+    let kind =
+        kind.filter(|_| get_u32(header, VERSION) == FORMAT_VERSION).ok_or("it has the format of a later release")?;
+    let fields = std::array::from_fn(|index| get_u64(header, FIELDS + 8 * index));
+    Ok(Header { kind, timeline: get_u64(header, TIMELINE), fields, crc })
+}
+
+/// The length of the object that begins with this valid header.
+pub(super) fn object_len(header: &[u8]) -> u64 {
+    HEADER_LEN as u64 + u64::from(get_u32(header, BODY_LEN))
+}
+
+/// Checks a whole object, and returns its uncompressed body.
+pub(super) fn body(object: &[u8]) -> Result<Vec<u8>, &'static str> {
+    header(object)?;
+    let body = &object[HEADER_LEN..];
+    if body.len() != get_u32(object, BODY_LEN) as usize {
+        return Err("it does not have the length that its header states");
+    }
+    if crc32fast::hash(body) != get_u32(object, BODY_CRC) {
+        return Err("its body does not match its CRC");
+    }
+    if body.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_possible = snap::raw::decompress_len(body).is_ok_and(|len| len / RATIO_MAX <= body.len());
+    let decompressed = is_possible.then(|| snap::raw::Decoder::new().decompress_vec(body).ok());
+    decompressed.flatten().ok_or("its body cannot be decompressed")
+}
+
+/// The header of an object in a timeline's chain: its start, records or a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Link {
+    pub(super) kind: Kind,
+    pub(super) timeline: u64,
+    /// Where the previous link ends. The start of a timeline has its own `last` here.
+    pub(super) before: Zxid,
+    pub(super) last: Stamp,
+    /// That of the transaction `last`. `None` if the writer had only a snapshot of that state.
+    pub(super) fingerprint: Option<Fingerprint>,
+    /// The `crc` of the previous link.
+    pub(super) previous: u32,
+    /// The id of the writer's log.
+    pub(super) writer: u64,
+    /// The origin in the writer's lineage.
+    pub(super) origin: HistoryId,
+    pub(super) written: WallTime,
+    /// The CRC of the header. `seal` sets it.
+    pub(super) crc: u32,
+}
+
+impl Link {
+    /// Returns the object with the records in `body`.
+    pub(super) fn seal(&mut self, body: &[u8]) -> Bytes {
+        let fields = [
+            self.before.0.cast_unsigned(),
+            self.last.zxid.0.cast_unsigned(),
+            self.last.time.0.cast_unsigned(),
+            self.fingerprint.map_or(0, |fingerprint| fingerprint.0.into()),
+            self.previous.into(),
+            self.writer,
+            self.origin.0,
+            self.written.0.cast_unsigned(),
+        ];
+        let object = seal(self.kind, self.timeline, fields, body);
+        self.crc = get_u32(&object, CRC);
+        object
+    }
+
+    /// Decodes the header at the start of `object`.
+    pub(super) fn decode(object: &[u8]) -> Result<Self, &'static str> {
+        let Header { kind, timeline, fields, crc } = header(object)?;
+        let [before, last, time, fingerprint, previous, writer, origin, written] = fields;
+        let (before, last) = (Zxid(before.cast_signed()), stamp(last, time));
+        let is_valid = match kind {
+            Kind::Start => before == last.zxid,
+            Kind::Records | Kind::Gap => before < last.zxid,
+            Kind::Manifest | Kind::Part => false,
+        };
+        if !is_valid || before < Zxid::ZERO {
+            return Err("it is not a part of a log");
+        }
+        let fingerprint = (fingerprint != 0).then_some(Fingerprint(fingerprint as u32));
+        let (previous, origin, written) = (previous as u32, HistoryId(origin), WallTime(written.cast_signed()));
+        Ok(Self { kind, timeline, before, last, fingerprint, previous, writer, origin, written, crc })
+    }
+
+    /// Checks that `body` has exactly the records that this header announces.
+    pub(super) fn check(&self, body: &[u8]) -> Result<(), &'static str> {
+        let (mut last, mut len) = (self.before, 0);
+        for (zxid, payload) in records(body) {
+            if zxid <= last {
+                return Err("its records are out of order");
+            }
+            (last, len) = (zxid, len + RECORD_HEADER_LEN + payload.len());
+        }
+        let expected = if self.kind == Kind::Records { self.last.zxid } else { self.before };
+        if (last, len) == (expected, body.len()) { Ok(()) } else { Err("its records do not match its header") }
+    }
+}
+
+const fn stamp(zxid: u64, time: u64) -> Stamp {
+    Stamp { zxid: Zxid(zxid.cast_signed()), time: WallTime(time.cast_signed()) }
+}
+
+pub(super) fn push_record(body: &mut Vec<u8>, zxid: Zxid, payload: &[u8]) {
+    body.extend_from_slice(&(payload.len() as u32).to_be_bytes());
+    body.extend_from_slice(&zxid.0.to_be_bytes());
+    body.extend_from_slice(payload);
+}
+
+/// The zxid and payload of each whole record in `body`.
+pub(super) fn records(mut body: &[u8]) -> impl Iterator<Item = (Zxid, &[u8])> {
+    std::iter::from_fn(move || {
+        let (header, rest) = body.split_at_checked(RECORD_HEADER_LEN)?;
+        let payload;
+        (payload, body) = rest.split_at_checked(get_u32(header, 0) as usize)?;
+        Some((Zxid(get_u64(header, 4).cast_signed()), payload))
+    })
+}
+
+/// Describes a snapshot whose parts are all in the store. The empty tree has no file, and therefore no parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Manifest {
+    pub(super) timeline: u64,
+    pub(super) stamp: Stamp,
+    pub(super) upload: UploadId,
+    pub(super) parts: u64,
+    /// The length of the snapshot file in bytes.
+    pub(super) len: u64,
+    /// The length of all parts in the store.
+    pub(super) stored_len: u64,
+}
+
+impl Manifest {
+    pub(super) fn seal(&self) -> Bytes {
+        let Self { timeline, stamp: Stamp { zxid, time }, upload, parts, len, stored_len } = *self;
+        let fields = [zxid.0.cast_unsigned(), time.0.cast_unsigned(), upload.0, parts, len, stored_len, 0, 0];
+        seal(Kind::Manifest, timeline, fields, &[])
+    }
+
+    pub(super) fn decode(object: &[u8]) -> Result<Self, &'static str> {
+        let Header { kind, timeline, fields: [zxid, time, upload, parts, len, stored_len, ..], .. } = header(object)?;
+        if kind != Kind::Manifest || !body(object)?.is_empty() {
+            return Err("it is not the manifest of a snapshot");
+        }
+        Ok(Self { timeline, stamp: stamp(zxid, time), upload: UploadId(upload), parts, len, stored_len })
+    }
+
+    pub(super) const fn part(&self, number: u64) -> Part {
+        Part { zxid: self.stamp.zxid, upload: self.upload, number }
+    }
+}
+
+/// Keeps apart the parts of two members that upload a snapshot of the same zxid, because their files differ. It is the
+/// time at which the upload began, in milliseconds, and 20 random bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct UploadId(u64);
+
+impl UploadId {
+    pub(super) const fn new(now: WallTime, random: u64) -> Self {
+        Self(now.0.cast_unsigned() << 20 | random >> 44)
+    }
+
+    pub(super) const fn began(self) -> WallTime {
+        WallTime((self.0 >> 20).cast_signed())
+    }
+}
+
+/// Identifies a part of a snapshot within its timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    pub(super) zxid: Zxid,
+    pub(super) upload: UploadId,
+    pub(super) number: u64,
+}
+
+impl Part {
+    pub(super) fn name(&self, timeline: u32) -> String {
+        format!("{timeline}/part/{:016x}.{:016x}.{}", self.zxid.0, self.upload.0, self.number)
+    }
+
+    /// Parses the name of a part within its folder.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (zxid, rest) = name.split_once('.')?;
+        let (upload, number) = rest.split_once('.')?;
+        let upload = UploadId(u64::from_str_radix(upload, 16).ok()?);
+        Some(Self { zxid: zxid_of(zxid)?, upload, number: number.parse().ok()? })
+    }
+
+    const fn fields(&self) -> [u64; 8] {
+        [self.zxid.0.cast_unsigned(), self.upload.0, self.number, 0, 0, 0, 0, 0]
+    }
+
+    pub(super) fn seal(&self, timeline: u64, frames: &[u8]) -> Bytes {
+        seal(Kind::Part, timeline, self.fields(), frames)
+    }
+
+    /// Checks that `object` is this part, and returns its frames.
+    pub(super) fn open(&self, timeline: u64, object: &[u8]) -> Result<Vec<u8>, &'static str> {
+        let header = header(object)?;
+        if (header.kind, header.timeline, header.fields) != (Kind::Part, timeline, self.fields()) {
+            return Err(MISPLACED);
+        }
+        body(object)
+    }
+}
+
+/// The problem of an object that is valid by itself.
+pub(super) const MISPLACED: &str = "it belongs to another place or another archive";

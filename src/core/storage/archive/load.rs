@@ -1,0 +1,192 @@
+//! Loads the tree as it was at a target: the newest snapshot at or before the target, and then the log.
+
+use std::collections::BTreeMap;
+
+use super::chain::Chain;
+use super::error::ArchiveError;
+use super::format::{Kind, Stamp};
+use super::snapshot;
+use super::store::Store;
+use super::timeline::{Timeline, timelines};
+use crate::ids::{SessionId, Zxid};
+use crate::storage::recovery::{self, Applied, Progress};
+use crate::time::WallTime;
+use crate::tree::Tree;
+
+/// The state to load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The end of the last timeline.
+    Newest,
+    /// The state after this transaction.
+    Zxid(Zxid),
+    /// The state before the first transaction that is later than this time. If there is none, the newest state.
+    Time(WallTime),
+}
+
+/// A state from an archive.
+pub struct Loaded {
+    /// The tree. Its checksums were right, but it was not validated like the input of a client.
+    pub tree: Tree,
+    /// The sessions, each with its timeout in milliseconds.
+    pub sessions: BTreeMap<SessionId, i32>,
+    /// The number of the timeline.
+    pub timeline: u32,
+    /// See [`Timeline::id`].
+    pub timeline_id: u64,
+    /// The last transaction that the tree includes.
+    pub last: Stamp,
+    /// The first transaction that was left out, if the archive has one.
+    pub next: Option<Stamp>,
+    /// The highest zxid in any timeline.
+    pub newest: Zxid,
+    /// The number of transactions that were applied to the snapshot.
+    pub transactions: u64,
+    /// How often the tree's digest differed from that in a transaction, and the first such zxid.
+    pub digest_mismatches: (u64, Option<Zxid>),
+    /// The problems of the snapshots that were skipped for an older one.
+    pub skipped: Vec<ArchiveError>,
+}
+
+/// Loads the state at `target`. Besides the tree, it needs memory for about three objects of 8 MiB.
+///
+/// Without a number in `timeline`, it takes the one that was being written at the target.
+///
+/// # Errors
+/// If the store fails, an object that is needed is damaged, or not exactly one timeline covers the target. It never
+/// returns an earlier state instead.
+pub fn load(
+    store: &dyn Store,
+    timeline: Option<u32>,
+    target: Target,
+    options: &recovery::Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Loaded, ArchiveError> {
+    let mut all = Vec::new();
+    for number in timelines(store)? {
+        match Timeline::read(store, number) {
+            Err(error) if error.is_damage() && timeline.is_some_and(|wanted| wanted != number) => {}
+            read => all.push(read?),
+        }
+    }
+    let newest = all.iter().map(|timeline| timeline.end().zxid).max().unwrap_or_default();
+    let timeline = match timeline {
+        None => choose(&all, target)?,
+        Some(number) => (all.iter().find(|timeline| timeline.number == number))
+            .ok_or_else(|| ArchiveError::OutOfReach(format!("the archive has no timeline {number}")))?,
+    };
+    let (mut applied, mut last, skipped) = load_snapshot(store, timeline, target, options, progress)?;
+    let next = replay(store, timeline, target, &mut applied, &mut last, progress)?;
+    if let Target::Zxid(zxid) = target
+        && last.zxid != zxid
+    {
+        let (number, last) = (timeline.number, last.zxid);
+        return Err(ArchiveError::OutOfReach(format!(
+            "timeline {number} has no {zxid}; the last zxid before it is {last}"
+        )));
+    }
+    let Applied { tree, sessions, transactions, digest_mismatches, .. } = applied;
+    let (timeline, timeline_id) = (timeline.number, timeline.id());
+    Ok(Loaded { tree, sessions, timeline, timeline_id, last, next, newest, transactions, digest_mismatches, skipped })
+}
+
+fn choose(all: &[Timeline], target: Target) -> Result<&Timeline, ArchiveError> {
+    let Some(last) = all.last() else { return Err(ArchiveError::OutOfReach("the archive has no data yet".to_owned())) };
+    let (chosen, rival) = match target {
+        Target::Zxid(zxid) => {
+            let covers = |it: &&Timeline| it.first_zxid() <= zxid && (zxid <= it.end().zxid || it.damage.is_some());
+            let mut covering = all.iter().rev().filter(covers);
+            (covering.next().unwrap_or(last), covering.next())
+        }
+        Target::Newest | Target::Time(_) => {
+            let time = if let Target::Time(time) = target { time } else { WallTime(i64::MAX) };
+            let chosen = all.iter().rfind(|timeline| timeline.start.written <= time).unwrap_or(&all[0]);
+            let is_rival = |other: &&Timeline| match other.number.cmp(&chosen.number) {
+                // Two ensembles have written at the same time, such as the original and a restored copy.
+                std::cmp::Ordering::Less => other.end().time > chosen.start.written,
+                // A timeline begins with the snapshot that the server had, so it can reach back before its start.
+                std::cmp::Ordering::Greater => chosen.end().time < time && other.start.last.time <= time,
+                std::cmp::Ordering::Equal => false,
+            };
+            (chosen, all.iter().find(is_rival))
+        }
+    };
+    match rival {
+        Some(rival) => Err(ArchiveError::Ambiguous(rival.number.min(chosen.number), rival.number.max(chosen.number))),
+        None => Ok(chosen),
+    }
+}
+
+/// Loads the newest whole snapshot from which the log leads to `target`. Also returns the problems of newer ones.
+fn load_snapshot(
+    store: &dyn Store,
+    timeline: &Timeline,
+    target: Target,
+    options: &recovery::Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<(Applied, Stamp, Vec<ArchiveError>), ArchiveError> {
+    let count = match target {
+        Target::Newest => timeline.snapshots.len(),
+        Target::Zxid(target) => timeline.snapshots.partition_point(|&zxid| zxid <= target),
+        Target::Time(time) => timeline.count_snapshots(store, |manifest| manifest.stamp.time <= time)?,
+    };
+    let candidates = &timeline.snapshots[..count];
+    let ranges = timeline.ranges();
+    let range_of = |zxid: &Zxid| ranges.iter().position(|range| range.contains(zxid));
+    let mut skipped = Vec::new();
+    for zxid in candidates.iter().rev().take_while(|zxid| range_of(zxid) == candidates.last().and_then(range_of)) {
+        let loaded = timeline.manifest(store, *zxid).and_then(|manifest| {
+            snapshot::load(store, timeline, &manifest, options, progress).map(|applied| (applied, manifest.stamp))
+        });
+        match loaded {
+            Ok((applied, stamp)) => return Ok((applied, stamp, skipped)),
+            Err(error) if error.is_damage() => skipped.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    Err(skipped.into_iter().next().unwrap_or_else(|| {
+        ArchiveError::OutOfReach(format!("timeline {} has no snapshot at or before the target", timeline.number))
+    }))
+}
+
+/// Applies the records after `last` up to `target`, and moves `last` along. Returns the first record left out.
+fn replay(
+    store: &dyn Store,
+    timeline: &Timeline,
+    target: Target,
+    applied: &mut Applied,
+    last: &mut Stamp,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Option<Stamp>, ArchiveError> {
+    let snapshot = last.zxid;
+    for object in Chain::new(store, timeline, snapshot) {
+        let is_reached = target == Target::Zxid(last.zxid);
+        let object = match object {
+            Ok(object) if object.link.kind != Kind::Gap => object,
+            _ if is_reached => break,
+            Ok(_) if target == Target::Time(last.time) => break,
+            Ok(gap) => {
+                let (number, before, next) = (timeline.number, gap.link.before, gap.link.last.zxid);
+                return Err(ArchiveError::OutOfReach(format!(
+                    "timeline {number} has a gap from {before} to {next}, and no snapshot between it and the target; \
+                     the last state before the gap is --to-zxid {before}"
+                )));
+            }
+            Err(error) => return Err(error),
+        };
+        for (zxid, payload) in object.records().filter(|(zxid, _)| *zxid > snapshot) {
+            let stamp = Stamp::of(zxid, payload);
+            match target {
+                Target::Zxid(target) if zxid > target => return Ok(Some(stamp)),
+                Target::Time(target) if stamp.time > target => return Ok(Some(stamp)),
+                _ => {}
+            }
+            let unusable = |what| format!("transaction {zxid} cannot be applied: {what}");
+            applied.record(zxid, payload).map_err(|what| ArchiveError::damaged(&object.name, unusable(what)))?;
+            *last = stamp;
+        }
+        let segments_left = timeline.log_after(last.zxid).len();
+        progress(Progress::Log { zxid: last.zxid, transactions: applied.transactions, segments_left });
+    }
+    Ok(None)
+}

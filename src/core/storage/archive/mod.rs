@@ -1,0 +1,41 @@
+//! The backup archive: snapshots and committed transactions in a [`Store`], from which the tree can be loaded as it was
+//! at any zxid or time.
+//!
+//! An archive holds numbered *timelines*. Each is one history: a chain of log objects, and snapshots at some of its
+//! zxids. Objects are written once and never changed. A log object is named after the zxid before its first record, and
+//! the store refuses to overwrite it. So several members can write without any other coordination.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `store` | the I/O interface, and a store in memory |
+//! | `format` | the names and bytes of the objects |
+//! | `timeline`, `chain`, `snapshot` | reading a timeline, its log objects and its snapshots |
+//! | `load`, `verify` | the tree at a target; the check of a whole archive |
+//! | `source` | reading the server's own files |
+//! | `attach` | the rule that says which timeline a server's history continues |
+//! | `archiver`, `upload`, `retention` | the state machine that writes, and its two background jobs |
+
+mod archiver;
+mod attach;
+mod chain;
+mod error;
+mod format;
+mod load;
+mod retention;
+mod snapshot;
+mod source;
+mod store;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod upload;
+mod verify;
+
+pub use archiver::{Archiver, Mode, Options, Status};
+pub use error::ArchiveError;
+pub use format::Stamp;
+pub use load::{Loaded, Target, load};
+pub use source::{Committed, Source, end_of_files};
+pub use store::{Created, Entry, MemoryStore, Store, StoreError};
+pub use timeline::{Span, Timeline, timelines};
+pub use verify::{Verified, verify};

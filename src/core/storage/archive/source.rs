@@ -1,0 +1,177 @@
+//! Reads the committed part of a server's own log and snapshots. The server may be writing and purging meanwhile.
+
+use super::format::{Fingerprint, Stamp};
+use crate::ids::{HistoryId, Zxid};
+use crate::storage::disk::Disk;
+use crate::storage::epochs::{self, Epochs};
+use crate::storage::error::StorageError;
+use crate::storage::log::scan::Record;
+use crate::storage::log::{LogIndex, Position};
+use crate::storage::snapshot::{SnapshotReader, snapshot_name, snapshot_zxid};
+use crate::time::WallTime;
+use crate::wire::trust::Trust;
+
+/// How much of a server's history may be archived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// Everything up to here is committed, and is in the server's own files.
+    pub zxid: Zxid,
+    /// The origin in the server's lineage. That of a standalone server is unknown.
+    pub origin: HistoryId,
+}
+
+impl Committed {
+    /// What a member's epoch files prove about its history, which ends at `end`. Also returns its trust state.
+    ///
+    /// # Errors
+    /// If the epoch files cannot be read, or contradict `end`.
+    pub fn of_member(snapshots: &mut dyn Disk, end: Zxid) -> Result<(Self, Trust), StorageError> {
+        let Epochs { lineage, committed, trust, .. } = epochs::read(snapshots, end)?.epochs;
+        Ok((Self { zxid: lineage.known_committed(end, committed), origin: lineage.origin() }, trust))
+    }
+}
+
+/// The last zxid in the files of a server that does not write: the end of its log, or else its newest snapshot.
+///
+/// # Errors
+/// If the last segment cannot be read, or has lost durable records.
+pub fn end_of_files(log: &mut dyn Disk, snapshots: &mut dyn Disk) -> Result<Zxid, StorageError> {
+    let index = LogIndex::read(log)?;
+    match index.segments.last() {
+        Some(last) => Ok(index.replay(last.header.previous.zxid)?.skip_to_end(log)?.0.end.zxid),
+        None => Ok(snapshots.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).max().unwrap_or_default()),
+    }
+}
+
+/// A server's files. The archiver only reads them.
+pub struct Source<'a> {
+    /// The folder of the log.
+    pub log: &'a mut dyn Disk,
+    /// The folder of the snapshots.
+    pub snapshots: &'a mut dyn Disk,
+    /// `None` if the server has not served since it started, because the end of its log may be uncommitted.
+    pub committed: Option<Committed>,
+}
+
+/// What a history has at a zxid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    Found(Stamp, Fingerprint),
+    /// The log passes that zxid without a record.
+    Absent,
+    /// The log does not cover that zxid.
+    Unknown,
+}
+
+impl Lookup {
+    /// Judges the first record at or after `zxid`.
+    pub(super) fn of(zxid: Zxid, first: Zxid, payload: &[u8]) -> Self {
+        if first == zxid { Self::Found(Stamp::of(zxid, payload), Fingerprint::of(payload)) } else { Self::Absent }
+    }
+}
+
+/// The server's history during one step of the archiver.
+pub(super) struct Local<'a> {
+    log: &'a mut dyn Disk,
+    pub(super) snapshots: &'a mut dyn Disk,
+    pub(super) committed: Committed,
+    index: LogIndex,
+    pub(super) log_id: u64,
+    /// The log has every record after this zxid.
+    pub(super) reach: Zxid,
+    /// A place shortly before the last record that was read. It saves reading the segment from its start.
+    hint: &'a mut Option<Position>,
+}
+
+impl<'a> Local<'a> {
+    pub(super) fn open(
+        log: &'a mut dyn Disk,
+        snapshots: &'a mut dyn Disk,
+        committed: Committed,
+        hint: &'a mut Option<Position>,
+    ) -> Result<Self, StorageError> {
+        let index = LogIndex::read(log)?;
+        let (log_id, reach) = match index.log_id.zip(index.reaches_back_to()) {
+            Some(found) => found,
+            // A server that has started from a snapshot alone has no segment until its first write.
+            None => {
+                let log_id = SnapshotReader::log_of(snapshots, &snapshot_name(committed.zxid), committed.zxid)?;
+                (log_id.ok_or_else(|| no_base(committed.zxid))?, committed.zxid)
+            }
+        };
+        Ok(Self { log, snapshots, committed, index, log_id, reach, hint })
+    }
+
+    /// Passes the committed records after `after` to `take`, until that returns `false`. The log must reach `after`.
+    pub(super) fn read(&mut self, after: Zxid, mut take: impl FnMut(Record<'_>) -> bool) -> Result<(), StorageError> {
+        if after >= self.committed.zxid {
+            return Ok(());
+        }
+        // An error leaves no hint, because the hint may be its cause: a truncation moves records.
+        let mut hint = self.hint.take();
+        self.index.read_between(self.log, after, self.committed.zxid, hint, |start, records| {
+            hint = start;
+            for record in records {
+                if !take(record) {
+                    return false;
+                }
+            }
+            true
+        })?;
+        *self.hint = hint;
+        Ok(())
+    }
+
+    pub(super) fn look_up(&mut self, zxid: Zxid) -> Result<Lookup, StorageError> {
+        let mut found = Lookup::Unknown;
+        if zxid > self.reach && zxid.counter() > 0 {
+            found = Lookup::Absent;
+            self.read(Zxid(zxid.0 - 1), |record| {
+                found = Lookup::of(zxid, record.zxid, record.payload);
+                false
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// Describes the state of the snapshot `zxid`. Without its own record, the time is that of the next record or `now`.
+    /// Both are upper bounds, so a restore never gets a state that is later than its target.
+    pub(super) fn describe(&mut self, zxid: Zxid, now: WallTime) -> Result<(Stamp, Option<Fingerprint>), StorageError> {
+        if let Lookup::Found(stamp, fingerprint) = self.look_up(zxid)? {
+            return Ok((stamp, Some(fingerprint)));
+        }
+        let mut time = now;
+        if zxid >= self.reach {
+            self.read(zxid, |next| {
+                time = Stamp::of(next.zxid, next.payload).time;
+                false
+            })?;
+        }
+        Ok((Stamp { zxid, time }, None))
+    }
+
+    /// The newest committed snapshot up to `last` that belongs to this log. The empty tree counts as one.
+    pub(super) fn newest_snapshot(&mut self, last: Zxid) -> Result<Option<Zxid>, StorageError> {
+        let mut zxids: Vec<_> = self.snapshots.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).collect();
+        zxids.retain(|&zxid| zxid <= last.min(self.committed.zxid));
+        zxids.sort_unstable();
+        for zxid in zxids.into_iter().rev() {
+            if SnapshotReader::log_of(self.snapshots, &snapshot_name(zxid), zxid)? == Some(self.log_id) {
+                return Ok(Some(zxid));
+            }
+        }
+        Ok((self.reach == Zxid::ZERO).then_some(Zxid::ZERO))
+    }
+
+    /// The newest committed snapshot from which the log continues.
+    pub(super) fn base(&mut self) -> Result<Zxid, StorageError> {
+        let newest = self.newest_snapshot(Zxid::MAX)?;
+        newest.filter(|&zxid| zxid >= self.reach).ok_or_else(|| no_base(self.committed.zxid))
+    }
+}
+
+fn no_base(committed: Zxid) -> StorageError {
+    let what =
+        format!("the log needs a snapshot at or before {committed}, the last zxid that is known to be committed");
+    StorageError::Missing { file: "a snapshot".to_owned(), offset: 0, what }
+}

@@ -1,0 +1,172 @@
+//! Reads every object of an archive, and replays each timeline in memory.
+
+use std::collections::BTreeSet;
+
+use super::chain::{Chain, LogObject};
+use super::error::ArchiveError;
+use super::format::{Kind, log_name, manifest_name, start_name};
+use super::snapshot;
+use super::store::Store;
+use super::timeline::{Root, Timeline};
+use crate::ids::Zxid;
+use crate::storage::recovery::{self, Applied};
+
+/// What [`verify`] has found so far.
+#[derive(Debug, Default)]
+pub struct Verified {
+    /// The number of snapshots that were loaded.
+    pub snapshots: u64,
+    /// The number of transactions that were replayed.
+    pub transactions: u64,
+    /// The length of the whole objects that were read, in bytes.
+    pub bytes: u64,
+    /// The damage. The archive is whole if there is none.
+    pub problems: Vec<ArchiveError>,
+    /// What limits a restore, although a writer can have left it so.
+    pub notes: Vec<String>,
+}
+
+/// Checks a whole archive. It keeps one tree in memory at a time.
+///
+/// Nothing shows that the newest log objects were removed, because no later object names them.
+///
+/// # Errors
+/// If the store fails or holds no archive. Damage is in the result.
+pub fn verify(
+    store: &dyn Store,
+    options: &recovery::Options,
+    progress: &mut dyn FnMut(&Verified),
+) -> Result<Verified, ArchiveError> {
+    let root = Root::existing(store)?;
+    let mut found = Verified::default();
+    let mut numbers = BTreeSet::from_iter(root.timelines.iter().copied());
+    for folder in root.folders {
+        if !numbers.contains(&folder) && !store.list(&format!("{folder}/log"))?.is_empty() {
+            numbers.insert(folder);
+        }
+    }
+    for &number in &numbers {
+        let Some(timeline) = found.unless_damaged(Timeline::read(store, number))? else { continue };
+        let snapshots = &timeline.snapshots;
+        Replay { store, timeline: &timeline, options, progress, found: &mut found, snapshots, applied: None }.run()?;
+        found.check_snapshots(store, &timeline, numbers.last() == Some(&number))?;
+    }
+    if numbers.is_empty() {
+        found.problems.push(ArchiveError::Missing { object: start_name(1) });
+    }
+    Ok(found)
+}
+
+impl Verified {
+    fn unless_damaged<T>(&mut self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+        match result {
+            Err(error) if error.is_damage() => {
+                self.problems.push(error);
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// Checks that the snapshots and the log cover each other.
+    fn check_snapshots(&mut self, store: &dyn Store, timeline: &Timeline, is_last: bool) -> Result<(), ArchiveError> {
+        let (number, end) = (timeline.number, timeline.end().zxid);
+        if timeline.damage.is_none() && timeline.snapshots.last().is_some_and(|&zxid| zxid > end) {
+            self.problems.push(ArchiveError::Missing { object: log_name(number, end) });
+        }
+        for range in timeline.ranges() {
+            let (first, last) = (*range.start(), *range.end());
+            if timeline.snapshots_in(&range).is_empty() {
+                let text =
+                    format!("timeline {number} has no snapshot from {first} to {last}, so that cannot be restored");
+                if is_last && last == end {
+                    self.problems.push(ArchiveError::OutOfReach(text));
+                } else {
+                    self.notes.push(text);
+                }
+            }
+        }
+        let unfinished: BTreeSet<_> = timeline.list_parts(store)?.iter().map(|part| part.zxid).collect();
+        for zxid in unfinished.into_iter().filter(|zxid| !timeline.snapshots.contains(zxid)) {
+            let name = manifest_name(number, zxid);
+            self.notes.push(format!("{name} has parts but no manifest: its upload or its removal is unfinished"));
+        }
+        Ok(())
+    }
+}
+
+/// Replays one timeline. At each snapshot, it compares the digests and continues from that snapshot.
+struct Replay<'a> {
+    store: &'a dyn Store,
+    timeline: &'a Timeline,
+    options: &'a recovery::Options,
+    progress: &'a mut dyn FnMut(&Verified),
+    found: &'a mut Verified,
+    /// The snapshots that are not loaded yet.
+    snapshots: &'a [Zxid],
+    /// `None` before the first snapshot, and from damage or a gap until the next one.
+    applied: Option<Applied>,
+}
+
+impl Replay<'_> {
+    fn run(mut self) -> Result<(), ArchiveError> {
+        let first = self.timeline.first_zxid().min(self.snapshots.first().copied().unwrap_or(Zxid::MAX));
+        for object in Chain::new(self.store, self.timeline, first) {
+            match self.found.unless_damaged(object)? {
+                Some(object) => self.replay(&object)?,
+                None => self.applied = None,
+            }
+            (self.progress)(self.found);
+        }
+        self.load_through(Zxid::MAX)
+    }
+
+    fn replay(&mut self, object: &LogObject) -> Result<(), ArchiveError> {
+        self.found.bytes += object.len;
+        // The log before the object may have been skipped, so these snapshots are of no use for it.
+        if self.snapshots.first().is_some_and(|&zxid| zxid < object.link.before) {
+            self.load_through(Zxid(object.link.before.0 - 1))?;
+            self.applied = None;
+        }
+        self.load_through(object.link.before)?;
+        if object.link.kind == Kind::Gap {
+            self.applied = None;
+        }
+        for (zxid, payload) in object.records() {
+            self.load_through(Zxid(zxid.0 - 1))?;
+            let Some(applied) = &mut self.applied else { continue };
+            let problem = match applied.record(zxid, payload) {
+                Err(what) => format!("transaction {zxid} cannot be applied: {what}"),
+                Ok(()) if applied.digest_mismatches.0 > 0 => format!("the tree's digest differs from that in {zxid}"),
+                Ok(()) => {
+                    self.found.transactions += 1;
+                    continue;
+                }
+            };
+            self.found.problems.push(ArchiveError::damaged(&object.name, problem));
+            self.applied = None;
+        }
+        self.load_through(object.link.last.zxid)
+    }
+
+    /// Loads the snapshots up to `last`. Every record up to there must have been replayed.
+    fn load_through(&mut self, last: Zxid) -> Result<(), ArchiveError> {
+        while let Some((&zxid, later)) = self.snapshots.split_first().filter(|(zxid, _)| **zxid <= last) {
+            self.snapshots = later;
+            let replayed = self.applied.take().map(|applied| applied.tree.view().digest());
+            let Self { store, timeline, options, progress, found, .. } = self;
+            let loaded = timeline.manifest(*store, zxid).and_then(|manifest| {
+                let applied = snapshot::load(*store, timeline, &manifest, options, &mut |_| progress(found))?;
+                Ok((applied, manifest.stored_len))
+            });
+            let Some((applied, len)) = found.unless_damaged(loaded)? else { continue };
+            (found.snapshots, found.bytes) = (found.snapshots + 1, found.bytes.saturating_add(len));
+            if zxid <= timeline.end().zxid && replayed.is_some_and(|digest| digest != applied.tree.view().digest()) {
+                let what = "its tree differs from the one that the log leads to";
+                found.problems.push(ArchiveError::damaged(&manifest_name(timeline.number, zxid), what));
+            }
+            self.applied = Some(applied);
+        }
+        Ok(())
+    }
+}
