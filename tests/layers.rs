@@ -30,6 +30,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("client", 5),
     ("server", 6),
     ("http", 7),
+    ("store", 7),
     ("config", 8),
     ("cli", 9),
 ];
@@ -41,7 +42,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("io_uring::", &["rt"]),
     ("rustix::", &["rt"]),
     ("tempfile::", &["rt"]),
-    ("hyper::", &["http", "cli"]),
+    ("hyper::", &["http", "store", "cli"]),
+    ("object_store::", &["store"]),
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
     ("std::fs", &["rt", "cli", "config"]),

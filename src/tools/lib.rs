@@ -5,3 +5,4 @@
 pub mod cli;
 pub mod config;
 pub mod http;
+pub mod store;

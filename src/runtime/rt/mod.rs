@@ -19,6 +19,7 @@
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups and uploads |
+//! | [`archive_folder`] | a directory as the store of an archive |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`tmpfs`] | keeps a data folder on tmpfs within the memory limit |
@@ -28,6 +29,7 @@
 //! | [`poller`] | epoll over plain sockets, for the epoll backend and the load generator |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
+pub mod archive_folder;
 pub mod backend;
 mod barrier;
 mod bell;

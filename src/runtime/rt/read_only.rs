@@ -1,24 +1,31 @@
 //! Read-only access to the data folder of a running server, without locks. A write that is still in progress may look
 //! like a torn write.
 
-use std::fs::{self, File};
+use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use zoo_core::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation};
+use zoo_core::storage::disk::{
+    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation,
+};
+
+/// The most bytes that one uncached read asks for. A write of the log may have to wait for that read.
+const UNCACHED_READ_LEN: usize = 256 << 10;
 
 /// A folder that can only be read.
 pub struct ReadOnlyFolder {
     folder: PathBuf,
     may_be_missing: bool,
+    /// The aligned buffer of a folder that bypasses the page cache.
+    uncached: Option<BlockBuf>,
     open: Vec<Option<(String, File)>>,
 }
 
 impl ReadOnlyFolder {
     /// Gives read-only access to `folder`, which holds log segments or snapshots.
     pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), may_be_missing: false, open: Vec::new() }
+        Self { folder: folder.to_owned(), may_be_missing: false, uncached: None, open: Vec::new() }
     }
 
     /// Like `new`, but a missing folder is treated as empty.
@@ -26,10 +33,27 @@ impl ReadOnlyFolder {
         Self { may_be_missing: true, ..Self::new(folder) }
     }
 
+    /// Like `new`, but reads bypass the page cache if the file system allows it. The server's own writes would have to
+    /// evict the cached pages of the current segment.
+    pub fn uncached(folder: &Path) -> Self {
+        Self { uncached: Some(BlockBuf::zeroed(0)), ..Self::new(folder) }
+    }
+
     fn file(&self, file: FileId) -> (&str, &File) {
         let (name, open) = self.open[file.0 as usize].as_ref().expect("a file that is open");
         (name, open)
     }
+}
+
+/// Reads into `buffer` through `blocks`, and returns the number of bytes. Zero means the end of the file.
+fn read_aligned(file: &File, blocks: &mut BlockBuf, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    let skip = (offset % BLOCK_LEN as u64) as usize;
+    let len = (skip + buffer.len()).next_multiple_of(BLOCK_LEN).min(UNCACHED_READ_LEN);
+    blocks.resize(len.max(blocks.len()));
+    let read = file.read_at(&mut blocks.bytes_mut()[..len], offset - skip as u64)?;
+    let len = read.saturating_sub(skip).min(buffer.len());
+    buffer[..len].copy_from_slice(&blocks.bytes()[skip..skip + len]);
+    Ok(len)
 }
 
 fn failed(operation: &'static str, file: &str, offset: u64, error: &io::Error) -> DiskError {
@@ -78,7 +102,10 @@ impl Disk for ReadOnlyFolder {
     }
 
     fn open(&mut self, name: &str) -> Result<FileId, DiskError> {
-        let file = File::open(self.folder.join(name)).map_err(|error| failed("open", name, 0, &error))?;
+        let path = self.folder.join(name);
+        let open_direct = |_| OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&path).ok();
+        let file = self.uncached.as_ref().and_then(open_direct).map_or_else(|| File::open(&path), Ok);
+        let file = file.map_err(|error| failed("open", name, 0, &error))?;
         let id = FileId(u32::try_from(self.open.len()).expect("the file id fits in u32"));
         self.open.push(Some((name.to_owned(), file)));
         Ok(id)
@@ -98,10 +125,15 @@ impl Disk for ReadOnlyFolder {
     }
 
     fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
-        let (name, file) = self.file(file);
+        let (name, file) = self.open[file.0 as usize].as_ref().expect("a file that is open");
         let mut done = 0;
         while done < buffer.len() {
-            match file.read_at(&mut buffer[done..], offset + done as u64) {
+            let (rest, at) = (&mut buffer[done..], offset + done as u64);
+            let read = match &mut self.uncached {
+                Some(blocks) => read_aligned(file, blocks, rest, at),
+                None => file.read_at(rest, at),
+            };
+            match read {
                 Ok(0) => break,
                 Ok(read) => done += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -142,6 +174,20 @@ impl Disk for ReadOnlyFolder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn uncached_reads_take_any_range() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let bytes: Vec<u8> = (0..UNCACHED_READ_LEN + 5000).map(|index| (index % 251) as u8).collect();
+        fs::write(dir.path().join("a"), &bytes).expect("written");
+        let mut disk = ReadOnlyFolder::uncached(dir.path());
+        let file = disk.open("a").expect("opened");
+        for (offset, len) in [(0, 1), (4095, 2), (1, bytes.len()), (bytes.len(), 9)] {
+            let mut buffer = vec![0; len];
+            let read = disk.read(file, offset as u64, &mut buffer).expect("read");
+            assert_eq!(buffer[..read], bytes[offset..bytes.len().min(offset + len)]);
+        }
+    }
 
     #[test]
     fn reads_and_refuses_to_write() {

@@ -4,6 +4,7 @@
 //! completes or a command arrives. The log core makes all decisions.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::quorum::Membership;
@@ -16,6 +17,7 @@ use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
+use super::archiver::Exchange;
 use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
@@ -51,6 +53,8 @@ pub(super) fn run(
 ) -> Ended {
     let mut commands = Vec::with_capacity(INBOX_BATCH_MAX);
     let mut completions = Vec::new();
+    // The hold must be in place before the first purge.
+    reporter.meet_archiver(&mut core);
     loop {
         // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
         // wakes it. The call fails only if the replica is gone.
@@ -59,6 +63,7 @@ pub(super) fn run(
             match command {
                 LogCommand::Core(Command::Tick) => {
                     tick(&mut core);
+                    reporter.meet_archiver(&mut core);
                     reporter.has_log_file.iter_mut().for_each(HasLogFile::on_tick);
                     reporter.space.on_tick(activity, clock::now());
                 }
@@ -81,6 +86,7 @@ pub(super) fn run(
                 Ok(core) => core,
                 Err(error) => return failed(error),
             };
+            reporter.meet_archiver(&mut core);
             forwarded = reporter.forward(&mut core);
         }
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
@@ -142,6 +148,7 @@ pub(super) struct Reporter<'a> {
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
     pub(super) has_log_file: Option<HasLogFile>,
+    pub(super) archiver: Option<Arc<Exchange>>,
 }
 
 /// A report that the log thread must handle itself.
@@ -156,6 +163,10 @@ impl Reporter<'_> {
     fn send(&self, message: LogMessage) {
         // If the replica is gone, the message is no longer needed.
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Log(message));
+    }
+
+    fn meet_archiver(&self, core: &mut LogCore) {
+        self.archiver.iter().for_each(|archiver| archiver.meet_log(core));
     }
 
     /// Forwards the core's reports.

@@ -19,6 +19,7 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
+//! | [`archiver`] | the thread that copies committed transactions and snapshots into the archive |
 //! | [`disk_monitor`] | warnings about a slow or hanging disk |
 //! | `space_monitor` | measures the free disk space |
 //! | `health_monitor` | judges the server's health, from what its threads publish |
@@ -29,6 +30,7 @@
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod archiver;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;

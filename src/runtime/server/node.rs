@@ -1,8 +1,8 @@
 //! A complete server. Its parts start in dependency order and stop in reverse order.
 //!
 //! ```text
-//!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor
-//!  stop:   acceptor ▶ replica drains ▶ log records its durable end ▶ shards flush responses
+//!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor ▶ archiver
+//!  stop:   acceptor ▶ replica drains ▶ log records its durable end ▶ shards flush responses ▶ archiver
 //! ```
 
 use std::net::SocketAddr;
@@ -34,6 +34,7 @@ use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
+use super::archiver::{ArchiverThread, Exchange};
 use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
@@ -137,6 +138,7 @@ pub struct Server {
     log: thread::JoinHandle<Ended>,
     /// The executors of the replica and the shards.
     executors: Vec<JoinHandle>,
+    archiver: Option<ArchiverThread>,
 }
 
 /// Why a server stopped unexpectedly.
@@ -301,10 +303,11 @@ struct LogParts {
     config_store: Option<Arc<dyn ConfigStore>>,
     inbox: Receiver<LogCommand>,
     disk_activity: Arc<DiskActivity>,
+    archiver: Option<Arc<Exchange>>,
 }
 
 fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
-    let LogParts { folder, core, config_store, mut inbox, disk_activity } = parts;
+    let LogParts { folder, core, config_store, mut inbox, disk_activity, archiver } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
@@ -313,7 +316,8 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
-        let reporter = Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), space, has_log_file };
+        let reporter =
+            Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), space, has_log_file, archiver };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter, &disk_activity);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
@@ -446,8 +450,15 @@ impl Server {
         let (replica, core) = build_replica(&options, member, recovered);
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::default());
-        let log_parts =
-            LogParts { folder, core, config_store, inbox: inboxes.log, disk_activity: disk_activity.clone() };
+        let archiver = Exchange::new(&options, &replica);
+        let log_parts = LogParts {
+            folder,
+            core,
+            config_store,
+            inbox: inboxes.log,
+            disk_activity: disk_activity.clone(),
+            archiver: archiver.clone(),
+        };
         let health_monitor =
             HealthMonitor::new(&options, init_limit, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
@@ -463,6 +474,7 @@ impl Server {
             has_failed: senders.has_failed.clone(),
             log: spawn_log(&options, log_parts, &senders)?,
             executors: Vec::new(),
+            archiver: None,
         };
 
         let wiring = Wiring {
@@ -478,16 +490,24 @@ impl Server {
             memory,
             is_monitored: options.shard.is_monitored(),
             audit: options.audit.take(),
+            archiver: archiver.clone(),
         };
         let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, ports, port_manager_inbox };
-        if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
+        let spawned = spawn_executors(options, hosting, parts, &senders, &mut server.executors);
+        if let Err(error) = spawned.and_then(|()| server.spawn_archiver(archiver)) {
             senders.abort();
             // Ignore the result of `wait`: any failure that it reports is a consequence of `error`.
             let _ = server.wait();
             return Err(error);
         }
         Ok(server)
+    }
+
+    fn spawn_archiver(&mut self, exchange: Option<Arc<Exchange>>) -> Result<(), StartError> {
+        let spawn = |exchange| ArchiverThread::spawn(exchange, self.inspector());
+        self.archiver = exchange.map(spawn).transpose().map_err(StartError::Thread)?;
+        Ok(())
     }
 
     /// The plaintext listen address, or the TLS address if there is no plaintext port.
@@ -541,6 +561,7 @@ impl Server {
                 panicked.get_or_insert(name);
             }
         }
+        self.archiver.into_iter().for_each(ArchiverThread::finish);
         match (panicked, log) {
             (Some(name), _) => Err(ServerFailed::Panicked(name)),
             (None, Err(_)) => Err(ServerFailed::Panicked("zoo-log".to_owned())),
@@ -564,7 +585,8 @@ impl Server {
     }
 
     /// Simulates a power failure: pending work is abandoned, and nothing more is made durable.
-    pub fn crash(self) {
+    pub fn crash(mut self) {
+        self.archiver = None;
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);
         if let Err(error) = self.wait() {

@@ -72,6 +72,8 @@ pub struct Options {
     pub ensemble: Option<EnsembleOptions>,
     /// The queue that receives the records of the audit log. `None` if auditing is off.
     pub audit: Option<Arc<audit::Queue>>,
+    /// Continuous archiving, if it is on.
+    pub backup: Option<BackupOptions>,
     /// An injected fault that makes a chosen disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
@@ -138,9 +140,21 @@ impl Options {
             pipeline,
             ensemble: None,
             audit: None,
+            backup: None,
             fault: None,
         }
     }
+}
+
+/// Options of continuous archiving.
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    /// The place of the archive.
+    pub store: Arc<dyn storage::archive::Store>,
+    /// Options of the state machine.
+    pub archiver: storage::archive::Options,
+    /// The most log that stays on disk only because it is not archived, in bytes (`zoo.backup.hold`).
+    pub hold_bytes: u64,
 }
 
 /// Options of an ensemble member.

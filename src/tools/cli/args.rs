@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use zoo_core::ids::Zxid;
 
+use super::backup::BackupCommand;
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
 use super::log_args::LogArgs;
@@ -21,6 +22,7 @@ Examples:
   zoo-server shell -server localhost:2181 ls /
   zoo-server status zk1,zk2,zk3             roles and health of an ensemble
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
+  zoo-server backup list s3://bucket/zk     what an archive can restore
   zoo-server log verify data                check the transaction log for damage and gaps
 
 A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves
@@ -59,6 +61,9 @@ pub(super) enum Command {
     Import(ImportArgs),
     /// Write the data in Apache ZooKeeper's format. Stop this server first.
     Export(ExportArgs),
+    /// Back up the data, and restore it as it was at any time.
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Set a stopped member's data aside, so that it takes the leader's data at its next start.
     Discard(DiscardArgs),
     /// Remove old snapshots and log segments. The server may be running.
@@ -211,7 +216,7 @@ pub(super) struct SnapshotDumpArgs {
     pub(super) data: bool,
 }
 
-fn parse_zxid(text: &str) -> Result<Zxid, String> {
+pub(super) fn parse_zxid(text: &str) -> Result<Zxid, String> {
     let number = match text.strip_prefix("0x") {
         Some(hex) => i64::from_str_radix(hex, 16),
         None => text.parse(),

@@ -2,6 +2,7 @@
 
 mod advice;
 mod args;
+mod backup;
 mod bench;
 mod client_tls;
 mod configure;
@@ -83,6 +84,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Backup(command) => takeover::ended(backup::run(&command)),
         Command::Discard(args) => discard::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),

@@ -10,6 +10,7 @@ use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits, process};
+use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
 use zoo_runtime::server::options::Options;
@@ -51,12 +52,16 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 
 /// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
 /// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
+/// Only the archiver starts again instead.
 fn exit_on_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         if executor::is_probing() {
             return;
         }
         let thread = thread::current();
+        if thread.name() == Some(archiver::THREAD_NAME) {
+            return print_error(format_args!("\nthread '{}' {panic}\n{}", archiver::THREAD_NAME, Backtrace::capture()));
+        }
         print_error(format_args!(
             "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
              writes are recovered on restart",

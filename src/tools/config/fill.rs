@@ -104,6 +104,7 @@ impl Config {
             tree,
             ensemble: self.quorum.as_ref().map(|quorum| quorum.options(self, record_len_max)),
             audit: None,
+            backup: self.backup_options(),
             fault: None,
         }
     }
@@ -133,6 +134,18 @@ impl Config {
             idle_timeout: self.http.idle_timeout,
             commands: self.command_options(),
         }
+    }
+
+    fn backup_options(&self) -> Option<server::options::BackupOptions> {
+        let backup = self.backup.as_ref()?;
+        let stays_alone = |quorum: &QuorumConfig| quorum.ensemble.members.len() == 1 && !self.tree.reconfig_enabled;
+        let mode = storage::archive::Mode::Continuous { keep: backup.keep };
+        let defaults = storage::archive::Options::new(mode, self.quorum.as_ref().is_none_or(stays_alone));
+        Some(server::options::BackupOptions {
+            store: backup.store.open(),
+            archiver: storage::archive::Options { interval: backup.interval, ..defaults },
+            hold_bytes: backup.hold_bytes,
+        })
     }
 
     fn core_options(&self) -> server::options::Cores {

@@ -9,6 +9,7 @@ use zoo_runtime::rt::backend::Choice;
 
 use super::access::AccessConfig;
 use super::audit::AuditConfig;
+use super::backup::BackupConfig;
 use super::client::ClientConfig;
 use super::cores::{Cores, Machine};
 use super::ensemble::{MemberLine, is_member_key};
@@ -213,6 +214,7 @@ fn assemble(
     let access = AccessConfig::read(&mut settings, &security)?;
     let http = HttpConfig::read(&mut settings, file)?;
     let audit = AuditConfig::read(&mut settings)?;
+    let backup = BackupConfig::read(&mut settings, &storage)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
     let io = read_io(&mut settings)?;
@@ -227,7 +229,22 @@ fn assemble(
     #[cfg(test)]
     tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
     let notices = Notices(settings.notices);
-    Ok(Config { client, session, access, security, http, audit, tree, storage, cores, io, my_id, quorum, notices })
+    Ok(Config {
+        client,
+        session,
+        access,
+        security,
+        http,
+        audit,
+        backup,
+        tree,
+        storage,
+        cores,
+        io,
+        my_id,
+        quorum,
+        notices,
+    })
 }
 
 fn read_io(settings: &mut Settings) -> Result<Choice, ConfigError> {

@@ -30,6 +30,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod client;
 mod client_tls;
 mod console;
@@ -64,6 +65,7 @@ mod tree;
 
 pub use access::AccessConfig;
 pub use audit::AuditConfig;
+pub use backup::BackupConfig;
 pub use client::ClientConfig;
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
 pub use data_dir::{
@@ -102,6 +104,8 @@ pub struct Config {
     pub http: HttpConfig,
     /// The audit log, if it is enabled.
     pub audit: Option<AuditConfig>,
+    /// Continuous archiving, if it is on.
+    pub backup: Option<BackupConfig>,
     /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.

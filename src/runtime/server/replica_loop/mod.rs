@@ -20,6 +20,7 @@ use zoo_core::time::Instant;
 
 use self::stopwatch::Stopwatch;
 use super::acceptor::ClientAddresses;
+use super::archiver::Exchange;
 use super::audit::{self, Recorder};
 use super::disk_monitor::{DiskActivity, HangDetector};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
@@ -57,6 +58,7 @@ pub(super) struct Wiring {
     pub(super) is_monitored: bool,
     /// The queue of the audit log, if it is enabled.
     pub(super) audit: Option<Arc<audit::Queue>>,
+    pub(super) archiver: Option<Arc<Exchange>>,
 }
 
 /// Extra options, listeners and channels for the replica's event loop. Only an ensemble member needs them.
@@ -99,6 +101,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
         if event_loop.stop_at.is_some_and(|stop_at| event_loop.replica.is_drained() || now.instant >= stop_at) {
+            event_loop.meet_archiver();
             event_loop.replica.prepare_to_stop(now);
             event_loop.output.perform(&mut event_loop.replica).await;
             break LogCommand::Core(Command::Close);
@@ -115,6 +118,7 @@ struct EventLoop {
     replica: Replica,
     output: Output,
     disk_activity: Arc<DiskActivity>,
+    archiver: Option<Arc<Exchange>>,
     hangs: HangDetector,
     memory: Memory,
     run_budget: RunBudget,
@@ -167,6 +171,7 @@ impl EventLoop {
             replica,
             output,
             disk_activity: wiring.disk_activity,
+            archiver: wiring.archiver,
             hangs: HangDetector::new(wiring.sync_warning),
             memory: wiring.memory,
             run_budget: RunBudget::default(),
@@ -300,7 +305,12 @@ impl EventLoop {
             && self.output.shared.health_monitor.try_publish(self.replica.condition(), now)
         {
             self.published = (serving_state, now + self.tick / 2);
+            self.meet_archiver();
         }
+    }
+
+    fn meet_archiver(&mut self) {
+        self.archiver.iter().for_each(|archiver| archiver.meet_replica(&mut self.replica));
     }
 
     /// Lets the replica start its next batch, and performs the actions of this turn.

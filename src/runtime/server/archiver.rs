@@ -1,0 +1,230 @@
+//! The thread that archives, at low priority. It reads the server's files like any other program.
+//!
+//! No other thread ever waits for it. Twice a second or so, the replica tells it what is committed, and the log thread
+//! asks which files it still needs.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use flume::{Receiver, RecvTimeoutError, Sender};
+use zoo_core::ids::Zxid;
+use zoo_core::replica::Replica;
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source, Status, Store};
+use zoo_core::storage::core::{Command, Hold, LogCore};
+use zoo_core::time::Instant;
+
+use super::inspector::Inspector;
+use super::options::BackupOptions;
+use crate::admin::backup::{BackupStatus, Span};
+use crate::rt::read_only::ReadOnlyFolder;
+use crate::rt::{clock, limits, process};
+
+/// The name of the archiver's threads. A panic on one of them must not end the process: all members read the same
+/// store, so they could all end at once.
+pub const THREAD_NAME: &str = "zoo-backup";
+
+/// How long a shutdown waits for the last transactions to reach the store. The server must stop within a second.
+const FLUSH_TIME_MAX: Duration = Duration::from_millis(500);
+/// The lag above which the backup counts as late, unless three intervals are longer.
+const LAG_MAX: Duration = Duration::from_mins(5);
+/// How often a lasting problem is logged.
+const REMINDER_PERIOD: Duration = Duration::from_mins(5);
+/// The hold leaves at least this fraction of the disk free.
+const FREE_PARTS: u64 = 10;
+
+/// Runs one step of `archiver` on the files in these folders.
+///
+/// # Errors
+/// As for [`Archiver::step`].
+pub fn step(
+    archiver: &mut Archiver,
+    store: &dyn Store,
+    (log, snapshots): (&Path, &Path),
+    committed: Option<Committed>,
+) -> Result<(), ArchiveError> {
+    let (mut log, mut snapshots) = (ReadOnlyFolder::uncached(log), ReadOnlyFolder::uncached(snapshots));
+    archiver.step(store, Source { log: &mut log, snapshots: &mut snapshots, committed }, clock::now(), clock::wall())
+}
+
+/// What the archiver shares with the replica and the log thread.
+pub(super) struct Exchange {
+    options: BackupOptions,
+    log_folder: PathBuf,
+    snapshot_folder: PathBuf,
+    committed: Mutex<Option<Committed>>,
+    wants_snapshot: AtomicBool,
+    needs_after: AtomicI64,
+    /// The zxid of the snapshot that is being uploaded, or -1.
+    uploading: AtomicI64,
+    held_bytes: AtomicU64,
+}
+
+impl Exchange {
+    pub(super) fn new(options: &super::options::Options, replica: &Replica) -> Option<Arc<Self>> {
+        Some(Arc::new(Self {
+            options: options.backup.clone()?,
+            log_folder: options.log_folder.clone(),
+            snapshot_folder: options.snapshot_folder.clone(),
+            committed: Mutex::new(replica.committed()),
+            wants_snapshot: AtomicBool::new(false),
+            needs_after: AtomicI64::new(0),
+            uploading: AtomicI64::new(-1),
+            held_bytes: AtomicU64::new(0),
+        }))
+    }
+
+    /// The replica's side. A member that has lost its leader keeps its last value, so those writes are still archived.
+    pub(super) fn meet_replica(&self, replica: &mut Replica) {
+        if let Some(committed) = replica.committed()
+            && let Ok(mut shared) = self.committed.try_lock()
+        {
+            *shared = Some(committed);
+        }
+        if self.wants_snapshot.swap(false, Ordering::Relaxed) {
+            replica.request_snapshot();
+        }
+    }
+
+    /// The log thread's side.
+    pub(super) fn meet_log(&self, core: &mut LogCore) {
+        let spare = |(free, size): (u64, u64)| (core.held_bytes() + free).saturating_sub(size / FREE_PARTS);
+        // Measuring the disk takes system calls, so do it only once the hold keeps something.
+        let spare = (core.held_bytes() > 0).then(|| process::disk_space(&self.log_folder).map(spare));
+        core.handle(Command::Hold(Hold {
+            after: Zxid(self.needs_after.load(Ordering::Relaxed)),
+            bytes_max: self.options.hold_bytes.min(spare.flatten().unwrap_or(u64::MAX)),
+            snapshot: Some(Zxid(self.uploading.load(Ordering::Relaxed))).filter(|zxid| *zxid >= Zxid::ZERO),
+        }));
+        self.held_bytes.store(core.held_bytes(), Ordering::Relaxed);
+    }
+}
+
+/// The running thread. Dropping this handle ends the thread after its current step.
+pub(super) struct ArchiverThread {
+    flush: Sender<()>,
+    /// Closes when the thread ends.
+    ended: Receiver<()>,
+    thread: thread::JoinHandle<()>,
+}
+
+impl ArchiverThread {
+    pub(super) fn spawn(exchange: Arc<Exchange>, inspector: Inspector) -> io::Result<Self> {
+        let ((flush, flushes), (alive, ended)) = (flume::bounded(1), flume::bounded(0));
+        let mut runner = Runner { exchange, inspector, started: clock::now(), panics: 0, logged: None };
+        runner.publish(&Status::default());
+        let thread = limits::spawn_thread(THREAD_NAME, None, move || {
+            let _alive: Sender<()> = alive;
+            limits::lower_priority();
+            runner.run(&flushes);
+        })?;
+        Ok(Self { flush, ended, thread })
+    }
+
+    /// Archives the last transactions if this server is the writer. It does not wait long for the store.
+    pub(super) fn finish(self) {
+        let _ = self.flush.send(());
+        if self.ended.recv_timeout(FLUSH_TIME_MAX) == Err(RecvTimeoutError::Disconnected) {
+            let _ = self.thread.join();
+        } else {
+            tracing::warn!(
+                target: "backup",
+                "stopping before the archive is complete; another member or the next start archives the rest"
+            );
+        }
+    }
+}
+
+struct Runner {
+    exchange: Arc<Exchange>,
+    inspector: Inspector,
+    started: Instant,
+    panics: u64,
+    /// The problem that was logged last, and when.
+    logged: Option<(&'static str, Instant)>,
+}
+
+impl Runner {
+    fn run(&mut self, flushes: &Receiver<()>) {
+        while catch_unwind(AssertUnwindSafe(|| self.archive(flushes))).is_err() {
+            self.panics += 1;
+            tracing::error!(target: "backup", "internal error, please report this bug; archiving starts again");
+            let pause = self.exchange.options.archiver.interval * (1 << self.panics.min(5));
+            if flushes.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+        }
+    }
+
+    fn archive(&mut self, flushes: &Receiver<()>) {
+        let mut archiver = Archiver::new(self.exchange.options.archiver, process::random());
+        loop {
+            match flushes.recv_timeout(archiver.due().since(clock::now())) {
+                Err(RecvTimeoutError::Timeout) => self.step(&mut archiver),
+                Err(RecvTimeoutError::Disconnected) => return,
+                Ok(()) => break,
+            }
+        }
+        archiver.hurry();
+        while archiver.due() == Instant(0) && !flushes.is_disconnected() {
+            self.step(&mut archiver);
+        }
+    }
+
+    fn step(&mut self, archiver: &mut Archiver) {
+        let exchange = &*self.exchange;
+        let committed = *exchange.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        // The status has the error too.
+        let _ = step(archiver, &*exchange.options.store, (&exchange.log_folder, &exchange.snapshot_folder), committed);
+        exchange.wants_snapshot.fetch_or(archiver.take_snapshot_request(), Ordering::Relaxed);
+        let status = archiver.status();
+        exchange.needs_after.store(status.needs_after().0, Ordering::Relaxed);
+        exchange.uploading.store(status.uploading.map_or(-1, |zxid| zxid.0), Ordering::Relaxed);
+        self.publish(status);
+    }
+
+    fn publish(&mut self, status: &Status) {
+        let archive::Options { interval, .. } = self.exchange.options.archiver;
+        let lag = clock::now().since(status.complete_at.unwrap_or(self.started));
+        let lag_max = LAG_MAX.max(3 * interval);
+        self.log(status.error.as_ref(), (lag > lag_max).then_some(lag));
+        let span = status.first_snapshot.zip(status.archived);
+        self.inspector.publish_backup(BackupStatus {
+            lag,
+            lag_max,
+            archived_zxid: status.archived.map(|last| last.zxid),
+            restorable: span.map(|(first, last)| Span { from: first.time, to: last.time.max(first.time) }),
+            snapshot_age: status.newest_snapshot.map(|snapshot| clock::wall().since(snapshot.time)),
+            held_bytes: self.exchange.held_bytes.load(Ordering::Relaxed),
+            failures: status.failures + self.panics,
+            gaps: status.gaps,
+            error: status.error.as_ref().map(|error| error.summary().to_owned()),
+        });
+    }
+
+    /// Logs a problem when it begins or changes, and from time to time while it lasts.
+    fn log(&mut self, error: Option<&ArchiveError>, late_by: Option<Duration>) {
+        let now = clock::now();
+        let Some(problem) = error.map(ArchiveError::summary).or_else(|| late_by.map(|_| "late")) else {
+            if self.logged.take().is_some() {
+                tracing::info!(target: "backup", "archiving works again");
+            }
+            return;
+        };
+        if self.logged.is_some_and(|(logged, at)| logged == problem && now.since(at) < REMINDER_PERIOD) {
+            return;
+        }
+        self.logged = Some((problem, now));
+        let lag_s = late_by.map(|lag| lag.as_secs());
+        match error {
+            None => tracing::warn!(target: "backup", lag_s, "the backup is late: the archive lacks committed writes"),
+            Some(error @ ArchiveError::Store(_)) => {
+                tracing::warn!(target: "backup", %error, lag_s, advice = error.advice(), "cannot use the store, retrying");
+            }
+            Some(error) => tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "cannot archive"),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! What the commands that read an archive share: targets, progress, times and errors.
+
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use clap::Args;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::archive::{self, ArchiveError, Loaded, Stamp, Target};
+use zoo_core::storage::recovery::{self, Progress};
+use zoo_core::time::WallTime;
+use zoo_core::tree;
+use zoo_runtime::rt::{clock, limits};
+
+use crate::cli::EXIT_FAILED;
+use crate::cli::args::parse_zxid;
+use crate::cli::failure::Failure;
+use crate::cli::logging::{print_error, print_line};
+use crate::store::Location;
+
+const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
+/// The last millisecond of the year 9999. RFC 3339 has no later time.
+const TIME_MAX: i64 = 253_402_300_799_999;
+
+/// The state to take from an archive. The default is the newest.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct TargetArgs {
+    /// Take the state at this time, such as 2026-12-18T20:00:00Z or 2026-12-18T21:00:00.250+01:00.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_zxid")]
+    pub(in crate::cli) to_time: Option<WallTime>,
+
+    /// Take the state after this transaction, as 0x1f or as a decimal number.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
+    pub(in crate::cli) to_zxid: Option<Zxid>,
+
+    /// The timeline, as `backup list` shows it. Needed only if several cover the target.
+    #[arg(long, value_name = "NUMBER")]
+    pub(in crate::cli) timeline: Option<u32>,
+}
+
+/// The zone is required. A guess could restore a state that is hours off.
+fn parse_time(text: &str) -> Result<WallTime, String> {
+    let offset_minutes = |zone: &str| {
+        let (hours, minutes) = zone[1..].split_once(':')?;
+        let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+        let sign = if zone.starts_with('-') { -1 } else { 1 };
+        (hours < 24 && minutes < 60).then(|| sign * (60 * i64::from(hours) + i64::from(minutes)))
+    };
+    let parse = || {
+        let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
+        let offset = if zone == "Z" { 0 } else { offset_minutes(zone).filter(|_| !zone.starts_with('Z'))? };
+        let local = humantime::parse_rfc3339(&format!("{}Z", local.replacen(' ', "T", 1))).ok()?;
+        Some(WallTime(i64::try_from(local.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()? - offset * 60_000))
+    };
+    parse().ok_or_else(|| {
+        "write it with seconds and a zone, as 2026-12-18T20:00:00Z or 2026-12-18T21:00:00+01:00".to_owned()
+    })
+}
+
+/// Formats a time as `--to-time` takes it.
+pub(in crate::cli) fn utc(time: WallTime) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(time.0.clamp(0, TIME_MAX).cast_unsigned());
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+pub(in crate::cli) fn stamp_text(stamp: Stamp) -> String {
+    format!("{} ({})", stamp.zxid, utc(stamp.time))
+}
+
+pub(super) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+pub(in crate::cli) fn failure(store: &Location, error: &ArchiveError) -> Failure {
+    Failure::new(EXIT_FAILED, error, Some(store), Some(error.advice()))
+}
+
+/// Prints a line of progress to standard error at most once a second, and none in the first second.
+pub(in crate::cli) struct ProgressLine(Instant);
+
+impl ProgressLine {
+    pub(in crate::cli) fn new() -> Self {
+        Self(Instant::now())
+    }
+
+    pub(in crate::cli) fn show(&mut self, text: impl FnOnce() -> String) {
+        if self.0.elapsed() >= PROGRESS_PERIOD {
+            self.0 = Instant::now();
+            print_error(text());
+        }
+    }
+}
+
+pub(super) fn recovery_options(tree: tree::Options) -> recovery::Options {
+    let threads = limits::cores().map_or(1, |cores| cores.len() - 1).clamp(1, 8);
+    recovery::Options { tree, threads, ..recovery::Options::default() }
+}
+
+/// Loads a state with progress, and prints where it ends.
+pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Options) -> Result<Loaded, Failure> {
+    let target = args.to_zxid.map(Target::Zxid).or_else(|| args.to_time.map(Target::Time)).unwrap_or(Target::Newest);
+    let mut line = ProgressLine::new();
+    let mut show = |progress| {
+        line.show(|| match progress {
+            Progress::Snapshot { zxid, read, len } => {
+                format!("loading snapshot {zxid}: {} of {}", mebibytes(read), mebibytes(len))
+            }
+            Progress::Log { zxid, transactions, .. } => format!("replaying: {transactions} transactions, at {zxid}"),
+        });
+    };
+    let loaded = archive::load(&*store.open(), args.timeline, target, &recovery_options(tree), &mut show);
+    let loaded = loaded.map_err(|error| failure(store, &error))?;
+    for problem in &loaded.skipped {
+        print_error(format_args!("zoo-server: warning: used an older snapshot, because {problem}"));
+    }
+    if let (count @ 1.., Some(first)) = loaded.digest_mismatches {
+        print_error(format_args!(
+            "zoo-server: warning: the tree's digest differs from that in {count} transactions, first in {first}"
+        ));
+    }
+    let next = match (loaded.next, target) {
+        (Some(next), _) => format!("the first one left out is {}", stamp_text(next)),
+        (None, Target::Time(time)) if time > clock::wall() => {
+            "that is the newest; the target is in the future".to_owned()
+        }
+        (None, _) => "no later one can be read".to_owned(),
+    };
+    print_line(&format!("timeline {}: the last transaction is {}; {next}\n", loaded.timeline, stamp_text(loaded.last)));
+    Ok(loaded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_need_a_zone() {
+        for text in ["2026-12-18T20:00:00.25Z", "2026-12-18 21:00:00.250+01:00", "2026-12-18T14:30:00.250999-05:30"] {
+            assert_eq!(parse_time(text).map(utc).as_deref(), Ok("2026-12-18T20:00:00.250Z"), "{text}");
+        }
+        for text in ["", "Z", "2026-12-18", "2026-12-18T20:00:00", "2026-12-18T20:00:00+25:00", "2026-02-30T20:00:00Z"]
+        {
+            assert!(parse_time(text).is_err(), "{text}");
+        }
+        assert_eq!([i64::MIN, i64::MAX].map(|time| utc(WallTime(time))[..4].to_owned()), ["1970", "9999"]);
+    }
+}

@@ -1,0 +1,168 @@
+//! `zoo-server backup create`: runs the archiver until the store has everything that was committed at the start.
+
+use std::fs::{File, TryLockError};
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::StorageError;
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, Status};
+use zoo_core::time::Instant;
+use zoo_core::wire::trust::Trust;
+use zoo_runtime::admin::srvr::Srvr;
+use zoo_runtime::client::{HostPort, four_letter_command};
+use zoo_runtime::rt::read_only::ReadOnlyFolder;
+use zoo_runtime::rt::ring::LOCK_FILE;
+use zoo_runtime::rt::{clock, process};
+use zoo_runtime::server::archiver;
+use zoo_runtime::server::options::Options;
+
+use super::common::{ProgressLine, failure, mebibytes, stamp_text};
+use crate::cli::args::ConfigArgs;
+use crate::cli::client_tls::TlsArgs;
+use crate::cli::failure::Failure;
+use crate::cli::logging::print_line;
+use crate::cli::takeover::configured;
+use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::store::Location;
+
+/// The command gives up after this many rounds in a row that write nothing.
+const FRUITLESS_ROUNDS_MAX: u32 = 5;
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Options of `backup create`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+A later backup into the same store adds only what is new. This command removes nothing from the store.
+
+Examples:
+  zoo-server backup create zoo.cfg --to /backup/zk
+  zoo-server backup create zoo.cfg --to s3://bucket/zk")]
+pub(in crate::cli) struct CreateArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+
+    /// The archive: a directory, or s3://BUCKET/PREFIX. Default: zoo.backup.store.
+    #[arg(long, value_name = "STORE")]
+    to: Option<Location>,
+
+    /// Begin a new timeline, even if the archive holds another history. Running members then continue it.
+    #[arg(long)]
+    new_timeline: bool,
+
+    /// For a running server that has only a TLS port: the client's TLS settings, in the format of zkCli's
+    /// -client-configuration.
+    #[arg(long, value_name = "FILE")]
+    client_configuration: Option<PathBuf>,
+}
+
+pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
+    let (config, options) = configured(&args.config)?;
+    let Some(store) = args.to.clone().or_else(|| config.backup.map(|backup| backup.store)) else {
+        let advice = "name it with --to, or set zoo.backup.store";
+        return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
+    };
+    let (committed, end) = find_committed(args, &options)?;
+    let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
+    let status = write(&store, mode, &options, committed).map_err(|error| failure(&store, &error))?;
+    let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
+    let written = mebibytes(status.written_bytes);
+    print_line(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
+    if end > committed.zxid.max(last.zxid) {
+        let problem =
+            format!("the backup lacks the log up to {end}, because this member cannot tell if it is committed");
+        return Err(Failure::new(EXIT_FAILED, problem, None, Some("run this again on a member that serves clients")));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns what may be archived, and how far the backup would have to reach to have all of the server's data.
+fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zxid), Failure> {
+    let unusable = |problem: &dyn std::fmt::Display, advice| {
+        Failure::new(EXIT_DATA, problem, Some(&options.log_folder.display()), Some(advice))
+    };
+    let unreadable = |error: StorageError| unusable(&error, "run this as the server's user, on a server that has run");
+    let shown = ask_server(args, options)?;
+    let mut log = ReadOnlyFolder::new(&options.log_folder);
+    let mut snapshots = ReadOnlyFolder::new(&options.snapshot_folder);
+    // A busy log seems to end in a torn write. But the start of an epoch is no record, so then only the log can tell.
+    let end = match shown.filter(|zxid| zxid.counter() > 0) {
+        Some(zxid) => zxid,
+        None => archive::end_of_files(&mut log, &mut snapshots).map_err(unreadable)?,
+    };
+    let (mut committed, mut trust) = (Committed { zxid: end, origin: Default::default() }, Trust::Complete);
+    if options.ensemble.is_some() {
+        (committed, trust) = Committed::of_member(&mut snapshots, end).map_err(unreadable)?;
+        committed.zxid = shown.map_or(committed.zxid, |shown| shown.min(end));
+    }
+    if trust == Trust::Diverged && !args.new_timeline {
+        let advice = "back up another member; to keep this member's history, use another store and --new-timeline";
+        return Err(unusable(&"this member has diverged from its ensemble", advice));
+    }
+    if committed.zxid == Zxid::ZERO {
+        return Err(unusable(
+            &"this server has no committed data",
+            "check dataDir and dataLogDir, or start the server",
+        ));
+    }
+    Ok((committed, if shown.is_some() { committed.zxid } else { end }))
+}
+
+/// The last zxid that the server has shown to clients. `None` if it is stopped, or does not serve.
+fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Failure> {
+    // The port alone would not show whose files these are.
+    let lock = File::open(options.log_folder.join(LOCK_FILE));
+    if !lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))) {
+        return Ok(None);
+    }
+    let address = options.listen.or(options.secure_listen).expect("a server has a client port");
+    let host = if address.ip().is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { address.ip() };
+    let host = HostPort { host: host.to_string(), port: address.port() };
+    // The certificate names the machine, and not this local address.
+    let client_configuration = args.client_configuration.clone();
+    let tls = TlsArgs { tls: true, no_hostname_check: true, client_configuration, ..TlsArgs::default() };
+    let tls = if options.listen.is_some() { Ok(None) } else { tls.connector() };
+    let answer = tls.and_then(|tls| {
+        four_letter_command(&host, "srvr", tls.as_ref(), ANSWER_TIME_MAX).map_err(|error| error.to_string())
+    });
+    let answer = answer.map_err(|error| {
+        let problem = format!("cannot ask the running server at {host} what is committed: {error}");
+        Failure::new(EXIT_FAILED, problem, None, Some("wait until it has started, and run this on its machine"))
+    })?;
+    Ok(Srvr::parse(&answer).filter(|srvr| srvr.mode != "read-only").and_then(|srvr| srvr.zxid))
+}
+
+fn write(location: &Location, mode: Mode, options: &Options, committed: Committed) -> Result<Status, ArchiveError> {
+    let how = archive::Options { interval: ROUND_PAUSE, ..archive::Options::new(mode, options.ensemble.is_none()) };
+    let (store, mut archiver) = (location.open(), Archiver::new(how, process::random()));
+    let (mut line, mut fruitless, mut written) = (ProgressLine::new(), 0, 0);
+    loop {
+        let result =
+            archiver::step(&mut archiver, &*store, (&options.log_folder, &options.snapshot_folder), Some(committed));
+        let status = archiver.status();
+        line.show(|| format!("archiving: {} written", mebibytes(status.written_bytes)));
+        if archiver.due() == Instant(0) {
+            continue;
+        }
+        let before = std::mem::replace(&mut written, status.written_bytes);
+        fruitless = if written > before { 0 } else { fruitless + 1 };
+        match result {
+            Ok(()) if status.complete_at.is_some() => return Ok(status.clone()),
+            // A running server may have purged a file meanwhile, and a store may recover. The archiver would skip a
+            // log that stays unreadable, but the operator must learn of that.
+            Err(ArchiveError::Source(_) | ArchiveError::Store(_)) if fruitless < 2 => {}
+            Err(error) => return Err(error),
+            Ok(()) if fruitless < FRUITLESS_ROUNDS_MAX => {}
+            Ok(()) => {
+                let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline";
+                return Err(ArchiveError::OutOfReach(problem.to_owned()));
+            }
+        }
+        thread::sleep(archiver.due().since(clock::now()));
+    }
+}

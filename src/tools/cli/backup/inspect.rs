@@ -1,0 +1,111 @@
+//! `zoo-server backup list` and `verify`. Both only read, and servers may be archiving meanwhile.
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::{Value, json};
+use zoo_core::ids::Zxid;
+use zoo_core::storage::archive::{self, ArchiveError, Span, Stamp, Store, Timeline, Verified};
+use zoo_core::tree;
+use zoo_runtime::rt::process;
+
+use super::common::{ProgressLine, failure, mebibytes, recovery_options, stamp_text, utc};
+use crate::cli::EXIT_FAILED;
+use crate::cli::failure::Failure;
+use crate::cli::logging::print_line;
+use crate::store::Location;
+
+/// Options of `backup list` and `backup verify`.
+#[derive(Args, Clone, Debug)]
+pub(in crate::cli) struct InspectArgs {
+    /// The archive: a directory, or s3://BUCKET/PREFIX.
+    store: Location,
+
+    /// Print one JSON object per line.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
+    let store = args.store.open();
+    let numbers = archive::timelines(&*store).map_err(|error| failure(&args.store, &error))?;
+    if numbers.is_empty() && !args.json {
+        print_line("the archive has no data yet\n");
+    }
+    let mut problems = Vec::new();
+    for number in numbers {
+        match read(&*store, number) {
+            Ok((timeline, spans)) => {
+                print_line(&if args.json {
+                    format!("{}\n", to_json(&timeline, &spans))
+                } else {
+                    text(&timeline, &spans)
+                });
+                problems.extend(timeline.damage().cloned());
+            }
+            Err(error) => problems.push(error),
+        }
+    }
+    problems.iter().for_each(|problem| failure(&args.store, problem).print_error());
+    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
+}
+
+fn read(store: &dyn Store, number: u32) -> Result<(Timeline, Vec<Span>), ArchiveError> {
+    let timeline = Timeline::read(store, number)?;
+    let spans = timeline.spans(store)?;
+    Ok((timeline, spans))
+}
+
+fn text(timeline: &Timeline, spans: &[Span]) -> String {
+    let (snapshots, log) = (timeline.snapshots(), mebibytes(timeline.log_len(Zxid::ZERO)));
+    let newest = snapshots.last().map(|zxid| format!(", the newest at {zxid}")).unwrap_or_default();
+    let mut text = format!("timeline {}: {log} of log; snapshots: {}{newest}\n", timeline.number(), snapshots.len());
+    for (index, Span { from, to }) in spans.iter().enumerate() {
+        if index > 0 {
+            text.push_str("  gap: the transactions between these lines were not archived\n");
+        }
+        let _ = match from {
+            Some(from) => writeln!(text, "  restorable from {} to {}", stamp_text(*from), stamp_text(*to)),
+            None => writeln!(text, "  not restorable: the log up to {} has no snapshot", stamp_text(*to)),
+        };
+    }
+    text
+}
+
+fn to_json(timeline: &Timeline, spans: &[Span]) -> Value {
+    let stamp = |stamp: Stamp| json!({"zxid": stamp.zxid.to_string(), "time": utc(stamp.time)});
+    let spans: Vec<_> = spans.iter().map(|span| json!({"from": span.from.map(stamp), "to": stamp(span.to)})).collect();
+    json!({
+        "timeline": timeline.number(),
+        "log_bytes": timeline.log_len(Zxid::ZERO),
+        "snapshots": timeline.snapshots().iter().map(Zxid::to_string).collect::<Vec<_>>(),
+        "spans": spans,
+    })
+}
+
+pub(super) fn verify(args: &InspectArgs) -> Result<ExitCode, Failure> {
+    let totals = |found: &Verified| {
+        let Verified { snapshots, transactions, bytes, .. } = found;
+        format!("{snapshots} snapshots, {transactions} transactions, {}", mebibytes(*bytes))
+    };
+    let options = recovery_options(tree::Options { hash_seed: process::random(), ..tree::Options::default() });
+    let mut line = ProgressLine::new();
+    let mut show = |found: &Verified| line.show(|| format!("verifying: {}", totals(found)));
+    let found =
+        archive::verify(&*args.store.open(), &options, &mut show).map_err(|error| failure(&args.store, &error))?;
+    let problems: Vec<_> = found.problems.iter().map(ToString::to_string).collect();
+    if args.json {
+        let Verified { snapshots, transactions, bytes, notes, .. } = &found;
+        let summary = json!({
+            "snapshots": snapshots, "transactions": transactions, "bytes": bytes, "problems": problems, "notes": notes,
+        });
+        print_line(&format!("{summary}\n"));
+    } else {
+        found.notes.iter().for_each(|note| print_line(&format!("note: {note}\n")));
+        problems.iter().for_each(|problem| print_line(&format!("problem: {problem}\n")));
+        let verdict = if problems.is_empty() { "the archive is whole" } else { "the archive is not whole" };
+        print_line(&format!("{verdict}: read {}\n", totals(&found)));
+    }
+    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
+}

@@ -1,0 +1,30 @@
+//! `zoo-server backup`: writes, inspects and restores an archive.
+
+pub(super) mod common;
+mod create;
+mod inspect;
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use super::failure::Failure;
+
+/// Subcommands of `backup`.
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum BackupCommand {
+    /// Write one full backup now. The server may be running.
+    Create(create::CreateArgs),
+    /// Show an archive's timelines, its gaps, and what can be restored.
+    List(inspect::InspectArgs),
+    /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
+    Verify(inspect::InspectArgs),
+}
+
+pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
+    match command {
+        BackupCommand::Create(args) => create::run(args),
+        BackupCommand::List(args) => inspect::list(args),
+        BackupCommand::Verify(args) => inspect::verify(args),
+    }
+}

@@ -1,0 +1,99 @@
+//! Gives `object_store` an HTTP client from the crates that the server has anyway.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
+use hyper_util::rt::TokioExecutor;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+};
+use object_store::{ClientConfigKey, ClientOptions};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::time::timeout;
+
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the store may be silent before a response, or within one.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// An upload gets the extra time that it needs at this speed, in bytes per second.
+const UPLOAD_SPEED_MIN: usize = 64 << 10;
+/// S3 closes a connection that is idle for 20 s.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+/// No object is longer. It bounds the memory that a faulty store can take.
+const RESPONSE_LEN_MAX: usize = 1 << 30;
+
+/// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`.
+#[derive(Debug)]
+pub(super) struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let allows_http = allows_http.is_some_and(|it| ["1", "true", "on", "yes", "y"].contains(&&*it.to_lowercase()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = tls.with_safe_default_protocol_versions().expect("ring supports the default versions");
+        let tls = match tls.clone().with_native_roots() {
+            Ok(tls) => tls,
+            Err(_) if allows_http => tls.with_root_certificates(RootCertStore::empty()),
+            Err(error) => {
+                let source = format!("{error}; install ca-certificates, or set SSL_CERT_FILE").into();
+                return Err(object_store::Error::Generic { store: "S3", source });
+            }
+        };
+        let mut tcp = TcpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIME_MAX));
+        let https = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth()).https_or_http();
+        let https = https.enable_http1().wrap_connector(tcp);
+        let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(IDLE_MAX).build(https);
+        Ok(HttpClient::new(Transport { client, allows_http }))
+    }
+}
+
+#[derive(Debug)]
+struct Transport {
+    client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
+    allows_http: bool,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Transport {
+    /// Reads the whole response, so that `object_store` also repeats a request whose response is cut off.
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if !self.allows_http && request.uri().scheme_str() != Some("https") {
+            return Err(failure(HttpErrorKind::Unknown, "the endpoint has no TLS; set AWS_ALLOW_HTTP=true to use it"));
+        }
+        let upload_time = Duration::from_secs((request.body().content_length() / UPLOAD_SPEED_MIN) as u64);
+        let response = timeout(SILENCE_MAX + upload_time, self.client.request(request)).await.map_err(|_| silent())?;
+        // Every request of the archive can be repeated, so it does not matter whether the store has received it.
+        let (head, body) = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?.into_parts();
+        Ok(HttpResponse::from_parts(head, collect(body).await?.into()))
+    }
+}
+
+async fn collect(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| silent())? {
+        let frame = frame.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
+        let Some(data) = frame.data_ref() else { continue };
+        if bytes.len() + data.len() > RESPONSE_LEN_MAX || bytes.try_reserve(data.len()).is_err() {
+            return Err(failure(HttpErrorKind::Decode, "the response is too long"));
+        }
+        bytes.extend_from_slice(data);
+    }
+    Ok(bytes)
+}
+
+fn silent() -> HttpError {
+    failure(HttpErrorKind::Timeout, "no response in time")
+}
+
+fn failure(kind: HttpErrorKind, text: &str) -> HttpError {
+    HttpError::new(kind, io::Error::other(text))
+}
