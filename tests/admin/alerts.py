@@ -20,23 +20,25 @@ def promtool(*arguments, text=None):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def check_alerts(scrapes, expected, ignored=(), step="1m"):
-    """Checks which alerts fire. `scrapes` has one map from series to value for each step of time. `expected` maps steps
-    to the names of all alerts that must fire then, except for the `ignored` ones, which may or may not."""
-    def values(name):
+def scenario(name, scrapes, expected, step="1m"):
+    """One test for `check_alerts`. `scrapes` has one map from series to value for each step of time. `expected` maps
+    steps to the names of all alerts that must fire then."""
+    def values(series):
         # Prometheus marks a series as stale when a scrape no longer has it.
-        return " ".join(str(scrape.get(name, "stale")) for scrape in scrapes)
+        return " ".join(str(scrape.get(series, "stale")) for scrape in scrapes)
 
-    count, unit = int(step[:-1]), step[-1]
-    query = f'group by (alertname) (ALERTS{{alertstate="firing", alertname!~"{"|".join(ignored)}"}})'
-    test = {
-        "interval": step,
-        "input_series": [{"series": name, "values": values(name)} for name in sorted(set().union(*scrapes))],
-        "promql_expr_test": [{"expr": query, "eval_time": f"{at * count}{unit}",
-                              "exp_samples": [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in names]}
-                             for at, names in expected.items()],
-    }
+    def check(at, alerts):
+        return {"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": f"{at * int(step[:-1])}{step[-1]}",
+                "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]}
+
+    return {"name": name, "interval": step, "promql_expr_test": [check(*each) for each in expected.items()],
+            "input_series": [{"series": series, "values": values(series)} for series in sorted(set().union(*scrapes))]}
+
+
+def check_alerts(*scenarios):
+    """Runs scenarios that have the same step. They share one process, because promtool is slow to start."""
+    (step,) = {each["interval"] for each in scenarios}
     with tempfile.NamedTemporaryFile("w", suffix=".yml") as file:
-        json.dump({"rule_files": [str(RULES)], "evaluation_interval": step, "tests": [test]}, file)
+        json.dump({"rule_files": [str(RULES)], "evaluation_interval": step, "tests": scenarios}, file)
         file.flush()
         promtool("test", "rules", file.name)

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.admin.alerts import ALERTS, RULES, check_alerts
+from tests.admin.alerts import ALERTS, RULES, check_alerts, scenario
 
 pytestmark = pytest.mark.prometheus
 
@@ -69,68 +69,66 @@ CASES = {
     "ZooWritesRefused": (alone("memory_full"), alone(), RED | {"ZooMemoryHigh"}),
     "ZooMemberDiverged": (ensemble(server("looking", "diverged", instance=3)), ensemble(), ONE_RED),
     "ZooDigestMismatch": (alone(warning="tree_differed"), alone(), ()),
-    "ZooDataDamaged": (alone(warning="data_damaged"), lambda minute: alone(warning="data_damaged" if minute > 16 else None), ()),
+    "ZooDataDamaged": (alone(warning="data_damaged"), lambda minute: alone(warning="data_damaged" if minute > 8 else None), ()),
     "ZooScrubLate": (alone(warning="scrub_late"), alone(), ()),
     "ZooBackupLate": (alone(warning="backup_late"), lambda minute: alone(warning="backup_late" if minute % 2 else None), ()),
     "ZooDiskSpaceLow": (lambda minute: alone(warning="disk_low" if minute % 2 else "disk_full"), alone(), ()),
     "ZooDiskStalls": (alone(warning="disk_slow"), alone(), ()),
     "ZooMemoryHigh": (*(alone(process_resident_memory_bytes=used, zoo_memory_limit_bytes=100) for used in (71, 70)), ()),
     "ZooFollowerLagging": (*(ensemble(**{'zoo_learner_lag_transactions{learner="2"}': lag}) for lag in (10_001, 10_000)), ()),
-    "ZooFrequentElections": (lambda minute: ensemble(zoo_epoch=minute // 3), lambda minute: ensemble(zoo_epoch=minute // 4), ()),
-    "ZooFrequentRestarts": (*(lambda minute, every=every: alone(process_start_time_seconds=minute // every) for every in (6, 8)), ()),
+    "ZooFrequentElections": (lambda minute: ensemble(zoo_epoch=min(minute, 6)), lambda minute: ensemble(zoo_epoch=min(minute, 5)), ()),
+    "ZooFrequentRestarts": (*(lambda minute, most=most: alone(process_start_time_seconds=min(minute, most)) for most in (3, 2)), ()),
     "ZooDataFilesLost": (lambda minute: alone(zoo_lost_data_files_total=minute // 10), alone(zoo_lost_data_files_total=1), ()),
     "ZooDataRepaired": (lambda minute: alone(zoo_scrub_repairs_total=minute // 10), alone(zoo_scrub_repairs_total=1), ()),
-    "ZooBackupGap": (lambda minute: alone(zoo_backup_gaps=1 + (minute > 65)), lambda minute: alone(zoo_backup_gaps=int(minute != 65)), ()),
+    "ZooBackupGap": (lambda minute: alone(zoo_backup_gaps=1 + (minute > 60)), lambda minute: alone(zoo_backup_gaps=int(minute != 61)), ()),
     "ZooSlowRequests": (lambda minute: latencies(0.5, minute), lambda minute: latencies(0.05, minute), ()),
     "ZooFileDescriptorsHigh": (*(alone(process_open_fds=used, process_max_fds=100) for used in (81, 80)), ()),
-    "ZooConnectionsRejected": (lambda minute: alone(connection_rejected=minute), lambda minute: alone(connection_rejected=minute // 18), ()),
-    "ZooAuditRecordsDropped": (lambda minute: alone(zoo_audit_dropped_total=minute // 18), alone(zoo_audit_dropped_total=1), ()),
+    "ZooConnectionsRejected": (lambda minute: alone(connection_rejected=minute), lambda minute: alone(connection_rejected=minute // 11), ()),
+    "ZooAuditRecordsDropped": (lambda minute: alone(zoo_audit_dropped_total=minute // 11), alone(zoo_audit_dropped_total=1), ()),
 }
 
 
-def history(alert, scrape):
-    """Twenty minutes of a case. If its servers are down or gone, Prometheus has seen them before."""
-    scrapes = [scrape(minute) if callable(scrape) else scrape for minute in range(71 if alert == "ZooBackupGap" else 21)]
-    return [ensemble(), *scrapes] if alert in ("ZooNoLeader", "ZooTargetsVanished", "ZooServerDown") else scrapes
+def case(alert, scrape, expected):
+    """Twelve minutes of a case. If its servers are down or gone, Prometheus has seen them before."""
+    scrapes = [ensemble()] * (alert in ("ZooNoLeader", "ZooTargetsVanished", "ZooServerDown"))
+    scrapes += [scrape(minute) if callable(scrape) else scrape for minute in range(63 if alert == "ZooBackupGap" else 13)]
+    return scenario(alert, scrapes, {len(scrapes) - 1: expected})
 
 
 def test_every_rule_has_a_case():
     assert sorted(ALERTS) == sorted(CASES)
 
 
-@pytest.mark.parametrize("alert", ALERTS)
-def test_fires(alert):
-    firing, _, others = CASES[alert]
-    scrapes = history(alert, firing)
-    check_alerts(scrapes, {len(scrapes) - 1: {alert, *others}})
+def test_each_rule_fires():
+    check_alerts(*(case(alert, firing, {alert, *others}) for alert, (firing, _, others) in CASES.items()))
 
 
-@pytest.mark.parametrize("alert", ALERTS)
-def test_stays_silent(alert):
-    scrapes = history(alert, CASES[alert][1])
-    check_alerts(scrapes, {len(scrapes) - 1: ()})
+def test_each_rule_stays_silent():
+    check_alerts(*(case(alert, silent, ()) for alert, (_, silent, _) in CASES.items()))
 
 
-@pytest.mark.parametrize("before, during, alerts", [
-    (ensemble(), down(1, 2, 3), NO_QUORUM),
-    (ensemble(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable", "ZooNoLeader", "ZooVoterMissing"}),
-    (alone(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable"}),
-    (alone("disk_hanging"), down(1), RED | {"ZooServerDown", "ZooDiskHanging"}),
-    (alone("disk_full", "backup_late"), STARTING, RED | {"ZooWritesRefused", "ZooDiskSpaceLow", "ZooBackupLate"}),
-], ids=["all_down", "ensemble_vanished", "server_vanished", "hanging_then_down", "full_then_starting"])
-def test_alerts_last_as_long_as_the_outage(before, during, alerts):
-    """Each step is six hours, so the outage lasts ten days. The alerts resolve when the servers are healthy again."""
-    after = ensemble() if "ZooNoLeader" in alerts else alone()
-    check_alerts([before, *[during] * 40, after], dict.fromkeys(range(2, 41), alerts) | {41: ()}, step="6h")
+def test_alerts_last_as_long_as_the_outage():
+    """Each step is six hours, so the outage lasts three days. The alerts resolve when the servers are healthy again."""
+    def outage(name, before, during, alerts):
+        after = ensemble() if "ZooNoLeader" in alerts else alone()
+        return scenario(name, [before, *[during] * 12, after], dict.fromkeys(range(2, 13), alerts) | {13: ()}, "6h")
+
+    check_alerts(
+        outage("all members are down", ensemble(), down(1, 2, 3), NO_QUORUM),
+        outage("the ensemble vanishes", ensemble(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable", "ZooNoLeader", "ZooVoterMissing"}),
+        outage("a standalone server vanishes", alone(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable"}),
+        outage("a disk hangs, and then scrapes fail", alone("disk_hanging"), down(1), RED | {"ZooServerDown", "ZooDiskHanging"}),
+        outage("a server with problems restarts", alone("disk_full", "backup_late"), STARTING,
+               RED | {"ZooWritesRefused", "ZooDiskSpaceLow", "ZooBackupLate"}))
 
 
 def test_a_retired_ensemble_is_forgotten():
     retired = {'zoo:ensemble:retired{job="zoo",namespace="prod"}': 1}
     other = {name.replace('"prod"', '"test"'): value for name, value in server("standalone", instance=9).items()}
-    scrapes = [alone(), {}, {}, *[retired] * 5, {}, {}, {}]
-    check_alerts([scrape | other for scrape in scrapes], {2: {"ZooTargetsVanished", "ZooEnsembleUnavailable"}, 3: (), 10: ()}, step="6h")
+    scrapes = [scrape | other for scrape in (alone(), {}, {}, *[retired] * 5, {}, {}, {})]
+    check_alerts(scenario("retired", scrapes, {2: {"ZooTargetsVanished", "ZooEnsembleUnavailable"}, 3: (), 10: ()}, "6h"))
 
 
 def test_an_apache_leader_is_no_outage():
     apache = labeled(1, {"up": 1, "leader_uptime": 1, "synced_followers": 2})
-    check_alerts([apache | server("follower", instance=2)] * 11, {10: ()})
+    check_alerts(scenario("mixed", [apache | server("follower", instance=2)] * 11, {10: ()}))

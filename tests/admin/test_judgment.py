@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.admin.alerts import check_alerts
+from tests.admin.alerts import check_alerts, scenario
 from tests.admin.stalls import SHORT_TICKS
 from tests.lib.client import OK, SYSTEM_ERROR, Client
 from tests.lib.commands import status, zoo_server
@@ -57,7 +57,7 @@ def expect(server, level, state, alerts, others=()):
         return set(seen[0].values()) == {level} and seen[1]["state"] == state
     wait_for(lambda: f"{server.name} is {level} and {state} everywhere: {seen}", agree, every=0.1)
     scrape = {name: value for each in (server, *others) for name, value in samples(each).items()}
-    check_alerts([scrape] * 12, {11: alerts})
+    check_alerts(scenario(state, [scrape] * 12, {11: alerts}))
     return seen[1]
 
 
