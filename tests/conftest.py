@@ -72,6 +72,7 @@ NEEDS = {
                    "install zookeeper and libslf4j-java", after=("java",)),
     "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
     "kazoo": Need(python("import kazoo, puresasl"), "run tests/lib/setup"),
+    "moto": Need(python("import importlib.util as it; assert it.find_spec('moto')"), "run tests/lib/setup"),
     "kazoo_suite": Need(files(f"{TEST_ENV}/kazoo-suite"), "run tests/clients/setup", after=("kazoo",)),
     "libssl": Need(files("/usr/include/openssl/ssl.h"), "install libssl-dev"),
     "go_client": Need(files("/usr/bin/go", "/usr/share/gocode/src/github.com/samuel/go-zookeeper"),

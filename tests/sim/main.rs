@@ -10,6 +10,7 @@
 //!
 //! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
 //! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.
+//! The module [`archive`] compares the backups with the ledger.
 //! After every event, the replica also checks its own invariants.
 //!
 //! The module [`run`] first checks safety under faults. It then heals a quorum, and checks that the servers make
@@ -31,6 +32,7 @@
 
 mod addresses;
 mod apache;
+mod archive;
 mod client;
 mod clock;
 mod cuts;
@@ -102,7 +104,12 @@ fn seeds() {
         let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
         let rare = [total.hangs, total.probes, total.long_closes, total.slowdowns, total.most_wiped];
         let operated = [total.stops, total.diverged, total.attached, total.edited, total.forks, total.standoffs];
-        let mut met = met.into_iter().chain(more).chain(rare).chain(operated);
+        let mut met = met
+            .into_iter()
+            .chain(more)
+            .chain(rare)
+            .chain(operated)
+            .chain([total.archive_gaps, total.archive_timelines]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }

@@ -166,6 +166,7 @@ fn heal_all(world: &mut World) {
     admit_removed_servers(world);
     must_join(world);
     must_agree(world);
+    world.judge_archive();
     world.probe();
     world.judge_clients();
     world.check(apache::join_leader(world));

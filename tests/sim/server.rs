@@ -697,6 +697,7 @@ impl World {
         self.perform_actions(server);
         self.grant_lease(server);
         self.set_timer(server);
+        self.archive_turn(server);
     }
 
     fn perform_actions(&mut self, server: usize) {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::replica::event::{DialId, Event, LinkId};
 
+use crate::archive::Archive;
 use crate::client::{Client, ClientAction, ClientContext, Link};
 use crate::clock::Clock;
 use crate::double::Double;
@@ -244,6 +245,9 @@ pub struct Stats {
     /// check hit the step limit.
     pub linear: u64,
     pub undecided: u64,
+    /// The gaps in the archive's last timeline, and the number of timelines before that one.
+    pub archive_gaps: u64,
+    pub archive_timelines: u64,
     /// Virtual microseconds.
     pub simulated: u64,
 }
@@ -281,6 +285,8 @@ impl Stats {
         self.slowdowns += other.slowdowns;
         self.linear += other.linear;
         self.undecided += other.undecided;
+        self.archive_gaps += other.archive_gaps;
+        self.archive_timelines += other.archive_timelines;
         self.simulated += other.simulated;
     }
 }
@@ -310,6 +316,7 @@ pub struct World {
     pub leaders: BTreeMap<Epoch, (usize, Life)>,
     /// The operator's backups. Each has one volume per server.
     pub backups: Vec<Vec<Volume>>,
+    pub archive: Option<Archive>,
 }
 
 /// The maximum number of events at one instant of simulated time. More events than this mean that some timer is always
@@ -347,6 +354,7 @@ impl World {
             is_faulty: true,
             leaders: BTreeMap::new(),
             backups: Vec::new(),
+            archive: Archive::of(plan.seed),
             cuts: Random::new(plan.seed ^ 0xc075),
             random,
             plan,

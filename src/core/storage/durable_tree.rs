@@ -277,6 +277,11 @@ impl DurableTree {
         self.durable
     }
 
+    #[cfg(test)]
+    pub(super) fn digest(&self) -> u64 {
+        self.tree.view().digest()
+    }
+
     /// Starts a snapshot unless one is already in progress, and waits until the snapshot is finished.
     ///
     /// # Errors

@@ -91,6 +91,8 @@ fn describe(error: &Error) -> String {
             text = format!("{text}: {cause}");
         }
     }
+    // After its message, a response may repeat the request, and with it the session token.
+    let text = text.split_inclusive("</Message>").next().unwrap_or_default();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -27,7 +27,19 @@ pub(super) enum Comparison {
     /// One is a prefix of the other.
     Equal,
     Differs,
+    /// The server's last transaction has a lower zxid than the timeline's, but a later time. The timeline does not cover
+    /// it. The histories differ, unless a member lags and the clocks of two leaders disagree.
+    Later,
     Unknown,
+}
+
+/// What an archiver remembers of its earlier comparisons.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Memory {
+    /// The id of the last timeline that the server has continued.
+    pub(super) timeline: Option<u64>,
+    /// Whether the server is known not to lag: it is alone, or has committed more and is still [`Comparison::Later`].
+    pub(super) is_current: bool,
 }
 
 pub(super) fn compare(
@@ -49,10 +61,11 @@ pub(super) fn compare(
     if ours != Lookup::Unknown && theirs != Lookup::Unknown {
         return Ok(if ours == theirs { Comparison::Equal } else { Comparison::Differs });
     }
-    // A transaction with a lower zxid cannot be later in the same history.
+    if own.origin.contradicts(tip.origin) || is_restored_since(timeline, local) {
+        return Ok(Comparison::Differs);
+    }
     let is_later = is_behind && matches!(ours, Lookup::Found(stamp, _) if stamp.time > tip.last.time);
-    let differs = is_later || own.origin.contradicts(tip.origin) || is_restored_since(timeline, local);
-    Ok(if differs { Comparison::Differs } else { Comparison::Unknown })
+    Ok(if is_later { Comparison::Later } else { Comparison::Unknown })
 }
 
 fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup, ArchiveError> {
@@ -80,15 +93,14 @@ fn is_related(timeline: &Timeline, local: &Local<'_>, known: Option<u64>) -> boo
         || links.iter().any(|it| it.writer == local.log_id || it.origin.0 != 0 && it.origin == origin)
 }
 
-/// Returns the timeline that the server continues, or `None` if it must begin one. `known` is the id of the timeline that
-/// it has continued so far.
+/// Returns the timeline that the server continues, or `None` if it must begin one.
 ///
 /// Another ensemble may have begun a later timeline, such as a restored copy for tests. So all timelines are examined.
 pub(super) fn choose(
     store: &dyn Store,
     root: &Root,
     local: &mut Local<'_>,
-    known: Option<u64>,
+    memory: Memory,
 ) -> Result<Option<Timeline>, ArchiveError> {
     let (mut has_branched, mut is_restored, mut doubt) = (false, false, None);
     for (age, &number) in root.timelines.iter().rev().enumerate() {
@@ -100,7 +112,10 @@ pub(super) fn choose(
             }
             compared => compared?,
         };
-        let is_related = is_related(&timeline, local, known);
+        let is_related = is_related(&timeline, local, memory.timeline);
+        if comparison == Comparison::Later && is_related && !memory.is_current {
+            return Err(ArchiveError::Unproven(timeline.end().zxid));
+        }
         let continues =
             comparison == Comparison::Equal || comparison == Comparison::Unknown && is_related && !has_branched;
         match &timeline.damage {

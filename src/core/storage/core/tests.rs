@@ -1,6 +1,7 @@
 //! Tests the log core on a simulated disk, driven as the log thread drives it.
 
 mod background;
+mod hold;
 mod kept;
 mod lost;
 mod retention;

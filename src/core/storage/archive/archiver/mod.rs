@@ -116,6 +116,8 @@ pub struct Archiver {
     attachment: Option<Attachment>,
     /// The id of the last timeline that this server was attached to.
     known: Option<u64>,
+    /// What was committed when a round last could not tell the timeline, unless a later round could.
+    unproven_at: Option<Zxid>,
     /// Whether the store has passed the test of conditional writes.
     is_probed: bool,
     next_round: Instant,
@@ -138,6 +140,7 @@ impl Archiver {
             random: Random::split_mix(seed),
             attachment: None,
             known: None,
+            unproven_at: None,
             is_probed: false,
             next_round: Instant(0),
             pause: Duration::ZERO,

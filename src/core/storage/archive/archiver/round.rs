@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Archiver, Mode, Now, Status};
 use crate::ids::Zxid;
-use crate::storage::archive::attach::{self, Comparison};
+use crate::storage::archive::attach::{self, Comparison, Memory};
 use crate::storage::archive::error::ArchiveError;
 use crate::storage::archive::format::{HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, Manifest, Stamp, start_name};
 use crate::storage::archive::source::Local;
@@ -168,8 +168,12 @@ impl Archiver {
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
         let is_forced = self.options.mode == Mode::NewTimeline && self.known.is_none();
-        let chosen = if is_forced { None } else { attach::choose(store, &root, local, self.known)? };
-        let timeline = match chosen {
+        let committed = local.committed.zxid;
+        let is_current = self.is_urgent() || self.unproven_at.is_some_and(|before| before < committed);
+        let memory = Memory { timeline: self.known, is_current };
+        let chosen = if is_forced { Ok(None) } else { attach::choose(store, &root, local, memory) };
+        self.unproven_at = matches!(chosen, Err(ArchiveError::Unproven(_))).then_some(committed);
+        let timeline = match chosen? {
             Some(timeline) => timeline,
             None => {
                 let timeline = self.begin_timeline(store, local, next_number, now)?;
@@ -218,7 +222,7 @@ impl Archiver {
             return Ok(Timeline::new(number, start));
         }
         let root = Root { has_marker: true, timelines: vec![number], folders: Vec::new() };
-        match attach::choose(store, &root, local, self.known) {
+        match attach::choose(store, &root, local, Memory::default()) {
             Ok(Some(timeline)) => Ok(timeline),
             // The next round examines the whole archive again.
             Ok(None) | Err(ArchiveError::Foreign | ArchiveError::Missing { .. }) => Err(ArchiveError::Unproven(before)),

@@ -1,0 +1,152 @@
+//! Foreign ensembles, restored ones, and restored copies of the files.
+
+use super::*;
+
+/// A server on a copy of these files, an hour after `original`.
+fn restored_copy(files: BTreeMap<String, Vec<u8>>, original: &Server) -> Server {
+    Server { origin: original.origin, ..Server::over(SimDisk::with_files(files), 99, original.now().0 + 3_600_000) }
+}
+
+#[test]
+fn a_foreign_history_is_refused_and_changes_nothing() {
+    for origins in [[0, 0], [3, 5], [3, 0], [0, 5]] {
+        let (store, mut own) = (MemoryStore::default(), Server::standalone(1));
+        own.origin = HistoryId(origins[0]);
+        own.write(10);
+        own.snapshot();
+        own.write(10);
+        own.round(&store);
+        let before = store.objects().clone();
+        let mut foreign = Server::over(SimDisk::new(1), 2, own.now().0);
+        foreign.origin = HistoryId(origins[1]);
+        // Before the archive's start, within it, at its end, and after it.
+        for count in [5, 10, 5, 5] {
+            foreign.write(count);
+            assert_eq!(foreign.try_round(&store), Err(ArchiveError::Foreign), "{origins:?} at {}", foreign.last());
+        }
+        foreign.outrun_log();
+        let expected = if origins == [3, 5] { ArchiveError::Foreign } else { ArchiveError::Unproven(Zxid(20)) };
+        assert_eq!(foreign.try_round(&store), Err(expected));
+        assert!(*store.objects() == before && foreign.archiver.status().complete_at.is_none());
+    }
+}
+
+#[test]
+fn a_restored_copy_begins_a_second_timeline() {
+    // The copy is still behind the archive, or has passed its end. Its origin is unknown, or the original's.
+    for (count, origin) in [(1, 0), (40, 0), (1, 3), (40, 3)] {
+        let (store, mut original) = (MemoryStore::default(), Server::standalone(1));
+        original.origin = HistoryId(origin);
+        original.write(10);
+        let files = original.disk.files();
+        original.write(10);
+        original.round(&store);
+        let mut copy = restored_copy(files, &original);
+        copy.round(&store);
+        assert!(copy.is_complete() && timelines(&store) == Ok(vec![1]), "the copy has nothing new yet");
+        copy.write(count);
+        copy.round(&store);
+        assert!(copy.is_complete() && timelines(&store) == Ok(vec![1, 2]));
+        copy.assert_restores_newest(&store);
+        original.assert_restores(&store, None, Target::Time(original.states[&Zxid(15)].0), Zxid(15));
+        assert_eq!(restore(&store, None, Target::Zxid(Zxid(11))).err(), Some(ArchiveError::Ambiguous(1, 2)));
+        original.assert_restores(&store, Some(1), Target::Zxid(Zxid(11)), Zxid(11));
+        copy.assert_restores(&store, Some(2), Target::Zxid(Zxid(11)), Zxid(11));
+    }
+}
+
+#[test]
+fn a_copy_from_before_the_archive_is_told_from_a_member_that_lags() {
+    let (store, mut original) = (MemoryStore::default(), Server::member(1));
+    original.write(3);
+    let files = original.disk.files();
+    original.outrun_log();
+    original.round(&store);
+    let mut copy = Server { archiver: archiver(FOREVER, false, 2), ..restored_copy(files, &original) };
+    copy.write(1);
+    (0..2).for_each(|_| copy.round(&store));
+    assert!(!copy.is_complete() && timelines(&store) == Ok(vec![1]), "only the time differs, and clocks can be wrong");
+    copy.write(1);
+    copy.round(&store);
+    assert!(copy.is_complete() && timelines(&store) == Ok(vec![1, 2]), "a member would have caught up");
+    copy.assert_restores_newest(&store);
+}
+
+#[test]
+fn two_living_histories_keep_a_timeline_each() {
+    // Either one may be the first to continue the timeline that they share, and either may be the faster one.
+    for counts in [[1, 5], [5, 1]] {
+        let (store, mut original) = (MemoryStore::default(), Server::member(1));
+        original.write(10);
+        original.round(&store);
+        let mut copy = Server::over(SimDisk::with_files(original.disk.files()), 1, original.now().0 + 7);
+        (copy.origin, copy.archiver) = (original.origin, archiver(FOREVER, false, 2));
+        let mut servers = [copy, original];
+        for _ in 0..6 {
+            for (server, count) in servers.iter_mut().zip(counts) {
+                server.write(count);
+                server.round(&store);
+            }
+        }
+        assert_eq!(restore(&store, None, Target::Newest).err(), Some(ArchiveError::Ambiguous(1, 2)));
+        for server in &servers {
+            server.assert_restores(&store, server.archiver.status().timeline, Target::Newest, server.last());
+        }
+        assert_eq!((check(&store).problems, timelines(&store)), (vec![], Ok(vec![1, 2])));
+    }
+}
+
+#[test]
+fn restored_members_begin_one_timeline_together() {
+    let store = MemoryStore::default();
+    let original = archived_server(&store);
+    let mut members = [2, 3].map(|log_id| Server {
+        origin: HistoryId::UNKNOWN.after_restore(9, true),
+        archiver: archiver(FOREVER, false, log_id),
+        ..Server::over(SimDisk::new(1), log_id, original.now().0)
+    });
+    for member in &mut members {
+        member.write(3);
+        member.round(&store);
+        assert!(member.is_complete() && member.archiver.status().timeline == Some(2));
+    }
+    members[1].assert_restores_newest(&store);
+}
+
+#[test]
+fn without_an_origin_the_writer_closes_a_gap_and_the_others_follow() {
+    let store = MemoryStore::default();
+    let mut members = [1, 2].map(|log_id| Server { origin: HistoryId::UNKNOWN, ..Server::member(log_id) });
+    for member in &mut members {
+        member.write(3);
+        member.round(&store);
+        member.outrun_log();
+    }
+    // A restart forgets the earlier comparison.
+    members.iter_mut().for_each(|member| member.archiver = archiver(FOREVER, false, 3));
+    let [writer, other] = &mut members;
+    let results: Vec<_> = (0..4).map(|_| other.try_round(&store)).collect();
+    assert_eq!((&results[0], &results[3]), (&Ok(()), &Err(ArchiveError::Unproven(Zxid(3)))));
+    (0..7).for_each(|_| writer.round(&store));
+    other.round(&store);
+    assert!(other.is_complete() && other.archiver.status().gaps == 1);
+    writer.assert_restores_newest(&store);
+}
+
+#[test]
+fn the_operator_can_begin_a_timeline_that_a_running_server_continues() {
+    let store = MemoryStore::default();
+    let first = archived_server(&store);
+    let mut server = Server::over(SimDisk::new(1), 2, first.now().0);
+    for timeline in [2, 3] {
+        server.write(3);
+        assert_eq!(server.try_round(&store).is_ok(), timeline == 3);
+        let running = std::mem::replace(&mut server.archiver, archiver(Mode::NewTimeline, true, timeline.into()));
+        server.round(&store);
+        server.archiver = running;
+        server.write(3);
+        server.round(&store);
+        assert_eq!(server.archiver.status().timeline, Some(timeline));
+        server.assert_restores_newest(&store);
+    }
+}
