@@ -91,8 +91,8 @@ impl Epoch {
 /// Identifies how a history began: the origin in a lineage. Apache ZooKeeper has no such id. 0 means unknown.
 ///
 /// - A history that begins with an empty tree has a random id.
-/// - A history that begins with the admin command `restore` has an id made of the byte `0xe6`, 48 bits of the snapshot
-///   file's hash, and a counter for repeated restores of that file.
+/// - A history that begins with a restore has an id made of the byte `0xe6`, 48 bits of a hash of the restored state or
+///   file, and a counter for repeated restores of that file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[repr(transparent)]
 pub struct HistoryId(pub u64);
@@ -125,7 +125,14 @@ impl HistoryId {
         Self(first | count & 0xff)
     }
 
-    /// Whether this history began with the admin command `restore`.
+    /// The zxid of the restored state with which this history begins. `known` is the last known epoch of the old one.
+    ///
+    /// The counter is a part of the hash. So different states get different zxids, even on servers without a lineage.
+    pub const fn first_zxid(self, known: Epoch) -> Zxid {
+        Zxid::new(Epoch(known.0 + Epoch::RESTORE_LEAP), (self.0 >> 8) as u32 & 0xff_ffff | 1)
+    }
+
+    /// Whether this history began with a restore, or with `recover`.
     pub const fn is_restored(self) -> bool {
         self.0 >> 56 == Self::RESTORED_TAG
     }

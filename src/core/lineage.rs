@@ -72,7 +72,7 @@ impl Lineage {
         self.origin
     }
 
-    /// Whether the admin command `restore` has created this history, and it has met no leader since.
+    /// Whether a restore or `recover` has created this history, and it has met no leader since.
     pub fn is_newly_restored(&self) -> bool {
         self.origin.is_restored() && self.terms.len() == 1
     }

@@ -1,6 +1,7 @@
 """The admin commands `snapshot` and `restore`: access, limits, SIGKILL, ensembles, and exchange with Apache."""
 
 import glob
+import hashlib
 import os
 import re
 import socket
@@ -12,9 +13,10 @@ import pytest
 
 from tests.admin.backup import KEYS, SUPER, restore, restored, snapshot
 from tests.admin.oracle import add_admin_ports, has_backup_commands
-from tests.lib.client import Client, Gone
+from tests.faults.helpers import GIB, limit, open_files
+from tests.lib.client import Client, Gone, Refused
 from tests.lib.commands import zoo_server
-from tests.lib.frames import ALL, OPEN, READ, Op, create_body, digest_id, set_acl_body, string
+from tests.lib.frames import ALL, OPEN, READ, Op, create_body, digest_id, session_password, set_acl_body, string
 from tests.lib.tls import client_context, store
 from tests.lib.wait import wait_for
 from tests.lib.web import command
@@ -151,7 +153,7 @@ def test_round_trip(start_admin):
     assert glob.glob(f"{server.data_folder}/zoo-1/log.*.replaced"), "the old data is kept"
     with pytest.raises(Gone):
         client.exists("/")
-    resumed = Client(server, session=owner.session, password=owner.password)
+    resumed = Client(server, session=owner.session, password=owner.password, last_zxid=client.last_zxid)
     assert resumed.create("/after")[0] == 0
     server.kill()
     server.start()
@@ -179,6 +181,55 @@ def test_audit_lines_and_reserved_znodes(start_admin):
     lines = re.findall(r"audit: user=(\w+),[^\t]+\tip=[^\t]+\toperation=(snapshot|restore)\tresult=(\w+)", server.log())
     restores = [("super", "restore", result) for result in ("invoked", "failure", "invoked", "success")]
     assert lines == [("eve", "snapshot", "failure"), ("super", "snapshot", "success"), *restores], lines
+
+
+def test_files_that_no_client_could_write(start_admin):
+    server = start_admin(KEYS)
+    client, system = fill(server, "/old"), {"": 0, "/zookeeper": 0}
+    # The deletion of the first znode would not fit into a log record.
+    for more, words in ({"/" + "a" * 3_000_000: 7}, "jute.maxbuffer"), ({"/a\0": 0}, "invalid path"), ({"/a": 7, "/a/b": 0}, "children"):
+        response = restore(server, crafted(system | more))
+        assert response.status == 500 and words in response.json()["error"] and len(response.body) < 1000, response
+    assert client.exists("/old") and not leftovers(server)
+
+
+def test_session_key_and_descriptors(start_admin):
+    server = start_admin(KEYS)
+    owner = fill(server, "/old")
+    body, zxid = snapshot(server)
+    secret = bytes.fromhex(re.search(rb"zoo-session-key.{8}(\w{32})", body, re.S).group(1).decode())
+    derived = lambda session: hashlib.sha256(secret + struct.pack(">q", session)).digest()[:16]
+    assert derived(owner.session) == owner.password, "the file gives the key away"
+    counts = []
+    for _ in range(4):
+        restored(server, body, zxid)
+        new = connect(server)
+        for session, password in (new.session, derived), (new.session, session_password), (owner.session, session_password):
+            with pytest.raises(Refused):
+                Client(server, session=session, password=password(session))
+        assert Client(server, **owner.ticket()).exists("/old/ephemeral")
+        counts.append(sum(name.startswith("anon_inode:") for name in open_files(server)))
+    assert len(set(counts)) == 1, counts
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("size", [1_000_000, 2000])
+def test_backup_of_a_full_server(start_admin, size):
+    """Its memory holds one such tree, but not two"""
+    server, small = (start_admin(KEYS, launch=limit("AS", bytes_max)) for bytes_max in (GIB, GIB * 5 // 8))
+    client, count = connect(server), 0
+    while all(answer.err == 0 for answer in client.ask_all(Op.CREATE, [
+            create_body(f"/{count}-{number}", bytes(size), OPEN, 0) for number in range(1_000_000 // size)])):
+        count += 1
+    (body, zxid), znodes = snapshot(server), metric(server, "znode_count")
+    assert len(body) > GIB // 4
+    fill(small, "/old")
+    response = restore(small, body)
+    assert response.status == 500 and "too large" in response.json()["error"] and "/old" in tree(small), response
+    for target in server, start_admin(KEYS, launch=limit("AS", GIB)):
+        restored(target, body, zxid)
+        assert metric(target, "znode_count") == znodes
+    print(f"restore: a server with 1 GiB has restored its backup of {len(body) >> 20} MiB")
 
 
 def start_upload(server, body):

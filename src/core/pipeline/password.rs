@@ -77,6 +77,11 @@ impl Pipeline {
         }
     }
 
+    /// Whether this server uses keys, and the present one is from before a restore.
+    pub fn has_to_renew_key(&self) -> bool {
+        self.keys.secret.is_some() && self.tree.view().session_key().is_some_and(|key| key.is_inherited())
+    }
+
     /// Returns a copy of the replicated key for session passwords. The copy is marked as withdrawn (not in use) if keys
     /// are disabled on this server, or if its leader does not support them. Clients then get Apache-style passwords.
     fn session_key(&self) -> Option<SessionKey> {
@@ -123,25 +128,29 @@ impl Pipeline {
     /// Builds a new key for session passwords. Call this only while no key is in use. If there was an earlier key, only
     /// the generation number changes. The secret must stay the same, because clients may still hold passwords derived
     /// from it.
+    ///
+    /// The exception is a key from before a restore. It gets a new secret, even while it is in use.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
-        let secret = before.map(|key| key.secret).or(self.keys.secret)?;
+        let secret = before.filter(|key| !key.is_inherited()).map(|key| key.secret).or(self.keys.secret)?;
+        let earlier = before.and_then(|key| key.earlier);
         // Give the new key a generation number that appears in no existing session id. If a session's id contains the
         // key's generation number, the server accepts only the password derived from the key. That would lock out an
         // existing client that holds an Apache-style password.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
-        let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
+        let taken = sessions.filter_map(generation_of).chain(earlier.map(|key| key.generation));
+        let taken = taken.fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
         let mut generations = (0..GENERATIONS).map(|step| (first + step) % GENERATIONS);
         let generation = generations.find(|generation| taken & (1 << generation) == 0)?;
-        Some(SessionKey { secret, generation, stage: KeyStage::InUse })
+        Some(SessionKey { secret, generation, stage: KeyStage::InUse, earlier })
     }
 
     /// On a standalone server: activates a key for session passwords, and returns it. Returns `None` if keys are
     /// disabled, if a key is already active, or if this server is an ensemble member. Call this before creating a
     /// session, and put the returned key into the `createSession` transaction.
     pub(super) fn activate_first_key(&mut self) -> Option<SessionKey> {
-        if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
+        if self.ensemble.is_some() || self.key_use() != KeyUse::Unused && !self.has_to_renew_key() {
             return None;
         }
         let key = self.next_key()?;
@@ -153,7 +162,8 @@ impl Pipeline {
     /// already active, the transaction announces that key again. Call this only if all members support such keys.
     pub fn activate_key(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         let in_use = self.tree.view().session_key().filter(|key| key.stage == KeyStage::InUse);
-        match in_use.or_else(|| self.next_key()) {
+        let renewed = self.has_to_renew_key().then(|| self.next_key()).flatten();
+        match renewed.or(in_use).or_else(|| self.next_key()) {
             Some(key) => self.commit_key(now, KEY_IN_USE, Some(key), sink),
             None => self.unlogged(ErrorCode::OK),
         }
@@ -189,7 +199,8 @@ impl Pipeline {
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);
-        let of_key = sessions.filter(|session| generation_of(*session) == Some(key.generation));
+        let has_key = |session| key.with_earlier().any(|key| generation_of(session) == Some(key.generation));
+        let of_key = sessions.filter(|session| has_key(*session));
         of_key.filter_map(|session| self.sessions.owner(session)).collect()
     }
 }

@@ -29,6 +29,16 @@ const ZNODE_BYTES: u64 = 160;
 /// Memory use is measured again as soon as this many bytes have been written to the log.
 const CHECK_AFTER_BYTES: u64 = 16 << 20;
 
+fn reserve(limit: u64) -> u64 {
+    (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX)
+}
+
+/// Whether a server with a memory `limit` could hold this many znodes, with `data_bytes` of paths and data. It is true
+/// for every tree that clients can build on such a server.
+pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
+    data_bytes + znodes * ZNODE_BYTES <= limit - reserve(limit) / 2
+}
+
 /// Tracks the process's memory use.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
@@ -68,7 +78,7 @@ impl Memory {
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
         self.log_consumed = common.space().consumed();
         let free = self.free(used, limit, data);
-        let reserve = (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX);
+        let reserve = reserve(limit);
         let wanted = if self.is_low { reserve + reserve / RESUME_DIVISOR } else { reserve };
         let is_low = free < wanted;
         if is_low != self.is_low {

@@ -51,4 +51,5 @@ pub use self::common::LOG_SPACE_EXTRA_BYTES;
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;
+pub use memory::could_hold;
 pub use node::Replica;

@@ -18,6 +18,9 @@
 //!
 //! The leader may activate a key again later. That key gets a new generation number, and the ids of new sessions encode
 //! this number.
+//!
+//! A backup contains the key. So after a restore, the primary draws a new secret. The earlier key stays valid for the
+//! restored sessions only.
 
 use sha2::{Digest, Sha256};
 
@@ -65,10 +68,15 @@ pub struct Passwords(pub Option<SessionKey>);
 impl Passwords {
     /// The password that a session's client receives.
     pub fn of(self, session: SessionId) -> Password {
-        match self.0 {
-            Some(key) if is_protected_by(&key, session) => keyed_password(&key, session),
-            _ => password(session),
-        }
+        self.protector_of(session).map_or_else(|| password(session), |key| keyed_password(&key, session))
+    }
+
+    fn keys(self) -> impl Iterator<Item = SessionKey> {
+        self.0.into_iter().flat_map(SessionKey::with_earlier)
+    }
+
+    fn protector_of(self, session: SessionId) -> Option<SessionKey> {
+        self.keys().find(|key| is_protected_by(key, session))
     }
 
     /// Whether `given` is a valid password for the session.
@@ -80,12 +88,10 @@ impl Passwords {
     /// The server cannot tell whether the client still holds the derived password or has already received Apache's
     /// password. So the server accepts both.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
-        match self.0 {
-            Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
-            Some(key) if generation_of(session).is_some() => {
-                is_equal(&keyed_password(&key, session), given) | check_password(session, given)
-            }
-            _ => check_password(session, given),
+        let is_derived = |key: SessionKey| is_equal(&keyed_password(&key, session), given);
+        match self.protector_of(session) {
+            Some(key) => is_derived(key),
+            None => check_password(session, given) | (generation_of(session).is_some() && self.keys().any(is_derived)),
         }
     }
 }
@@ -170,7 +176,7 @@ mod tests {
         }
     }
 
-    const KEY: SessionKey = SessionKey { secret: [7; 16], generation: 5, stage: KeyStage::InUse };
+    const KEY: SessionKey = SessionKey { secret: [7; 16], generation: 5, stage: KeyStage::InUse, earlier: None };
 
     fn keyed(generation: u8) -> SessionId {
         KeyedIds::new(first_id(ServerId(3), WallTime(1_798_000_000_000))).next(generation)
@@ -222,6 +228,23 @@ mod tests {
         }
         let unknown = Passwords(None);
         assert!(unknown.accept(session, &password(session)) && !unknown.accept(session, &issued));
+    }
+
+    #[test]
+    fn the_key_from_before_a_restore_serves_only_the_restored_sessions() {
+        let (before, inherited) = (Passwords(Some(KEY)), SessionKey::inherited(Some(KEY)));
+        let renewed = SessionKey { secret: [8; 16], generation: 6, ..inherited };
+        assert!(inherited.is_inherited() && !renewed.is_inherited());
+        let (restored, new) = (keyed(5), keyed(6));
+        for passwords in [inherited, renewed].map(|key| Passwords(Some(key))) {
+            assert_eq!(passwords.of(restored), before.of(restored));
+            assert!(passwords.accept(restored, &before.of(restored)));
+            assert!(!passwords.accept(restored, &password(restored)));
+        }
+        let after = Passwords(Some(renewed));
+        assert!(after.accept(new, &after.of(new)));
+        assert!(!after.accept(new, &keyed_password(&KEY, new)) && !after.accept(new, &password(new)));
+        assert!(Passwords(Some(renewed.withdrawn())).accept(restored, &before.of(restored)));
     }
 
     #[test]

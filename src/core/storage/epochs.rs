@@ -36,7 +36,7 @@ use super::blocking::{perform_now, read_range};
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
 use super::log::format::{get_u32, is_zero, put_u32};
-use crate::ids::{Epoch, Zxid};
+use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::lineage::Lineage;
 use crate::wire::jute::{Put, Reader};
 use crate::wire::trust::Trust;
@@ -125,6 +125,26 @@ impl Epochs {
     pub fn after_loss(self, last: Zxid) -> Self {
         let (current, committed) = (self.current.min(last.epoch()), self.committed.min(last));
         Self { current, committed, trust: self.trust.max(Trust::Recovering), ..self }
+    }
+
+    /// The origin that this member gets from the admin command `restore`. See [`HistoryId::after_restore`].
+    pub fn origin_of_file(&self, hash: u64, has_changed: bool) -> HistoryId {
+        // A diverged member's count of restores says nothing about the ensemble that it is to join.
+        let before = if self.trust == Trust::Diverged { HistoryId::UNKNOWN } else { self.lineage.origin() };
+        before.after_restore(hash, has_changed)
+    }
+
+    /// Returns the epochs of a member whose data was replaced with the state at `zxid`, which begins a new timeline. The
+    /// member keeps its promises, so the next leader's epoch is also above all that this member has served.
+    pub fn after_restore(&self, origin: HistoryId, zxid: Zxid) -> Self {
+        let (accepted, lineage) = (self.accepted.max(self.current).max(zxid.epoch()), Lineage::beginning(origin, zxid));
+        Self { accepted, current: Epoch(0), committed: zxid, lineage, ..Self::default() }
+    }
+
+    /// The epochs of a member without data that waits for the timeline which begins in this `epoch`. The member is
+    /// recovering, so that it cannot form a new ensemble with other empty members.
+    pub fn joining(epoch: Epoch) -> Self {
+        Self { accepted: epoch, trust: Trust::Recovering, ..Self::default() }
     }
 }
 

@@ -16,6 +16,7 @@
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
 //! | [`archive`] | backups: snapshots and committed transactions in a directory or an object store |
+//! | [`timeline`] | validates a state and installs it as a new timeline, for restores and `recover` |
 //! | [`dump`] | file inspection for operator tools |
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
@@ -35,6 +36,7 @@ pub mod recovery;
 pub mod retention;
 pub mod sim_disk;
 pub mod snapshot;
+pub mod timeline;
 mod unrepaired;
 
 pub use core::{LogCore, Options};

@@ -42,6 +42,24 @@ pub struct SessionKey {
     /// Whether the ensemble still derives passwords from this key. The key goes out of use when a server without key
     /// support joins.
     pub stage: KeyStage,
+    /// The key before the last restore. It serves only the restored sessions, because a backup has given it away.
+    pub earlier: Option<EarlierKey>,
+}
+
+/// A [`SessionKey`] of the timeline before a restore.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct EarlierKey {
+    secret: Secret,
+    /// The key's number.
+    pub generation: u8,
+    stage: KeyStage,
+}
+
+impl EarlierKey {
+    /// The key as it was.
+    pub const fn key(self) -> SessionKey {
+        SessionKey { secret: self.secret, generation: self.generation, stage: self.stage, earlier: None }
+    }
 }
 
 impl fmt::Debug for SessionKey {
@@ -71,33 +89,60 @@ const OFFSET: usize = TxnHeader::LEN + 4 + TxnDigest::LEN;
 /// The ACL scheme that carries the key in a snapshot. No server supports this scheme, so no client can create such an
 /// ACL.
 const SCHEME: &str = "zoo-session-key";
+/// The bytes of one key: its stage, its generation and its secret.
+const KEY_LEN: usize = 18;
 
 impl SessionKey {
-    /// The maximum number of bytes that a key adds to a transaction record. The key itself takes 18 bytes and follows
+    /// The maximum number of bytes that a key adds to a transaction record. The key and its earlier one follow
     /// the record's digest. In a record without a digest, zeros must also fill the digest's place.
-    pub const LEN: usize = TxnDigest::LEN + 18;
+    pub const LEN: usize = TxnDigest::LEN + 2 * KEY_LEN;
 
     /// Returns a copy of this key that is marked as withdrawn.
-    pub const fn withdrawn(self) -> Self {
-        Self { stage: KeyStage::Withdrawn, ..self }
+    pub fn withdrawn(self) -> Self {
+        let earlier = self.earlier.map(|earlier| EarlierKey { stage: KeyStage::Withdrawn, ..earlier });
+        Self { stage: KeyStage::Withdrawn, earlier, ..self }
     }
 
-    fn to_bytes(self) -> [u8; 18] {
-        let mut bytes = [0; 18];
-        bytes[0] = u8::from(self.stage == KeyStage::InUse);
-        bytes[1] = self.generation;
-        bytes[2..].copy_from_slice(&self.secret);
-        bytes
+    /// The key of a restored state that had `key`. Members are restored one by one, so they cannot draw a common secret.
+    /// The key therefore becomes its own earlier key, which tells the next primary to replace it.
+    pub fn inherited(key: Option<Self>) -> Self {
+        let none = Self { secret: [0; 16], generation: 0, stage: KeyStage::Withdrawn, earlier: None };
+        let key = key.unwrap_or(none);
+        Self { earlier: Some(key.as_earlier()), ..key }
+    }
+
+    /// Whether the secret is still the one from before a restore.
+    pub fn is_inherited(&self) -> bool {
+        self.earlier.is_some_and(|earlier| earlier.secret == self.secret)
+    }
+
+    /// This key, and then the earlier one.
+    pub fn with_earlier(self) -> impl Iterator<Item = Self> {
+        std::iter::once(self).chain(self.earlier.map(EarlierKey::key))
+    }
+
+    const fn as_earlier(self) -> EarlierKey {
+        EarlierKey { secret: self.secret, generation: self.generation, stage: self.stage }
+    }
+
+    fn to_bytes(self) -> Vec<u8> {
+        let bytes = |key: Self| [u8::from(key.stage == KeyStage::InUse), key.generation].into_iter().chain(key.secret);
+        self.with_earlier().flat_map(bytes).collect()
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let earlier = bytes.get(KEY_LEN..).and_then(Self::first_in).map(Self::as_earlier);
+        Some(Self { earlier, ..Self::first_in(bytes)? })
+    }
+
+    fn first_in(bytes: &[u8]) -> Option<Self> {
         let (head, rest) = bytes.split_first_chunk::<2>()?;
         let stage = match head[0] {
             0 => KeyStage::Withdrawn,
             1 => KeyStage::InUse,
             _ => return None,
         };
-        Some(Self { secret: *rest.first_chunk()?, generation: head[1] % GENERATIONS, stage })
+        Some(Self { secret: *rest.first_chunk()?, generation: head[1] % GENERATIONS, stage, earlier: None })
     }
 
     /// Appends the key to a `createSession` record or an error record. The buffer `record` must hold that record from
@@ -171,7 +216,7 @@ mod tests {
     use crate::time::WallTime;
     use crate::wire::txn::{Txn, TxnRecord};
 
-    const KEY: SessionKey = SessionKey { secret: [0xA5; 16], generation: 63, stage: KeyStage::InUse };
+    const KEY: SessionKey = SessionKey { secret: [0xA5; 16], generation: 63, stage: KeyStage::InUse, earlier: None };
 
     fn record(op: OpCode, txn: Txn<'_>, digest: Option<TxnDigest>) -> Vec<u8> {
         let header = TxnHeader { session: SessionId(1), cxid: 0, zxid: Zxid(3), time: WallTime(4), op };
@@ -193,7 +238,7 @@ mod tests {
                 with.extend_from_slice(&plain);
                 KEY.append_to(&mut with, 6);
                 let with = &with[6..];
-                assert_eq!(with.len(), TxnHeader::LEN + 4 + SessionKey::LEN);
+                assert_eq!(with.len(), TxnHeader::LEN + 4 + SessionKey::LEN - KEY_LEN);
                 assert_eq!(KeyChange::of_record(with), Some(KeyChange::Set(KEY)));
                 assert!(with.starts_with(&plain));
                 let decoded = TxnRecord::decode(with).expect("a record");
@@ -218,7 +263,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_carries_the_key_in_an_acl() {
-        for key in [KEY, KEY.withdrawn(), SessionKey { generation: 0, ..KEY }] {
+        let renewed = SessionKey { secret: [1; 16], generation: 0, ..SessionKey::inherited(Some(KEY)) };
+        for key in [KEY, KEY.withdrawn(), SessionKey { generation: 0, ..KEY }, renewed, renewed.withdrawn()] {
             assert!(SessionKey::is_in_list(&key.to_list()));
             assert_eq!(SessionKey::from_list(&key.to_list()), Some(key));
         }

@@ -11,8 +11,9 @@ use crate::admin::diagnosis::{Diagnosis, Explanation};
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
     and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the operating guide.";
 
-const RESTORE_OR_UNDO: &str = "Restore the same file on every other member, and start those that are down. If the \
-    others already serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
+const RESTORE_OR_UNDO: &str = "Restore the same file or archive on every other member, and start those that are down. \
+    After `zoo-server recover --accept`, run the printed command with --join there instead. If the others already \
+    serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
 
 const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot, and start the voters that are down. Then keep \
     the files `*.replaced` in zoo-1, and report a bug.";
@@ -29,7 +30,8 @@ const START_OR_INITIALIZE: &str = "Start the voters that are down, because one o
     lose acknowledged writes.";
 
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
-    votes may not count. Then check the network between the election and quorum ports, and compare the member lists.";
+    votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
+    If a quorum is lost for good, see `zoo-server recover --help`.";
 
 /// The diagnosis of the member that has made this report.
 pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {

@@ -120,7 +120,8 @@ impl Hosting {
     fn executor_options(self) -> executor::Options {
         let defaults = executor::Options::default();
         match self {
-            Self::Dedicated => defaults,
+            // The admin command `restore` starts the server again, and a dropped executor would leak a descriptor.
+            Self::Dedicated => executor::Options { is_pooled: true, ..defaults },
             Self::Embedded => executor::Options { ring_depth: EMBEDDED_RING_DEPTH, is_pooled: true, ..defaults },
         }
     }

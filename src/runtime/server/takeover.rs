@@ -29,6 +29,8 @@ pub struct ApacheFolders {
     pub snapshots: PathBuf,
     /// The folder of the transaction log. It may be the same as `snapshots`.
     pub logs: PathBuf,
+    /// Whether this server has started beside these folders before.
+    pub were_seen: bool,
 }
 
 /// Why an import failed.
@@ -107,6 +109,7 @@ pub fn compare(
     apache: &ApacheFolders,
     wants_end: bool,
 ) -> Result<Option<Comparison>, TakeoverError> {
+    let were_seen = apache.were_seen;
     let Some(apache) = apache.summary()? else { return Ok(None) };
     let mut folder = storage_folder::open(options)?;
     let disk = &mut *folder.disk;
@@ -116,7 +119,11 @@ pub fn compare(
     }
     let own = own_end(disk, options).map_err(TakeoverError::Own)?;
     let is_member = options.ensemble.is_some();
-    let decision = origin::decide(&apache, origin.as_ref(), own.as_ref(), is_member);
+    let has_backup = own.as_ref().is_some_and(|own| origin::has_backup(&apache, origin.as_ref(), own, were_seen));
+    let decision = match origin::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
+        Decision::Own | Decision::OwnInDoubt if has_backup => Decision::Backup,
+        decision => decision,
+    };
     let is_noted = origin.is_some_and(|origin| origin.apache == apache);
     if let (Some(own), Decision::Own | Decision::OwnInDoubt, false) = (&own, decision, is_noted) {
         let in_doubt = decision == Decision::OwnInDoubt;
@@ -143,14 +150,30 @@ fn own_end(disk: &mut dyn zoo_core::storage::disk::Disk, options: &Options) -> R
     Ok(Some(OwnEnd { zxid: log.tail.end.zxid, epochs, time_ms: history.last().and_then(time) }))
 }
 
-/// Saves the operator's decision to use this server's own data folder instead of Apache's.
+/// Saves the operator's decision to use this server's own data folder instead of Apache's. A member stops voting
+/// for now if its folder `may_lack_writes` that Apache has acknowledged.
 ///
 /// # Errors
 /// If the disk fails.
-pub fn keep_own(options: &Options, apache: FolderSummary, own: &OwnEnd) -> Result<(), TakeoverError> {
+pub fn keep_own(
+    options: &Options,
+    apache: FolderSummary,
+    own: &OwnEnd,
+    may_lack_writes: bool,
+) -> Result<(), TakeoverError> {
     let mut folder = storage_folder::open(options)?;
     let is_member = options.ensemble.is_some();
-    origin::keep_own(&mut *folder.disk, apache, own, is_member, is_member).map_err(TakeoverError::Own)
+    origin::keep_own(&mut *folder.disk, apache, own, is_member, is_member && may_lack_writes)
+        .map_err(TakeoverError::Own)
+}
+
+/// Notes that our folder was restored from the backup in Apache's folder, so that no later start asks about it again.
+///
+/// # Errors
+/// If the disk fails.
+pub fn note_restored(options: &Options, apache: FolderSummary) -> Result<(), TakeoverError> {
+    let origin = Origin { apache, own: origin::OTHER_STATE };
+    origin::save(&mut *storage_folder::open(options)?.disk, &origin).map_err(TakeoverError::Own)
 }
 
 /// Writes the imported state to our folder, which must have no data.

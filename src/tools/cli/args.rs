@@ -66,6 +66,8 @@ pub(super) enum Command {
     Backup(BackupCommand),
     /// Set a stopped member's data aside, so that it takes the leader's data at its next start.
     Discard(DiscardArgs),
+    /// Continue from the surviving members after a quorum is lost for good.
+    Recover(RecoverArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
     /// Inspect and verify the transaction log.
@@ -300,6 +302,40 @@ pub(super) enum Preferred {
     /// The data of this server.
     #[value(name = "zoo-1")]
     Own,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Stop all survivors first. Without --accept and --join, the command changes nothing, and shows how far this member got.
+
+Examples:
+  zoo-server recover zoo.cfg                                        on every survivor; compare the first lines
+  zoo-server recover zoo.cfg --members 2,4 --accept 0x70001f3a0     on the survivor that got furthest
+  zoo-server recover zoo.cfg --members 2,4 --join 0x100700a1b2c3    on the others; --accept prints this command")]
+pub(super) struct RecoverArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+
+    /// Start a new timeline with this member's data, which must end at this zxid.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, group = "action")]
+    pub(super) accept: Option<Zxid>,
+
+    /// Set this member's data aside, and wait for the timeline that begins at this zxid.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, group = "action")]
+    pub(super) join: Option<Zxid>,
+
+    /// The members from now on: the id of a present one, or ID=HOST:PORT:PORT as in a server.N line. Without this
+    /// option the list stays, and empty servers must replace the lost ones.
+    #[arg(long, value_name = "ID,...", requires = "action")]
+    pub(super) members: Option<String>,
+
+    /// Accept data that may lack writes which this member has acknowledged, or that has diverged.
+    #[arg(long, requires = "accept")]
+    pub(super) even_in_doubt: bool,
+
+    /// Confirm that the lost servers cannot start again with their old data. Otherwise the command asks.
+    #[arg(long, requires = "accept")]
+    pub(super) yes: bool,
 }
 
 #[derive(Args, Clone, Debug)]

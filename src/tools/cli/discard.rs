@@ -3,13 +3,16 @@
 //! The command first creates the file `discard` in `dataDir`, then renames the data, and removes that file last. A start
 //! that finds the file completes the work. So the server never runs on a part of its old data, and an operator who
 //! cannot keep the server stopped can create the file instead.
+//!
+//! `recover --join` writes an epoch into that file. The emptied member then waits for the timeline of that epoch.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use zoo_runtime::rt::files;
+use zoo_core::ids::Epoch;
+use zoo_runtime::rt::files::{self, NewFile};
 use zoo_runtime::rt::listener::{BindError, Listener};
 use zoo_runtime::rt::ring::{LOCK_FILE, OpenError, lock_folder};
 use zoo_runtime::server::node::StartError;
@@ -20,12 +23,15 @@ use super::args::DiscardArgs;
 use super::failure::Failure;
 use super::logging::print_line;
 use super::takeover::files::{chown_like, free_name, restrict_like};
-use super::takeover::{PROMISED, USED, configured, ended, folder_failed, write_durably};
-use super::{EXIT_CONFIG, EXIT_DATA, advice};
+use super::takeover::{PROMISED, USED, configured, ended, folder_failed, restore_ownership, write_durably};
+use super::{EXIT_CONFIG, EXIT_DATA, advice, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, DISCARD, FOLDER, INITIALIZE, QuorumConfig};
 
 /// How long a member without its epochs must stay down, in multiples of `initLimit`. See A2 in the protocol guide.
 const INIT_LIMITS_DOWN: u32 = 3;
+
+/// Precedes the epoch in the file `discard`.
+const JOINS: &str = "joins epoch ";
 
 pub(super) fn run(args: &DiscardArgs) -> ExitCode {
     ended(configured(&args.config).and_then(|(config, options)| {
@@ -34,19 +40,25 @@ pub(super) fn run(args: &DiscardArgs) -> ExitCode {
             let advice = format!("to start without data, move {FOLDER} and {APACHE_FOLDER} away by hand");
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&args.config.file.display()), Some(&advice)));
         };
-        check_apache_is_stopped(&config, &options)?;
-        let mut count = 0;
-        discard(&config, &options, &mut |from, to| {
-            count += 1;
-            let note = if to.is_symlink() { "; only the symbolic link has moved, so create a new one" } else { "" };
-            print_line(&format!("moved {} to {}{note}\n", from.display(), to.display()));
-        })?;
-        if count == 0 {
-            print_line("nothing to move: this member has no data\n");
-        }
+        discard_and_print(&config, &options, None)?;
         print_line(&next_steps(quorum));
         Ok(ExitCode::SUCCESS)
     }))
+}
+
+/// Sets a stopped member's data aside. With `joins`, the member then waits for the timeline that begins in that epoch.
+pub(super) fn discard_and_print(config: &Config, options: &Options, joins: Option<Epoch>) -> Result<(), Failure> {
+    check_apache_is_stopped(config, options)?;
+    let mut count = 0;
+    discard(config, options, joins, &mut |from, to| {
+        count += 1;
+        let note = if to.is_symlink() { "; only the symbolic link has moved, so create a new one" } else { "" };
+        print_line(&format!("moved {} to {}{note}\n", from.display(), to.display()));
+    })?;
+    if count == 0 {
+        print_line("nothing to move: this member has no data\n");
+    }
+    Ok(())
 }
 
 /// Discards the data if `dataDir` has the file `discard`. Call this before anything else uses the data.
@@ -59,7 +71,7 @@ pub(super) fn finish(config: &Config, options: &Options) -> Result<(), Failure> 
         let problem = format!("the file {DISCARD} asks to discard the data, but this server is standalone");
         return Err(Failure::new(EXIT_DATA, problem, Some(&marker.display()), Some("remove the file")));
     }
-    discard(config, options, &mut |from, to| {
+    discard(config, options, None, &mut |from, to| {
         tracing::warn!(
             target: "storage",
             from = %from.display(), to = %to.display(),
@@ -97,19 +109,23 @@ fn is_running(evidence: &str) -> Failure {
 }
 
 /// Sets the data aside, and calls `report` with the old and the new path of everything that it has moved.
-fn discard(config: &Config, options: &Options, report: &mut dyn FnMut(&Path, &Path)) -> Result<(), Failure> {
+fn discard(
+    config: &Config,
+    options: &Options,
+    joins: Option<Epoch>,
+    report: &mut dyn FnMut(&Path, &Path),
+) -> Result<(), Failure> {
     let data_dir = &config.storage.data_dir;
     let parents = [data_dir, &config.storage.data_log_dir];
     let own = parents.map(|parent| config::folder(parent));
-    let _locks = lock(config, &own)?;
+    let locks = lock(config, &own)?;
     let marker = data_dir.join(DISCARD);
-    let synced = if marker.exists() { sync(data_dir) } else { write_durably(data_dir, DISCARD, "") };
-    synced.map_err(|error| folder_failed("creating the file", &marker, &error))?;
+    let joins = mark(data_dir, joins).map_err(|error| folder_failed("creating the file", &marker, &error))?;
     // The next start would import `version-2`, install a staged restore, or vote at once because of `initialize`. The
     // locked folders come last, so that no server can start meanwhile.
     let files = [INITIALIZE, USED, PROMISED].map(|name| data_dir.join(name));
     let apache = parents.map(|parent| parent.join(APACHE_FOLDER));
-    let staged = std::iter::from_fn(|| restore::pending(options).filter(|path| has_content(path)));
+    let staged = std::iter::from_fn(|| restore::pending(options).map(|it| it.path).filter(|path| has_content(path)));
     for path in staged.chain(files).chain(apache).chain(own).filter(|path| has_content(path)) {
         let target = set_aside(&path).map_err(|error| {
             let problem = format!("cannot set {} aside: {error}", path.display());
@@ -118,9 +134,37 @@ fn discard(config: &Config, options: &Options, report: &mut dyn FnMut(&Path, &Pa
         })?;
         report(&path, &target);
     }
+    if let Some(epoch) = joins {
+        // The locks are on the old folders. Meanwhile, the marker keeps a server from using the new ones.
+        drop(locks);
+        config::prepare(data_dir, &config.storage.data_log_dir, config.storage.autocreate)?;
+        let saved = restore::save_joining(options, epoch);
+        restore_ownership(config);
+        saved.map_err(|error| timeline::failed(error, config))?;
+    }
     // An interrupted run may have renamed the log's folder without a sync.
     let synced = parents.into_iter().filter(|parent| parent.exists()).try_for_each(|parent| sync(parent));
     synced.and_then(|()| files::remove(&marker)).map_err(|error| folder_failed("removing the file", &marker, &error))
+}
+
+/// Makes the file `discard` durable. Returns `joins`, or else the epoch that an interrupted run has left in the file.
+fn mark(data_dir: &Path, joins: Option<Epoch>) -> io::Result<Option<Epoch>> {
+    let marker = data_dir.join(DISCARD);
+    if let Some(epoch) = joins {
+        // The rename makes sure that no crash leaves the file without the epoch.
+        let unnamed = marker.with_extension("tmp");
+        let mut file = NewFile::create(unnamed.clone())?;
+        write!(file.file(), "{JOINS}{}", epoch.0)?;
+        chown_like(&unnamed, data_dir)?;
+        return file.commit(DISCARD).map(|()| joins);
+    }
+    if !marker.exists() {
+        return write_durably(data_dir, DISCARD, "").map(|()| None);
+    }
+    sync(data_dir)?;
+    // An operator's file is usually empty, and may belong to another user.
+    let text = if fs::metadata(&marker)?.len() == 0 { Vec::new() } else { fs::read(&marker)? };
+    Ok(str::from_utf8(&text).ok().and_then(|text| text.strip_prefix(JOINS)?.parse().ok()).map(Epoch))
 }
 
 /// Takes the locks that a running server holds. Creates no lock file, because the server might not be able to open it.
@@ -136,7 +180,7 @@ fn lock(config: &Config, folders: &[PathBuf]) -> Result<Vec<File>, Failure> {
 }
 
 /// Whether `path` exists, and is not a folder without data.
-fn has_content(path: &Path) -> bool {
+pub(super) fn has_content(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(mut entries) => entries.any(|entry| !entry.is_ok_and(|entry| entry.file_name() == LOCK_FILE)),
         Err(error) => error.kind() != io::ErrorKind::NotFound,

@@ -20,6 +20,7 @@ mod logging;
 mod machine;
 mod notify;
 mod purge;
+mod recover;
 mod run;
 mod setting;
 pub mod shell;
@@ -28,6 +29,7 @@ mod status;
 mod summary;
 mod supervisor;
 mod takeover;
+mod timeline;
 
 use std::process::ExitCode;
 
@@ -71,7 +73,7 @@ fn parse(fault_injection: FaultInjection) -> Cli {
 }
 
 fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
-    if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_))
+    if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_) | Command::Recover(_))
         && let Err(failure) = fault_injection.read_environment()
     {
         failure.print_error();
@@ -86,6 +88,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Export(args) => takeover::export(&args),
         Command::Backup(command) => takeover::ended(backup::run(&command)),
         Command::Discard(args) => discard::run(&args),
+        Command::Recover(args) => recover::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
-use zoo_core::storage::apache::restore::Outcome;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
@@ -14,7 +13,7 @@ use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
 use zoo_runtime::server::options::Options;
-use zoo_runtime::server::restore::{self, Staging};
+use zoo_runtime::server::restore::{self, Finished, Staging};
 
 use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
@@ -23,7 +22,7 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard, takeover};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard, takeover, timeline};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 
@@ -110,14 +109,15 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     config::record_member_list(&config);
     let mut options = server_options(&config)?;
     discard::finish(&config, &options)?;
+    timeline::check_none_pending(&options, Some(restore::Source::Upload))?;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     takeover::finish_setting_aside(&config)?;
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
+    timeline::finish_staged(&config, &options)?;
     // `check_log` must run before `before_start`, because it stops the startup if this server's log is missing. Without
     // that log, Apache's data would look newer than this server's, and `before_start` would import it.
     takeover::before_start(&config, &options)?;
-    finish_restore(&config, &options)?;
     let staging = Staging::of(&options);
     if let Some(quorum) = &config.quorum {
         config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
@@ -129,7 +129,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     options.audit = audit.as_ref().map(AuditLog::queue);
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     audit.iter().for_each(AuditLog::record_start);
-    restore::discard_upload(&staging);
+    restore::discard_upload(staging.snapshot_folder());
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
         target: "server",
@@ -142,26 +142,6 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
     Ok(Some(Started { server, http, audit, banner, config, staging }))
-}
-
-/// Installs the snapshot that the admin command `restore` has staged, if there is one.
-fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>, Failure> {
-    let outcome = restore::finish(options).map_err(|error| {
-        let advice =
-            "remove the cause and start again; the file restore.staged.* must stay until the restore is complete";
-        let problem = format!("cannot complete the restore: {error}");
-        Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
-    })?;
-    match &outcome {
-        Some(Outcome::Installed(zxid)) => {
-            tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
-        }
-        Some(Outcome::NoSpace(error)) => {
-            tracing::error!(target: "server", %error, "not enough disk space to restore the snapshot, keeping the old data");
-        }
-        None => {}
-    }
-    Ok(outcome)
 }
 
 /// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin
@@ -178,9 +158,9 @@ fn restart(
         *config = configuration(args)?;
     }
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
-    let result = match finish_restore(config, &options)? {
-        Some(Outcome::Installed(zxid)) => Ok(zxid),
-        Some(Outcome::NoSpace(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
+    let result = match timeline::finish_staged(config, &options)? {
+        Some(Finished::Installed(_)) => Ok(()),
+        Some(Finished::Rejected(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
         None => Err("Restore failed, the data is unchanged: the staged file was removed".to_owned()),
     };
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;

@@ -9,14 +9,15 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use zoo_core::ids::Zxid;
+use zoo_core::storage::timeline;
 use zoo_core::tree::Version;
 use zoo_runtime::server::node::Server;
 use zoo_runtime::server::restore::{self, Staging};
 
 use crate::http::Restorer;
 
-/// The result of a restore: the zxid of the restored data, or an error message for the operator.
-pub(super) type RestoreResult = Result<Zxid, String>;
+/// The result of an installation. The error is a message for the operator.
+pub(super) type RestoreResult = Result<(), String>;
 
 /// Shared state that lets the signal thread and the admin command `restore` stop the server. After the server has
 /// stopped, the main thread reads this state to decide whether to exit or to start a new server.
@@ -78,8 +79,10 @@ impl Supervisor {
 }
 
 impl Restorer for Supervisor {
-    fn restore(&self, current: Version, body: &mut dyn Read) -> RestoreResult {
-        restore::stage(&self.staging, current, body)
+    fn restore(&self, current: Version, body: &mut dyn Read) -> Result<Zxid, String> {
+        let fingerprint = timeline::fingerprint(&current);
+        drop(current);
+        let zxid = restore::stage(&self.staging, fingerprint, body)
             .map_err(|error| format!("Restore failed, the data is unchanged: {error}"))?;
         tracing::warn!(
             target: "server",
@@ -91,6 +94,6 @@ impl Restorer for Supervisor {
         state.stop_server();
         drop(state);
         let stopped = "The server has stopped, see its log; its next start completes the restore";
-        result.recv().unwrap_or_else(|_| Err(stopped.to_owned()))
+        result.recv().unwrap_or_else(|_| Err(stopped.to_owned())).map(|()| zxid)
     }
 }

@@ -4,6 +4,7 @@
 //! Apache's files are in the folder `version-2`. This server's files are in `zoo-1`, next to that folder. When an
 //! import or export replaces one of these folders, it renames the old folder and never deletes it.
 
+mod backup;
 pub(super) mod files;
 
 use std::fs::{self, File};
@@ -24,14 +25,13 @@ use zoo_runtime::admin::iso_time;
 use zoo_runtime::rt::listener::Listener;
 use zoo_runtime::server::node::StartError;
 use zoo_runtime::server::options::Options;
-use zoo_runtime::server::restore;
 use zoo_runtime::server::takeover::{self, ApacheFolders, Comparison, ExportFailure, TakeoverError};
 
 use self::files::{NewFolders, chown_like, free_name, put_in_place, restrict_like};
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::failure::Failure;
 use super::logging::print_line;
-use super::{EXIT_DATA, EXIT_FAILED, advice, configure};
+use super::{EXIT_DATA, EXIT_FAILED, advice, configure, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, DISCARD, FOLDER, Source};
 
 /// A marker file in `dataDir`. It exists if this server has written to `zoo-1` since the last import or export.
@@ -60,6 +60,7 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
     match comparison.decision {
         Decision::Own => {
             mark_used(config);
+            backup::warn_if_copied_again(config);
             Ok(())
         }
         Decision::OwnInDoubt => {
@@ -72,12 +73,13 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             );
             Ok(())
         }
-        Decision::Apache if options.ensemble.is_none() && has_lost_own(config, &comparison) => Err(own_is_lost(config)),
+        Decision::Apache if needs_consent(config, options, &comparison) => Err(own_is_lost(config)),
         Decision::Apache => {
             check_client_ports(config, options)?;
             import_data(config, options, &comparison, None)
         }
         Decision::Unknown => Err(both_have_changed(config, &comparison)),
+        Decision::Backup => Err(backup::needs_choice(config, &comparison)),
     }
 }
 
@@ -140,6 +142,13 @@ fn has_lost_own(config: &Config, comparison: &Comparison) -> bool {
     comparison.own.is_none() && config.storage.data_dir.join(USED).exists()
 }
 
+/// Whether only the operator may replace a lost `zoo-1` with Apache's outdated data. A member usually just does not vote
+/// until it has caught up. But a restored backup would make it vote.
+fn needs_consent(config: &Config, options: &Options, comparison: &Comparison) -> bool {
+    has_lost_own(config, comparison)
+        && (options.ensemble.is_none() || backup::lone_file(config, &comparison.apache).is_some())
+}
+
 fn own_is_lost(config: &Config) -> Failure {
     let problem = format!("{FOLDER} was in use but is now empty, and {APACHE_FOLDER} is outdated");
     let advice = format!(
@@ -152,7 +161,8 @@ fn apache_folders(config: &Config) -> ApacheFolders {
     let storage = &config.storage;
     let [snapshots, logs] = [&storage.data_dir, &storage.data_log_dir].map(|parent| parent.join(APACHE_FOLDER));
     let is_linked = matches!((snapshots.canonicalize(), logs.canonicalize()), (Ok(one), Ok(other)) if one == other);
-    ApacheFolders { logs: if is_linked { snapshots.clone() } else { logs }, snapshots }
+    let were_seen = storage.data_dir.join(USED).exists();
+    ApacheFolders { logs: if is_linked { snapshots.clone() } else { logs }, snapshots, were_seen }
 }
 
 fn apache_is_newer(config: &Config, comparison: &Comparison) -> Failure {
@@ -191,7 +201,7 @@ fn failed(error: TakeoverError, config: &Config) -> Failure {
 }
 
 fn read_failed(error: &ReadError, config: &Config) -> Failure {
-    let ApacheFolders { snapshots, logs } = apache_folders(config);
+    let ApacheFolders { snapshots, logs, .. } = apache_folders(config);
     let advice = match error {
         ReadError::Storage(error) => return apache_failed(error, config),
         ReadError::DamagedLog { last, .. } => format!(
@@ -222,7 +232,7 @@ fn log_is_not_mounted(logs: &Path) -> Failure {
 }
 
 fn apache_failed(error: &StorageError, config: &Config) -> Failure {
-    let ApacheFolders { snapshots, logs } = apache_folders(config);
+    let ApacheFolders { snapshots, logs, .. } = apache_folders(config);
     let place = if error.file().starts_with("log.") { logs } else { snapshots };
     let shown = place.display();
     let advice = match error {
@@ -244,6 +254,10 @@ fn import_data(
     comparison: &Comparison,
     cut_at: Option<Zxid>,
 ) -> Result<(), Failure> {
+    if let Some(file) = backup::lone_file(config, &comparison.apache) {
+        restrict_access(config);
+        return backup::restore(config, options, comparison.apache, &file).map(|()| mark_used(config));
+    }
     tracing::info!(target: "import", zxid = %comparison.apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &comparison.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
@@ -274,7 +288,16 @@ fn import_data(
         }
     }
     let text = found_text(&found, epochs.as_ref());
-    for parent in [data_dir, &config.storage.data_log_dir] {
+    restrict_access(config);
+    takeover::install(options, comparison.apache, found, epochs).map_err(|error| failed(error, config))?;
+    mark_used(config);
+    tracing::info!(target: "import", "imported {APACHE_FOLDER} without modifying its files: {text}");
+    Ok(())
+}
+
+/// Makes this server's folders as private as Apache's.
+fn restrict_access(config: &Config) {
+    for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let (own, apache) = (config::folder(parent), parent.join(APACHE_FOLDER));
         if let Err(error) = restrict_like(&own, &apache) {
             tracing::warn!(
@@ -285,10 +308,6 @@ fn import_data(
             );
         }
     }
-    takeover::install(options, comparison.apache, found, epochs).map_err(|error| failed(error, config))?;
-    mark_used(config);
-    tracing::info!(target: "import", "imported {APACHE_FOLDER} without modifying its files: {text}");
-    Ok(())
 }
 
 /// Reads Apache's data. If this server is an ensemble member, it also reads the epochs. A member tolerates a corrupted
@@ -450,28 +469,20 @@ fn with_folders(
 ) -> Result<ExitCode, Failure> {
     let (config, options) = configured(args)?;
     check_no_discard(&config)?;
-    check_no_restore(&options)?;
+    timeline::check_none_pending(&options, None)?;
     let result = command(&config, &options);
     restore_ownership(&config);
     result
 }
 
 /// Fails if the next start will set the data aside. A part of it may be gone already.
-fn check_no_discard(config: &Config) -> Result<(), Failure> {
+pub(super) fn check_no_discard(config: &Config) -> Result<(), Failure> {
     let marker = config.storage.data_dir.join(DISCARD);
     if !marker.exists() {
         return Ok(());
     }
     let advice = "run `zoo-server discard ZOO_CFG` to complete it";
     Err(Failure::new(EXIT_DATA, "a discard is incomplete", Some(&marker.display()), Some(advice)))
-}
-
-/// Fails if a restore is staged but not yet installed. In that state, an export would contain the data from before the
-/// restore. An import would be lost, because the next start replaces the imported data with the restored data.
-fn check_no_restore(options: &Options) -> Result<(), Failure> {
-    let Some(file) = restore::pending(options) else { return Ok(()) };
-    let advice = "start the server once to complete the restore";
-    Err(Failure::new(EXIT_DATA, "a restore is incomplete", Some(&file.display()), Some(advice)))
 }
 
 fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCode, Failure> {
@@ -496,12 +507,15 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
             print_line(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
-        (Decision::Apache, None, _) if options.ensemble.is_none() && has_lost_own(config, &comparison) => {
+        (Decision::Apache, None, _) if needs_consent(config, options, &comparison) => {
             return Err(own_is_lost(config));
         }
         (Decision::Unknown, None, _) => return Err(both_have_changed(config, &comparison)),
-        (Decision::Apache | Decision::Unknown, Some(Preferred::Own), Some(own)) => {
-            takeover::keep_own(options, comparison.apache, own).map_err(|error| failed(error, config))?;
+        (Decision::Backup, None, _) => return Err(backup::needs_choice(config, &comparison)),
+        (Decision::Apache | Decision::Unknown | Decision::Backup, Some(Preferred::Own), Some(own)) => {
+            let may_lack_writes = comparison.decision != Decision::Backup;
+            takeover::keep_own(options, comparison.apache, own, may_lack_writes)
+                .map_err(|error| failed(error, config))?;
             print_line(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
@@ -518,7 +532,7 @@ fn no_own_data(config: &Config) -> Failure {
 
 /// Reassigns the `zoo-1` folders and files that root owns, so that the server can open them. Each such folder gets the
 /// same owner as its parent (`dataDir` or `dataLogDir`). Each such file then gets the same owner as its folder.
-fn restore_ownership(config: &Config) {
+pub(super) fn restore_ownership(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
         let Ok(entries) = fs::read_dir(&folder) else { continue };
@@ -560,6 +574,20 @@ pub(super) fn export(args: &ExportArgs) -> ExitCode {
     ended(with_folders(&args.config, export_now))
 }
 
+/// Fails unless the next start would use this server's own data. `refuse` describes newer data in Apache's folder.
+pub(super) fn check_own_is_newest(
+    config: &Config,
+    options: &Options,
+    refuse: fn(&Config, &Comparison) -> Failure,
+) -> Result<(), Failure> {
+    let comparison = takeover::compare(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
+    comparison.map_or(Ok(()), |comparison| match comparison.decision {
+        Decision::Own | Decision::OwnInDoubt => Ok(()),
+        Decision::Apache | Decision::Unknown => Err(refuse(config, &comparison)),
+        Decision::Backup => Err(backup::needs_choice(config, &comparison)),
+    })
+}
+
 fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
         return Err(no_own_data(config));
@@ -568,13 +596,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     // unmounted `dataLogDir` would be exported as an empty log.
     finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
-    let comparison =
-        takeover::compare(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
-    if let Some(comparison) =
-        comparison.filter(|comparison| matches!(comparison.decision, Decision::Apache | Decision::Unknown))
-    {
-        return Err(apache_is_newer(config, &comparison));
-    }
+    check_own_is_newest(config, options, apache_is_newer)?;
     let mut files = NewFolders::make(&config.storage.data_dir, &config.storage.data_log_dir)
         .map_err(|error| folder_failed("creating the new folder", &config.storage.data_dir, &error))?;
     let folders = files.folders.clone();

@@ -41,6 +41,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -382,6 +383,23 @@ impl Erase {
 
 /// Returns the contents of zoo.cfg with the member lines removed and the path of the dynamic file added.
 fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
+    let mut edited = without_members(bytes, erase)?;
+    edited.extend_from_slice(format!("dynamicConfigFile={}\n", escaped(&dynamic.to_string_lossy())).as_bytes());
+    Ok(edited)
+}
+
+/// Replaces the member lines of zoo.cfg. Keeps all other lines.
+pub(super) fn list_in_static(static_file: &Path, membership: &Membership) -> Result<(), String> {
+    let place = Location::File(static_file.to_owned());
+    let bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    let erase = Erase { client: false, secure_client: false };
+    let mut edited = without_members(&bytes, erase).map_err(|error| format!("{place}: {error}"))?;
+    edited.extend_from_slice(format!("{}\n", lines_of(membership, false)).as_bytes());
+    write(static_file, &edited)
+}
+
+/// Returns the contents of zoo.cfg without the member lines. The last line is complete.
+fn without_members(bytes: &[u8], erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
     let mut lines = natural_lines(bytes);
     for entry in properties::parse(bytes)? {
         if erase.erases(entry.key.trim()) {
@@ -394,7 +412,6 @@ fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, pr
     if !edited.is_empty() && !edited.ends_with(b"\n") && !edited.ends_with(b"\r") {
         edited.push(b'\n');
     }
-    edited.extend_from_slice(format!("dynamicConfigFile={}\n", escaped(&dynamic.to_string_lossy())).as_bytes());
     Ok(edited)
 }
 
@@ -443,6 +460,8 @@ fn write(file: &Path, bytes: &[u8]) -> Result<(), String> {
     let beside = beside(&real, ".tmp");
     let mut written = operation(|| File::create(&beside)).map_err(|error| problem("written", error))?;
     if let Ok(about) = fs::metadata(&real) {
+        // `recover` may run as root, and the server must still be able to read the file. Other users keep their own id.
+        let _ = fchown(&written, Some(about.uid()), Some(about.gid()));
         written.set_permissions(about.permissions()).map_err(|error| problem("written", error))?;
     }
     operation(|| written.write_all(bytes)).map_err(|error| problem("written", error))?;

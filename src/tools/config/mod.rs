@@ -63,6 +63,9 @@ mod stores;
 mod tls_builder;
 mod tree;
 
+use zoo_core::quorum::Membership;
+use zoo_runtime::server::options::ConfigStore;
+
 pub use access::AccessConfig;
 pub use audit::AuditConfig;
 pub use backup::BackupConfig;
@@ -136,6 +139,26 @@ pub fn back_up(config: &Config) {
             %error,
             "cannot back up zoo.cfg; a reconfiguration may rewrite it without a backup, unless its folder is read-only"
         );
+    }
+}
+
+/// Saves the `membership` with which a stopped member continues after `recover`. zoo.cfg is first copied to
+/// `zoo.cfg.bak`. With reconfiguration, the list goes where a `reconfig` would save it.
+///
+/// # Errors
+/// If a file cannot be written. The message names it.
+pub fn replace_members(config: &Config, store: &dyn ConfigStore, membership: &Membership) -> Result<(), String> {
+    let quorum = config.quorum.as_ref().expect("only a member has a list of members");
+    let is_same = quorum.ensemble.agrees_with(membership);
+    match &quorum.config_files {
+        _ if is_same && !config.tree.reconfig_enabled => Ok(()),
+        ConfigFiles::Static(file) if !config.tree.reconfig_enabled => {
+            dynamic::back_up(file).and_then(|()| dynamic::list_in_static(file, membership))
+        }
+        _ => {
+            back_up(config);
+            store.save(membership, None)
+        }
     }
 }
 

@@ -9,8 +9,8 @@ use zoo_core::tree::Version;
 /// starts it again, which only the owner can do.
 pub trait Restorer: Send + Sync {
     /// Replaces the server's data with the Apache snapshot file in `body`. `current` is the server's tree before the
-    /// restore. Blocks until the new data is durable and the server has started again, then returns the zxid of the new
-    /// data. Calls must not overlap.
+    /// restore. Blocks until the new data is durable and the server has started again, then returns the last zxid in
+    /// the file. Calls must not overlap.
     ///
     /// # Errors
     /// If the restore fails, returns a message for the operator.

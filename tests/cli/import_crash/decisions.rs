@@ -129,7 +129,8 @@ fn the_operator_chooses_between_diverged_folders() {
 fn a_member_that_returns_to_older_data_does_not_vote() {
     let [older, newer] = [5, 8].map(|last| Apache::through(last).with_epochs(2, 2));
     let site = Site::member("data");
-    assert_eq!(site.put(&newer).ok("run").put(&older).start(), newer.state);
+    site.put(&newer).ok("run").put(&older).refuses("run", "has a backup");
+    assert_eq!(site.ok("import --use zoo-1").start(), newer.state);
     assert_eq!(site.ok("import --use version-2").start(), older.state.with_epochs(2, 2, true));
 }
 

@@ -4,6 +4,7 @@
 mod decisions;
 mod discard;
 mod site;
+mod timeline;
 mod trace;
 
 use site::{Apache, Site, State, small_segments};

@@ -378,7 +378,7 @@ impl Folder<'_> {
 /// This function must not delete TTL znodes. When extended types are disabled, a TTL znode looks like an ephemeral
 /// whose session is missing. The function recognizes a TTL znode by its `ephemeralOwner`, which starts with 0xff and 16
 /// zero bits. If it finds one, it fails and deletes nothing.
-pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
+pub(in crate::storage) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =

@@ -74,7 +74,7 @@ pub fn install(
 /// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. The result
 /// distinguishes two kinds of failure. `Ok(Err(_))` means that the installation failed and the old state is unchanged.
 /// `Err(_)` means that the disk may hold either the old or the new state.
-pub(super) fn install_state(
+pub(in crate::storage) fn install_state(
     disk: &mut dyn Disk,
     source: ImageSource,
     log: &UnrepairedLog,

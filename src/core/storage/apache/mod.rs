@@ -32,13 +32,12 @@ pub mod folder;
 pub mod import;
 pub mod origin;
 mod read;
-pub mod restore;
 mod snap_file;
 mod txn_log;
 mod write;
 
-pub use read::{Limits, Pushed, SnapError, SnapReader};
-pub use snap_file::{Snapshot, read_snapshot};
+pub use read::{Limits, Pushed, SnapError, SnapReader, Summand, Totals};
+pub use snap_file::{Snapshot, read_snapshot, skim_snapshot};
 pub use txn_log::{LogRecord, Next, TxnLog};
 pub use write::SnapWriter;
 

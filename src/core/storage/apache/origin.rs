@@ -18,6 +18,9 @@
 //!     64    8  the offset of the record in its file
 //!     72    4  the checksum of the record
 //!     76    4  CRC32 of everything before it
+//!     80    4  the stamp of `snapshot.0`
+//!     84    4  the stamp of the newest snapshot
+//!     88    4  CRC32 of everything before it; earlier builds wrote no stamps
 //! ```
 
 use super::folder::{self, LogEnd};
@@ -34,6 +37,9 @@ pub const NAME: &str = "origin";
 const MAGIC: &[u8; 8] = b"zoorigin";
 const VERSION: u32 = 1;
 const CRC: usize = 76;
+const STAMPS_CRC: usize = 88;
+/// A stamp covers this many bytes at the end of a snapshot, where its checksums are.
+const STAMPED_LEN: usize = 64;
 
 /// A summary of Apache's folder. The summary changes when Apache writes to the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +52,24 @@ pub struct FolderSummary {
     pub snapshot: Zxid,
     /// The last record of the log.
     pub log_end: Option<LogEnd>,
+    /// What identifies the content of two snapshots. `None` in the `origin` file of an earlier build.
+    pub stamps: Option<Stamps>,
+}
+
+/// Checksums that change when a snapshot is replaced. 0 stands for a missing file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamps {
+    /// Of `snapshot.0`. Operators give this name to a backup whose zxid they do not know.
+    first: u32,
+    newest: u32,
+}
+
+fn stamp(disk: &mut dyn Disk, snapshot: Option<&(Zxid, String)>) -> Result<u32, StorageError> {
+    let Some((_, name)) = snapshot else { return Ok(0) };
+    let len = disk.list()?.iter().find(|entry| entry.name == *name).map_or(0, |entry| entry.len);
+    // An import reports an unreadable file if it needs that file.
+    let Ok(end) = read_range(disk, name, len.saturating_sub(STAMPED_LEN as u64), STAMPED_LEN) else { return Ok(0) };
+    Ok(crc32fast::hash(&[name.as_bytes(), &len.to_be_bytes(), &end].concat()) | 1)
 }
 
 impl FolderSummary {
@@ -54,13 +78,16 @@ impl FolderSummary {
     /// # Errors
     /// If a disk fails or an epoch file is invalid.
     pub fn of(snapshots: &mut dyn Disk, logs: &mut dyn Disk) -> Result<Option<Self>, StorageError> {
-        let snapshot = folder::snapshots(snapshots)?.last().map(|(zxid, _)| *zxid);
+        let names = folder::snapshots(snapshots)?;
+        let snapshot = names.last().map(|(zxid, _)| *zxid);
         let log_end = folder::log_end(logs)?;
         if snapshot.is_none() && log_end.is_none() {
             return Ok(None);
         }
         let (accepted, current) = folder::epochs(snapshots)?;
-        Ok(Some(Self { accepted, current, snapshot: snapshot.unwrap_or(Zxid::ZERO), log_end }))
+        let first = stamp(snapshots, names.first().filter(|(zxid, _)| *zxid == Zxid::ZERO))?;
+        let stamps = Some(Stamps { first, newest: stamp(snapshots, names.last())? });
+        Ok(Some(Self { accepted, current, snapshot: snapshot.unwrap_or(Zxid::ZERO), log_end, stamps }))
     }
 
     /// The zxid of the newest transaction in the log or the snapshot.
@@ -139,6 +166,25 @@ pub enum Decision {
     Apache,
     /// The folders have diverged, and the operator must choose.
     Unknown,
+    /// Apache's folder has a backup that is older than our data ([`has_backup`]), and the operator must choose.
+    Backup,
+}
+
+/// Whether somebody has put a backup into Apache's folder, which no server may ignore. `was_seen` says whether this
+/// server has ever started beside that folder; it matters only if the `origin` file is lost.
+pub fn has_backup(apache: &FolderSummary, origin: Option<&Origin>, own: &OwnEnd, was_seen: bool) -> bool {
+    // Apache writes a snapshot of its own at each start. The log reaches that one, or we have the same state.
+    let is_beyond_log = apache.log_end.is_none_or(|end| end.zxid < apache.snapshot);
+    let is_other = !own.is_end_of(apache);
+    let Some(Origin { apache: known, .. }) = origin else { return is_other && (is_beyond_log || !was_seen) };
+    let (is_first_new, is_newest_new) = match (apache.stamps, known.stamps) {
+        (Some(now), Some(then)) => (now.first != 0 && now.first != then.first, now.newest != then.newest),
+        _ => (false, apache.snapshot != known.snapshot),
+    };
+    // Only a new leader truncates a member's log.
+    let has_new_leader = apache.accepted > known.accepted || apache.current > known.current;
+    let is_earlier = apache.log_end.is_some() && apache.last() < known.last() && !has_new_leader;
+    is_first_new || is_other && (is_beyond_log && is_newest_new || is_earlier)
 }
 
 /// Decides whether to use Apache's data folder or this server's. `own` is `None` if this server's folder has no data.
@@ -199,7 +245,10 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Origin>, StorageError> {
         offset: get_u64(&bytes, 64),
         sum: get_u32(&bytes, 72),
     };
+    let has_stamps =
+        bytes.len() >= STAMPS_CRC + 4 && get_u32(&bytes, STAMPS_CRC) == crc32fast::hash(&bytes[..STAMPS_CRC]);
     let apache = FolderSummary {
+        stamps: has_stamps.then(|| Stamps { first: get_u32(&bytes, 80), newest: get_u32(&bytes, 84) }),
         accepted: epoch(24),
         current: epoch(32),
         snapshot: zxid(40),
@@ -231,6 +280,12 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     }
     let crc = crc32fast::hash(&bytes[..CRC]);
     put_u32(bytes, CRC, crc);
+    if let Some(Stamps { first, newest }) = apache.stamps {
+        put_u32(bytes, 80, first);
+        put_u32(bytes, 84, newest);
+        let crc = crc32fast::hash(&bytes[..STAMPS_CRC]);
+        put_u32(bytes, STAMPS_CRC, crc);
+    }
     epochs::replace_file(disk, NAME, block)
 }
 
@@ -275,14 +330,16 @@ mod tests {
     fn summary(epoch: u32, counter: u32, time_ms: i64) -> FolderSummary {
         let zxid = Zxid::new(Epoch(epoch), counter);
         let log_end = Some(LogEnd { zxid, time_ms, offset: 16, sum: 9 });
-        FolderSummary { accepted: Some(Epoch(epoch)), current: None, snapshot: Zxid(1), log_end }
+        let stamps = Some(Stamps { first: 1, newest: 3 });
+        FolderSummary { accepted: Some(Epoch(epoch)), current: None, snapshot: Zxid(1), log_end, stamps }
     }
 
     #[test]
     fn the_file_is_read_back_and_a_damaged_one_is_ignored() {
         let mut disk = SimDisk::new(1);
         assert_eq!(read(&mut disk), Ok(None));
-        for apache in [summary(3, 7, 5), FolderSummary { log_end: None, current: Some(Epoch(0)), ..summary(3, 7, 5) }] {
+        let other = FolderSummary { log_end: None, current: Some(Epoch(0)), stamps: None, ..summary(3, 7, 5) };
+        for apache in [summary(3, 7, 5), other] {
             let origin = Origin { apache, own: Zxid(99) };
             save(&mut disk, &origin).expect("disk space");
             assert_eq!(read(&mut disk.crash_image(3)), Ok(Some(origin)));
@@ -333,6 +390,32 @@ mod tests {
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, None, Some(&own(2, 50, 2000))), expected);
         }
+    }
+
+    #[test]
+    fn a_backup_is_told_from_the_files_that_apache_writes() {
+        let then = summary(2, 10, 1000);
+        let own = OwnEnd { zxid: Zxid::new(Epoch(2), 50), epochs: Epochs::default(), time_ms: Some(2000) };
+        let stamped = |first, newest| FolderSummary { stamps: Some(Stamps { first, newest }), ..then };
+        let alone = |apache| FolderSummary { log_end: None, ..apache };
+        let origin = Origin { apache: then, own: then.last() };
+        for (apache, expected, case) in [
+            (then, false, "unchanged"),
+            (stamped(0, 3), false, "snapshot.0 is purged"),
+            (alone(then), false, "the log is purged"),
+            (FolderSummary { snapshot: then.last(), ..stamped(1, 5) }, false, "Apache has started and stopped"),
+            (FolderSummary { accepted: Some(Epoch(3)), ..summary(2, 5, 500) }, false, "a leader has truncated the log"),
+            (stamped(5, 3), true, "snapshot.0 is replaced"),
+            (alone(stamped(0, 5)), true, "another snapshot replaces everything"),
+            (FolderSummary { snapshot: Zxid::new(Epoch(2), 20), ..stamped(1, 5) }, true, "a snapshot is added"),
+            (summary(2, 5, 500), true, "an earlier copy of the folder"),
+        ] {
+            assert_eq!(has_backup(&apache, Some(&origin), &own, true), expected, "{case}");
+        }
+        let earlier_build = Origin { apache: FolderSummary { stamps: None, ..then }, ..origin };
+        assert!(!has_backup(&alone(then), Some(&earlier_build), &own, true));
+        assert!(has_backup(&then, None, &own, false), "the folder is new");
+        assert!(!has_backup(&then, None, &own, true), "only the origin file is lost");
     }
 
     /// An interrupted import and a restore both leave the current epoch at 0. Only the import must be finished.

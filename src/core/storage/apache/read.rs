@@ -74,6 +74,20 @@ pub enum Pushed {
     },
 }
 
+/// Sums over the znodes of a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// The number of znodes.
+    pub znodes: u64,
+    /// The size of their paths and data, in bytes.
+    pub data_bytes: u64,
+    /// The wrapping sum of the caller's [`Summand`].
+    pub sum: u64,
+}
+
+/// Computes a number from the path and the stat of a znode.
+pub type Summand = fn(&str, &StatPersisted) -> u64;
+
 /// Reads the body of an Apache snapshot. Such a snapshot is fuzzy: it may contain changes that were made after the
 /// snapshot's zxid.
 ///
@@ -110,6 +124,8 @@ pub struct SnapReader {
     wanted: usize,
     /// Total bytes of the records consumed so far.
     taken: u64,
+    /// If set, the reader keeps only these totals, and builds no tree.
+    skimmed: Option<(Summand, Totals)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,6 +169,7 @@ impl SnapReader {
             kept: Vec::new(),
             wanted: 4,
             taken: 0,
+            skimmed: None,
         }
     }
 
@@ -164,6 +181,15 @@ impl SnapReader {
     /// replay does not get that far.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
+    }
+
+    /// Makes the reader keep only its [`totals`](Self::totals), so that it needs no memory for the tree.
+    pub(super) fn skimming(self, summand: Summand) -> Self {
+        Self { skimmed: Some((summand, Totals::default())), ..self }
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        self.skimmed.map(|(_, totals)| totals).unwrap_or_default()
     }
 
     /// The highest zxid in any stat outside `/zookeeper`.
@@ -258,7 +284,9 @@ impl SnapReader {
             }
             ReadSection::Sessions(left) => {
                 let (Ok(session), Ok(timeout_ms)) = (reader.i64(), reader.i32()) else { return Ok(Step::Wants(12)) };
-                self.sessions.insert(SessionId(session), timeout_ms);
+                if self.skimmed.is_none() {
+                    self.sessions.insert(SessionId(session), timeout_ms);
+                }
                 self.section = if left > 1 { ReadSection::Sessions(left - 1) } else { ReadSection::ListCount };
                 Ok(Step::Taken(12))
             }
@@ -275,8 +303,10 @@ impl SnapReader {
                 let unreadable = |error: DecodeError| self.malformed(format!("invalid ACL: {error}"));
                 let number = reader.i64().map_err(unreadable)?;
                 let list = AclList::decode(&mut reader).map_err(unreadable)?;
-                let id = self.loader.insert_acl(&list);
-                self.lists.insert(number, id);
+                if self.skimmed.is_none() {
+                    let id = self.loader.insert_acl(&list);
+                    self.lists.insert(number, id);
+                }
                 self.scan = None;
                 self.section = if left > 1 { ReadSection::Lists(left - 1) } else { ReadSection::Znodes };
                 Ok(Step::Taken(end))
@@ -372,7 +402,11 @@ impl SnapReader {
             self.newest = self.newest.max(stat.czxid).max(stat.mzxid).max(stat.pzxid);
         }
         let is_created_again = stat.czxid > self.zxid && stat.czxid <= self.followed_through;
-        if is_created_again || self.left_out.contains(parent) {
+        if let Some((summand, totals)) = &mut self.skimmed {
+            totals.znodes += 1;
+            totals.data_bytes += (path.len() + data.map_or(0, <[u8]>::len)) as u64;
+            totals.sum = totals.sum.wrapping_add(summand(path, &stat));
+        } else if is_created_again || self.left_out.contains(parent) {
             self.left_out.insert(path.into());
         } else {
             let acl = match list {

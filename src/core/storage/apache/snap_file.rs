@@ -19,7 +19,7 @@ use std::io::Read;
 use simd_adler32::Adler32;
 
 use super::bytes::{read_failed, with_file};
-use super::read::{Limits, Pushed, SnapError, SnapReader};
+use super::read::{Limits, Pushed, SnapError, SnapReader, Summand, Totals};
 use crate::ids::{SessionId, Zxid};
 use crate::storage::disk::Disk;
 use crate::storage::error::StorageError;
@@ -76,17 +76,38 @@ pub fn read_snapshot(
     limits: Limits,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Snapshot, StorageError> {
+    let mut reader = SnapReader::of_file(options, zxid, log_end, limits);
+    let newest = feed(bytes, name, &mut reader, progress)?;
+    let unusable = |error: SnapError| StorageError::damaged(name, 0, error.to_string());
+    let (tree, sessions) = reader.finish().map_err(unusable)?;
+    Ok(Snapshot { tree, sessions, newest })
+}
+
+/// Like [`read_snapshot`], but builds no tree. Returns the newest zxid in the file, and sums over its znodes.
+///
+/// # Errors
+/// If the stream fails or is corrupted. Whether the znodes form a tree is not checked.
+pub fn skim_snapshot(bytes: &mut dyn Read, name: &str, summand: Summand) -> Result<(Zxid, Totals), StorageError> {
+    let reader = SnapReader::of_file(tree::Options::default(), Zxid::ZERO, Zxid::ZERO, Limits::default());
+    let mut reader = reader.skimming(summand);
+    let newest = feed(bytes, name, &mut reader, &mut |_| {})?;
+    Ok((newest, reader.totals()))
+}
+
+/// Passes the body of a file to `reader`, and verifies the checksums. Returns the newest zxid in the file.
+fn feed(
+    bytes: &mut dyn Read,
+    name: &str,
+    reader: &mut SnapReader,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Zxid, StorageError> {
     let mut sealed = ChecksumReader { name, bytes, sum: Adler32::new(), taken: 0 };
     let header: [u8; HEADER_LEN] = sealed.array()?;
     if !header.starts_with(MAGIC) {
         return Err(StorageError::damaged(name, 0, "invalid header for an Apache ZooKeeper snapshot"));
     }
-    let mut reader = SnapReader::of_file(options, zxid, log_end, limits);
-    let rest = sealed.body(&mut reader, progress)?;
-    let newest = sealed.trailer(rest)?.max(reader.newest());
-    let unusable = |error: SnapError| StorageError::damaged(name, 0, error.to_string());
-    let (tree, sessions) = reader.finish().map_err(unusable)?;
-    Ok(Snapshot { tree, sessions, newest })
+    let rest = sealed.body(reader, progress)?;
+    Ok(sealed.trailer(rest)?.max(reader.newest()))
 }
 
 /// A stream with a running checksum.

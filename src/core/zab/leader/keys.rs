@@ -77,12 +77,15 @@ impl Leader {
             // The leader can lack the key if it got its data from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
-        let may_come_back =
-            self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.settings.init_timeout());
         let is_here =
             |id| id == self.options.my_id || self.links.values().any(|link| link.is_identified() && link.server == id);
         let mut members = self.options.configurations().flat_map(|configuration| configuration.members.keys());
-        (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
+        (!self.expects_unable_server(now) && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
+    }
+
+    /// Whether [`Self::plan_key`] has lately seen a server without key support, which may come back.
+    pub fn expects_unable_server(&self, now: Instant) -> bool {
+        self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.settings.init_timeout())
     }
 
     /// Records in each learner's `KeyUse` whether that learner now uses the session password key. Learners that do not

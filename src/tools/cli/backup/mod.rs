@@ -2,7 +2,9 @@
 
 pub(super) mod common;
 mod create;
+mod extract;
 mod inspect;
+mod restore;
 
 use std::process::ExitCode;
 
@@ -19,6 +21,10 @@ pub(super) enum BackupCommand {
     List(inspect::InspectArgs),
     /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
     Verify(inspect::InspectArgs),
+    /// Write the state at some time into the empty data folder of a stopped server.
+    Restore(restore::RestoreArgs),
+    /// Bring a subtree back into a running ensemble, as ordinary writes.
+    Extract(Box<extract::ExtractArgs>),
 }
 
 pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
@@ -26,5 +32,7 @@ pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List(args) => inspect::list(args),
         BackupCommand::Verify(args) => inspect::verify(args),
+        BackupCommand::Restore(args) => restore::run(args).map(|()| ExitCode::SUCCESS),
+        BackupCommand::Extract(args) => extract::run(args).map(|()| ExitCode::SUCCESS),
     }
 }

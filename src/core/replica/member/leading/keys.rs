@@ -23,7 +23,10 @@ pub(super) fn plan(zab: &mut Leader, common: &Common) -> Option<KeyPlan> {
     if pipeline.is_leading() && pipeline.has_to_withdraw_key() {
         return Some(KeyPlan::Withdraw);
     }
-    zab.plan_key(common.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
+    let now = common.now().instant;
+    let planned = zab.plan_key(now, pipeline.key_use(), pipeline.view().uses_session_key());
+    // After a restore, the leader does not wait for the members that are down. Some of them may be gone for good.
+    planned.or_else(|| (pipeline.has_to_renew_key() && !zab.expects_unable_server(now)).then_some(KeyPlan::Use))
 }
 
 /// Does the remaining work after the leader has turned the key for session passwords on or off. The caller has already

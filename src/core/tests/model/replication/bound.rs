@@ -55,6 +55,12 @@ pub(super) enum Step {
     Discard(usize),
     /// The operator writes the new voters into a member's files.
     Edit(usize),
+    /// The admin command `restore`. After a wipe, it is also `backup restore`.
+    Install(usize),
+    /// `recover --accept`.
+    Recover(usize),
+    /// `recover --join`.
+    Rejoin(usize),
 }
 
 /// How often each kind of step can still be taken. The others have no limit.
@@ -70,6 +76,10 @@ pub(super) struct Budget {
     pub(super) restores: u8,
     pub(super) discards: u8,
     pub(super) edits: u8,
+    pub(super) installs: u8,
+    /// At most one.
+    pub(super) recoveries: u8,
+    pub(super) rejoins: u8,
 }
 
 impl Budget {
@@ -86,6 +96,9 @@ impl Budget {
             Step::Restore(_) => &mut self.restores,
             Step::Discard(_) => &mut self.discards,
             Step::Edit(_) => &mut self.edits,
+            Step::Install(_) => &mut self.installs,
+            Step::Recover(_) => &mut self.recoveries,
+            Step::Rejoin(_) => &mut self.rejoins,
         })
     }
 }
@@ -109,6 +122,8 @@ pub(super) enum Flaw {
     NeverStepsDown,
     /// After a restart, a member knows only the configurations in its files.
     ReadsOnlyFiles,
+    /// `recover --join` leaves a member empty, like `discard`.
+    JoinsAsEmpty,
 }
 
 /// An ensemble, and the limits of its exploration.

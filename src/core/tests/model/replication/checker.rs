@@ -15,6 +15,7 @@ pub(super) const KEEPS_KNOWN: &str = "S3: a member keeps what it knows to be com
 pub(super) const SAME_RECORDS: &str = "S4: a learner serves with its leader's records";
 pub(super) const KEEPS_EPOCH: &str = "S5: a member keeps a committed record if the leader lacks its epoch";
 pub(super) const RIGHT_QUORUM: &str = "S6: a commit has the quorums that it needs";
+pub(super) const KEEPS_DATA: &str = "S10: members that wait for a recovered timeline start no empty one";
 pub(super) const ELECTS: &str = "L1: members that suffice elect a leader";
 pub(super) const GATHERS: &str = "L2: every member that has not diverged joins";
 
@@ -118,6 +119,11 @@ impl Model for Replication {
             Property::<Self>::always(SAME_RECORDS, |_, state| !state.ledger.has(Violation::DifferentRecords)),
             Property::<Self>::always(KEEPS_EPOCH, |_, state| !state.ledger.has(Violation::DroppedForOtherEpoch)),
             Property::<Self>::always(RIGHT_QUORUM, |_, state| !state.ledger.has(Violation::WrongQuorum)),
+            Property::<Self>::always(KEEPS_DATA, |_, state| {
+                let mut leaders = state.members.iter().filter_map(|member| member.leader.as_ref());
+                let has_empty = leaders.any(|leader| leader.phase != Phase::Discovery && leader.history.is_empty());
+                !has_empty || state.recovered.is_none() || state.ledger.has_wipe()
+            }),
             Property::<Self>::always(ELECTS, |model, state| model.rules.elects_leader(state)),
             Property::<Self>::always(GATHERS, |model, state| model.rules.gathers_members(state)),
             Property::<Self>::always("nobody declines an established leader of its timeline", |model, state| {

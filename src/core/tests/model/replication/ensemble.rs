@@ -22,6 +22,7 @@ use super::bound::{Stage, Step};
 use super::rules::Rules;
 use super::server::{Folder, Hang, Server};
 use super::state::{Phase, State};
+use super::timeline::Beginning;
 use super::voters::{Set, server_id};
 
 /// The version of the first configuration. With version 0, the first leader would change it.
@@ -131,6 +132,14 @@ impl Ensemble {
             }
             Step::Restore(member) => self.stop(state, member).folder = self.volume.clone().expect("there is a volume"),
             Step::Edit(member) => self.stop(state, member).files = (first_version(&rules.new.membership), None),
+            Step::Install(member) | Step::Recover(member) => {
+                let Beginning { origin, record } = Beginning::of(state, step);
+                self.stop(state, member).folder.restore(origin, record.zxid());
+            }
+            Step::Rejoin(member) => {
+                let epochs = Rules::joining(state, member).expect("a survivor was chosen");
+                self.stop(state, member).folder = Folder { epochs, ..Folder::default() };
+            }
         }
         Ok(())
     }

@@ -58,3 +58,16 @@ pub(super) const EDITED_LEADER: Example = ("the new voter leads with an edited l
     let is_new = |member: &usize| !model.rules.old.all.contains(*member);
     model.rules.new.all.iter().filter(is_new).any(|member| state.phase(member) == Some(Phase::Established))
 });
+
+pub(super) const RESTORED_ENSEMBLE: Example =
+    ("every member follows a leader of a restored timeline", |model, state| {
+        let is_restored = |leader: &usize| state.members[*leader].data.lineage.origin().is_restored();
+        let leaders = state.select(|member| member.leader.as_ref().is_some_and(|it| it.phase == Phase::Established));
+        leaders.iter().filter(is_restored).any(|leader| state.supporters(leader) == model.rules.everybody())
+    });
+
+pub(super) const RESTORED_MINORITY: Example = ("a restored member declines an established leader", |model, state| {
+    let restored = state.select(|member| member.data.lineage.is_newly_restored());
+    let declines = |member| model.rules.everybody().iter().any(|leader| model.rules.declines(state, member, leader));
+    restored.iter().any(declines)
+});

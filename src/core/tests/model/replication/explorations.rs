@@ -7,7 +7,7 @@ use super::bound::{Bound, Budget, Stage, Step};
 use super::checker::{Example, Replication};
 use super::examples::{
     DISCARDED, DIVERGED, DOUBTFUL_QUORUM, EDITED_LEADER, EQUAL_ZXIDS, INFORMED_OBSERVER, LATE_ACTIVATION,
-    LOST_PROPOSAL, SECOND_TIMELINE, TWO_LEADERS,
+    LOST_PROPOSAL, RESTORED_ENSEMBLE, RESTORED_MINORITY, SECOND_TIMELINE, TWO_LEADERS,
 };
 use super::replay::replay;
 use super::rules::Rules;
@@ -114,6 +114,29 @@ fn a_foreign_volume() {
 
 #[test]
 #[ignore = "long; tests/run full runs it"]
+fn a_backup_on_any_members() {
+    let budget = budget(0, |it| it.installs = 3);
+    explore(Bound { budget, ..three_voters(3, &[]) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY, DIVERGED]);
+}
+
+/// The members have been restored before, and have written since. Member 0 has then lost its disk.
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn the_same_backup_again() {
+    let before = [ALL.map(Step::Install).to_vec(), election(&ALL), write(&ALL), vec![Step::Wipe(0)]];
+    let budget = budget(0, |it| it.installs = 3);
+    explore(Bound { budget, ..three_voters(4, &before) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn a_recovery_while_the_old_members_run() {
+    let budget = budget(0, |it| (it.recoveries, it.rejoins) = (1, 2));
+    explore(Bound { budget, ..three_voters(3, &[]) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
 fn four_voters_and_a_wipe() {
     explore(four_voters(budget(1, |it| it.wipes = 1)), &[TWO_LEADERS, LOST_PROPOSAL]);
 }
@@ -179,6 +202,10 @@ fn replay_walks(count: u64) {
             budget: budget(2, |it| (it.restores, it.discards) = (2, 1)),
             ..three_voters(4, &[])
         }),
+        Bound {
+            budget: budget(2, |it| (it.installs, it.recoveries, it.rejoins, it.wipes) = (2, 1, 2, 1)),
+            ..three_voters(6, &[])
+        },
         Bound { observers: Set::of(&[3]), budget: operator, ..three_voters(4, &[]) },
         Bound { budget: budget(2, |it| (it.reconfigurations, it.wipes) = (1, 1)), ..before_reconfiguration(4, &FOUR) },
         Bound { budget: budget(2, |it| it.edits = 4), ..before_reconfiguration(4, &FOUR) },

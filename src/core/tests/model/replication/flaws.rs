@@ -2,7 +2,7 @@
 //! The real servers must come through that counterexample unharmed.
 
 use super::bound::{Bound, Budget, Flaw, Stage, Step};
-use super::checker::{ELECTS, GATHERS, KEEPS_EPOCH, ONE_TIMELINE, RIGHT_QUORUM, Replication, SAME_RECORDS};
+use super::checker::{ELECTS, GATHERS, KEEPS_DATA, KEEPS_EPOCH, ONE_TIMELINE, RIGHT_QUORUM, Replication, SAME_RECORDS};
 use super::replay::replay;
 use super::rules::Rules;
 use super::script::{ALL, election, three_voters, write};
@@ -96,4 +96,11 @@ fn without_the_configuration_in_the_data_a_failed_save_would_bring_back_the_old_
     let prefix = [vec![Step::Join(3, 0, Stage::Committed), Step::Reconfigure(0)]];
     let bound = Bound { new_voters: Some(Set::of(&[0, 1, 3])), winner: Some(1), ..three_voters(2, &prefix) };
     check(Flaw::ReadsOnlyFiles, RIGHT_QUORUM, &bound);
+}
+
+#[test]
+fn members_that_were_only_emptied_for_a_recovery_would_start_an_empty_ensemble() {
+    let bound = three_voters(3, &[vec![Step::Recover(0), Step::Rejoin(1), Step::Rejoin(2)]]);
+    let steps = check(Flaw::JoinsAsEmpty, KEEPS_DATA, &Bound { winner: Some(1), ..bound.clone() });
+    assert_elects(&bound, steps, &ALL);
 }

@@ -59,7 +59,7 @@ impl Rules {
 
     pub(super) fn diverge(&self, state: &mut State, learner: usize) {
         state.members[learner].leader = None;
-        if !self.has(Flaw::ForgetsRefusal) {
+        if !self.has(Flaw::ForgetsRefusal) && !state.members[learner].data.lineage.is_newly_restored() {
             state.members[learner].data.trust = Trust::Diverged;
         }
     }

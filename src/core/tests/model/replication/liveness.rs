@@ -23,12 +23,16 @@ impl Rules {
             && (!groups().any(|group| is_promised(group, all)) || elects(all))
     }
 
-    /// L2: if there is a leader in the end, every member of its configuration follows it or has diverged.
+    /// L2: if there is a leader in the end, every member of its configuration follows it or has diverged. A member
+    /// that has just been restored waits for the others instead.
     pub(super) fn gathers_members(&self, state: &State) -> bool {
         let mut state = state.clone();
         let Some(leader) = self.recover(&mut state, self.everybody()) else { return true };
         let members = self.voters(state.members[leader].files) | self.observers;
         let has_joined = |member: usize| match state.members[member].data.trust {
+            Trust::Complete if state.members[member].data.lineage.is_newly_restored() => {
+                self.declines(&state, member, leader)
+            }
             Trust::Complete => state.supporters(leader).contains(member),
             Trust::Diverged => state.ledger.may_fork(),
             Trust::Empty | Trust::Recovering => false,

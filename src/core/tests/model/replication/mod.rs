@@ -18,4 +18,5 @@ mod script;
 mod server;
 mod state;
 mod steps;
+mod timeline;
 mod voters;

@@ -14,6 +14,11 @@ pub(super) struct Term {
 }
 
 impl Term {
+    /// The term of a restored state. Candidates draw from the other end, and `variant` tells such states apart.
+    pub(super) const fn restored(epoch: Epoch, variant: u8) -> Self {
+        Self { epoch: epoch.0 as u8, draw: DRAWS_MAX - 1 - variant }
+    }
+
     pub(super) const fn epoch(self) -> Epoch {
         Epoch(self.epoch as u32)
     }

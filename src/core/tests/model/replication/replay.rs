@@ -78,6 +78,10 @@ impl Replay<'_> {
             assert_eq!(real.len(), modeled.len(), "the proposals after {:?}", self.steps);
             self.records.extend(real.iter().map(|(_, bytes)| bytes.clone()).zip(modeled.iter().copied()));
         }
+        if let Step::Install(member) | Step::Recover(member) = step {
+            let (_, real) = &self.ensemble.servers[member].folder.records[0];
+            self.records.insert(real.clone(), self.state.members[member].data.log[0]);
+        }
         for (index, member) in self.state.members.iter().enumerate() {
             // By assumption A2, the leader has stepped down while another member was stopped.
             if member.leader.is_none() {

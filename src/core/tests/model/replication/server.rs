@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use zoo_core::ids::{Epoch, ServerId, SessionId, Zxid};
+use zoo_core::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::quorum::Membership;
 use zoo_core::replica::batch::ReplyKind;
@@ -39,6 +39,16 @@ impl Folder {
     pub(super) fn truncate(&mut self, to: Zxid) {
         self.records.retain(|(zxid, _)| *zxid <= to);
         self.last = self.records.last().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+    }
+
+    /// Replaces the data with the state at `zxid`. One record stands for that state, and tells it from others.
+    pub(super) fn restore(&mut self, origin: HistoryId, zxid: Zxid) {
+        let time = WallTime(origin.first_zxid(Epoch(0)).0);
+        let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time, op: OpCode::ERROR };
+        let mut record = Vec::new();
+        TxnRecord { header, txn: Txn::Error { err: ErrorCode::NO_NODE }, digest: None }.encode(&mut record);
+        *self =
+            Self { epochs: self.epochs.after_restore(origin, zxid), records: vec![(zxid, record.into())], last: zxid };
     }
 
     fn tree(&self) -> Tree {

@@ -135,6 +135,8 @@ pub(super) struct State {
     pub(super) volume: Option<Data>,
     /// The zxid of the one reconfiguration, once it is proposed.
     pub(super) reconfiguration: Option<Zxid>,
+    /// The zxid that `recover --accept` has printed.
+    pub(super) recovered: Option<Zxid>,
     pub(super) budget: Budget,
     pub(super) ledger: Ledger,
     /// The terms that any candidate has drawn.
@@ -195,6 +197,6 @@ impl Hash for State {
             hashes[index] = FixedState::default().hash_one((class, data, files, own, links.fold(0, u64::wrapping_add)));
         }
         hashes.sort_unstable();
-        (hashes, &self.volume, self.reconfiguration, self.budget, &self.ledger).hash(hasher);
+        (hashes, &self.volume, self.reconfiguration, self.recovered, self.budget, &self.ledger).hash(hasher);
     }
 }

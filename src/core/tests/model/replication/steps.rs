@@ -8,9 +8,10 @@ use super::ledger::Ledger;
 use super::record::Terms;
 use super::rules::Rules;
 use super::state::{Data, Files, Member, Phase, State};
+use super::timeline::Beginning;
 
 /// The steps that involve only one member.
-const OWN_STEPS: [fn(usize) -> Step; 10] = [
+const OWN_STEPS: [fn(usize) -> Step; 13] = [
     Step::Propose,
     Step::ProposeUnlogged,
     Step::Reconfigure,
@@ -21,6 +22,9 @@ const OWN_STEPS: [fn(usize) -> Step; 10] = [
     Step::Restore,
     Step::Discard,
     Step::Edit,
+    Step::Install,
+    Step::Recover,
+    Step::Rejoin,
 ];
 
 impl Rules {
@@ -36,6 +40,7 @@ impl Rules {
             members: self.everybody().iter().map(member).collect(),
             volume: None,
             reconfiguration: None,
+            recovered: None,
             budget: Budget::default(),
             ledger: Ledger::default(),
             drawn: Terms::default(),
@@ -76,6 +81,12 @@ impl Rules {
                 Self::stop(state, member);
                 state.members[member].files = Files::Edited;
             }
+            Step::Install(member) => Self::begin_timeline(state, member, Beginning::of(state, step)),
+            Step::Recover(member) => {
+                Self::begin_timeline(state, member, Beginning::of(state, step));
+                state.recovered = Some(state.members[member].data.last);
+            }
+            Step::Rejoin(member) => self.rejoin(state, member),
         }
     }
 
@@ -96,6 +107,9 @@ impl Rules {
             Step::Restore(_) => state.volume.is_some(),
             Step::Discard(member) => state.members[member].data.trust == Trust::Diverged,
             Step::Edit(member) => state.members[member].files != Files::Edited,
+            Step::Install(_) => true,
+            Step::Recover(member) => !state.members[member].data.log.is_empty(),
+            Step::Rejoin(member) => Self::joining(state, member).is_some(),
         }
     }
 

@@ -1,0 +1,89 @@
+//! Reads the snapshot files that the admin command `snapshot` writes. They have Apache's format.
+
+use std::io::Read;
+
+use sha2::{Digest, Sha256};
+
+use super::state::{Invalid, Limits, State, first_bytes};
+use crate::ids::{HistoryId, Zxid};
+use crate::storage::apache::{self, Snapshot, read_snapshot, skim_snapshot};
+use crate::storage::disk::Disk;
+use crate::storage::epochs;
+use crate::storage::error::StorageError;
+use crate::tree::{self, StatPersisted, View};
+
+/// How error messages refer to the file.
+const NAME: &str = "the snapshot";
+
+/// What one pass over a snapshot file shows. It needs no memory for the tree.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSummary {
+    /// The last zxid that the file contains.
+    pub zxid: Zxid,
+    /// The number of znodes.
+    pub znodes: u64,
+    /// The size of their paths and data, in bytes.
+    pub data_bytes: u64,
+    fingerprint: u64,
+    /// A hash of the file.
+    hash: u64,
+}
+
+impl FileSummary {
+    /// Reads a file, and verifies its syntax and its checksums.
+    ///
+    /// # Errors
+    /// If the stream fails, or is not a whole snapshot.
+    pub fn read(file: &mut dyn Read) -> Result<Self, StorageError> {
+        let mut file = Hashed { file, hasher: Sha256::new() };
+        let (zxid, totals) = skim_snapshot(&mut file, NAME, fingerprint_of)?;
+        let hash = first_bytes(file.hasher);
+        Ok(Self { zxid, znodes: totals.znodes, data_bytes: totals.data_bytes, fingerprint: totals.sum, hash })
+    }
+
+    /// Chooses the history id that an ensemble member has after the restore. `disk` is the member's folder, and
+    /// `current` is the [`fingerprint`] of its tree before the restore. All members of an ensemble choose the same id.
+    ///
+    /// # Errors
+    /// If the epoch files cannot be read.
+    pub fn origin(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
+        Ok(epochs::read(disk, Zxid::ZERO)?.epochs.origin_of_file(self.hash, current != self.fingerprint))
+    }
+}
+
+/// Reads and verifies a snapshot file.
+///
+/// # Errors
+/// If the stream fails, or is not a snapshot that this server can use.
+pub fn read_file(file: &mut dyn Read, options: tree::Options, limits: Limits) -> Result<State, Invalid> {
+    let read = read_snapshot(file, NAME, (Zxid::ZERO, Zxid::ZERO), options, apache::Limits::default(), &mut |_| {});
+    let Snapshot { tree, sessions, newest } = read.map_err(|error| Invalid(error.to_string()))?;
+    State::new(tree, sessions, newest.epoch(), limits)
+}
+
+/// A checksum of the tree that changes when a client writes a persistent znode. It ignores ephemeral, container and TTL
+/// znodes, because the server deletes those by itself.
+pub fn fingerprint(view: &View) -> u64 {
+    view.iter().map(|znode| fingerprint_of(znode.path(), &znode.persisted())).fold(0, u64::wrapping_add)
+}
+
+fn fingerprint_of(path: &str, stat: &StatPersisted) -> u64 {
+    if path.starts_with("/zookeeper/") || stat.ephemeral_owner != 0 {
+        return 0;
+    }
+    crc32fast::hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()].map(i64::to_be_bytes).as_flattened()).into()
+}
+
+/// A stream with a running hash.
+struct Hashed<'a> {
+    file: &'a mut dyn Read,
+    hasher: Sha256,
+}
+
+impl Read for Hashed<'_> {
+    fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
+        let len = self.file.read(out)?;
+        self.hasher.update(&out[..len]);
+        Ok(len)
+    }
+}

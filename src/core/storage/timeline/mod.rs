@@ -1,0 +1,18 @@
+//! Starts a new timeline: validates a state, and installs it in a stopped server's data folder. `backup restore`,
+//! `recover` and the admin command `restore` all use this module. The protocol guide has the rules.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `state` | a state that a server can hold, and the checks that prove it |
+//! | `file` | reads such a state from one of Apache's snapshot files |
+//! | `install` | writes the state and the epochs |
+
+mod file;
+mod install;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use file::{FileSummary, fingerprint, read_file};
+pub use install::{Outcome, Plan, Replaced, install, resume, save_joining};
+pub use state::{EPOCH_MAX, Invalid, Limits, State};

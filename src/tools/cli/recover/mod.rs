@@ -1,0 +1,173 @@
+//! `zoo-server recover`: continues from the surviving members after a quorum is lost for good.
+//!
+//! - Without options, it shows how far this member got, so that the operator can choose a survivor.
+//! - `--accept` starts a new timeline with the chosen survivor's data.
+//! - `--join` empties another member, which then waits for that timeline.
+//!
+//! Each of them can be repeated after a crash. Until `--accept` is complete, the member does not start.
+
+mod members;
+mod report;
+
+use std::io::{self, BufRead};
+use std::process::ExitCode;
+
+use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::storage::timeline::{EPOCH_MAX, State};
+use zoo_runtime::server::options::Options;
+use zoo_runtime::server::restore::{self, Contents, Pending, RestoreError, Source, StoppedFolder};
+
+use self::members::NewMembers;
+use super::args::RecoverArgs;
+use super::failure::Failure;
+use super::logging::print_line;
+use super::takeover::{check_no_discard, check_own_is_newest, configured, ended, folder_failed, restore_ownership};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, discard, timeline};
+use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
+
+pub(super) fn run(args: &RecoverArgs) -> ExitCode {
+    ended(configured(&args.config).and_then(|(config, options)| {
+        let recovery = Recovery { args, config: &config, options: &options };
+        let result = match (args.accept, args.join) {
+            (Some(zxid), _) => recovery.accept(zxid),
+            (_, Some(zxid)) => recovery.join(zxid),
+            (None, None) => recovery.show(),
+        };
+        restore_ownership(&config);
+        result.map(|()| ExitCode::SUCCESS)
+    }))
+}
+
+struct Recovery<'a> {
+    args: &'a RecoverArgs,
+    config: &'a Config,
+    options: &'a Options,
+}
+
+impl<'a> Recovery<'a> {
+    fn failed(&self, error: RestoreError) -> Failure {
+        timeline::failed(error, self.config)
+    }
+
+    fn refusal(&self, problem: &str, advice: &str) -> Failure {
+        Failure::new(EXIT_DATA, problem, Some(&self.config.storage.data_dir.display()), Some(advice))
+    }
+
+    fn new_members(&self) -> Result<NewMembers, Failure> {
+        let Some(quorum) = &self.config.quorum else {
+            let problem = "this server is standalone, so it needs no quorum";
+            let advice = "start it; if its data is lost, run `zoo-server backup restore`";
+            return Err(Failure::new(EXIT_CONFIG, problem, Some(&self.args.config.file.display()), Some(advice)));
+        };
+        NewMembers::parse(self.args.members.as_deref(), quorum, self.args.accept.is_some())
+    }
+
+    /// Locks and reads the folder of a member that has data.
+    fn open(&self) -> Result<(StoppedFolder<'a>, Contents), Failure> {
+        let storage = &self.config.storage;
+        check_no_discard(self.config)?;
+        if !discard::has_content(&config::folder(&storage.data_dir)) {
+            let advice = format!(
+                "choose another survivor, or run `zoo-server backup restore`; if the data is in {APACHE_FOLDER}, run \
+                 `zoo-server import ZOO_CFG` first"
+            );
+            return Err(self.refusal(&format!("this member has no data in {FOLDER}"), &advice));
+        }
+        config::check_log(&storage.data_dir, &storage.data_log_dir, false)?;
+        check_own_is_newest(self.config, self.options, |config, _| {
+            let problem = format!("{APACHE_FOLDER} has transactions that {FOLDER} lacks");
+            Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("run `zoo-server import ZOO_CFG` first"))
+        })?;
+        StoppedFolder::open(self.options).map_err(|error| self.failed(error))
+    }
+
+    fn show(&self) -> Result<(), Failure> {
+        self.new_members()?;
+        timeline::check_none_pending(self.options, None)?;
+        let (_lock, contents) = self.open()?;
+        print_line(&report::choice(self.config, &self.args.config, &contents));
+        Ok(())
+    }
+
+    fn accept(&self, last: Zxid) -> Result<(), Failure> {
+        timeline::check_none_pending(self.options, Some(Source::Survivor))?;
+        // A crash may have come after the new list had made this server standalone.
+        let pending = restore::pending(self.options);
+        let members = (self.config.quorum.is_some() || pending.is_none()).then(|| self.new_members()).transpose()?;
+        let (mut folder, contents) = self.open()?;
+        let resumed = pending.map(|it| Ok(folder.resume(&it)?.map(|zxid| (it, zxid)))).transpose();
+        let (pending, zxid) = match resumed.map_err(|error| self.failed(error))?.flatten() {
+            Some(resumed) => resumed,
+            None => self.install(&mut folder, contents, last)?,
+        };
+        let saved = members.as_ref().map_or(Ok(()), |members| members.save(self.config, self.options, self.args, zxid));
+        // The data is complete. If the list could not be saved, the operator edits it by hand.
+        let path = pending.path.clone();
+        pending.end().map_err(|error| folder_failed("removing the file", &path, &error))?;
+        print_line(&report::after_accept(self.args, members.as_ref(), zxid));
+        saved
+    }
+
+    fn install(&self, folder: &mut StoppedFolder<'_>, data: Contents, last: Zxid) -> Result<(Pending, Zxid), Failure> {
+        let own = data.tree.view().zxid();
+        if own == Zxid::ZERO {
+            return Err(self.refusal(report::lack_of_data(&data), "or choose another survivor; nothing was changed"));
+        }
+        if own != last {
+            let advice = "run the command without options on all survivors, and compare again; nothing was changed";
+            return Err(self.refusal(&format!("this member's data ends at {own}, not at {last}"), advice));
+        }
+        if let Some(doubt) = report::doubt(&data).filter(|_| !self.args.even_in_doubt) {
+            let advice = "choose another survivor, or add --even-in-doubt; nothing was changed";
+            return Err(self.refusal(&format!("this member {doubt}"), advice));
+        }
+        let state = State::new(data.tree, data.sessions, data.epochs.accepted, restore::limits(self.options));
+        let state = state.map_err(|error| self.failed(error.into()))?;
+        if !self.args.yes {
+            confirm()?;
+        }
+        let pending = folder.begin(Source::Survivor, &state).map_err(|error| self.failed(error))?;
+        let zxid = folder.install(&pending, state).map_err(|error| self.failed(error))?;
+        Ok((pending, zxid))
+    }
+
+    fn join(&self, first: Zxid) -> Result<(), Failure> {
+        let members = self.new_members()?;
+        let check = "copy the command that `zoo-server recover --accept` has printed; nothing was changed";
+        let epochs = Epoch(Epoch::RESTORE_LEAP)..=Epoch(EPOCH_MAX.0 + Epoch::RESTORE_LEAP);
+        if !epochs.contains(&first.epoch()) {
+            return Err(self.refusal(&format!("no new timeline begins at {first}"), check));
+        }
+        let mut promised = first.epoch();
+        // Data that cannot be read is no obstacle, because it is set aside.
+        if let Ok((_lock, Contents { tree, epochs, .. })) = self.open() {
+            let own = tree.view().zxid();
+            if own >= first {
+                let problem = format!("this member's data ends at {own}, so it is not from before {first}");
+                return Err(self.refusal(&problem, "if it is the chosen survivor or has joined already, just start it"));
+            }
+            if epochs.accepted > Epoch(0) && !first.epoch().is_in_reach_of(epochs.accepted) {
+                return Err(self.refusal(&format!("{first} is far beyond this member's last zxid {own}"), check));
+            }
+            promised = promised.max(epochs.accepted);
+        }
+        discard::discard_and_print(self.config, self.options, Some(promised))?;
+        members.save(self.config, self.options, self.args, first)?;
+        print_line("Start this member. It receives the data of the chosen survivor.\n");
+        Ok(())
+    }
+}
+
+/// No protocol can keep a quorum of the old members from electing a leader of their own.
+fn confirm() -> Result<(), Failure> {
+    print_line(
+        "If the lost servers start again with their old data, they can elect a leader and serve clients beside this \
+         ensemble.\nHave you made sure that they cannot? Type yes to continue:\n",
+    );
+    let mut answer = String::new();
+    if io::stdin().lock().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&&*answer.trim().to_lowercase()) {
+        return Ok(());
+    }
+    let advice = "erase or disconnect the lost servers, and answer yes, or add --yes; nothing was changed";
+    Err(Failure::new(EXIT_FAILED, "the recovery was not confirmed", None, Some(advice)))
+}

@@ -1,0 +1,107 @@
+//! What `recover` tells the operator.
+
+use std::fmt::Write as _;
+
+use zoo_core::ids::Zxid;
+use zoo_core::storage::archive::{self, ArchiveError, Timeline};
+use zoo_core::wire::trust::Trust;
+use zoo_runtime::server::restore::Contents;
+
+use super::members::NewMembers;
+use crate::cli::args::{ConfigArgs, RecoverArgs};
+use crate::cli::backup::common::{stamp_text, utc};
+use crate::config::Config;
+use crate::store::Location;
+
+/// Why the data may not be what this member has acknowledged, as the end of a sentence.
+pub(super) fn doubt(data: &Contents) -> Option<&'static str> {
+    match data.epochs.trust {
+        Trust::Diverged => Some("has diverged from its ensemble"),
+        Trust::Recovering => Some("may have lost writes that it has acknowledged"),
+        Trust::Complete | Trust::Empty => {
+            data.first_mismatch.map(|_| "has a tree that differs from the digests in its log")
+        }
+    }
+}
+
+/// What to say about a member without any transaction.
+pub(super) fn lack_of_data(_data: &Contents) -> &'static str {
+    "this member has no data"
+}
+
+/// The line that the operator compares on all survivors, and the next command.
+pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> String {
+    let (id, last) = (config.my_id.unwrap_or_default(), data.tree.view().zxid());
+    let epoch = data.epochs.current.max(last.epoch()).0;
+    let time = data.time.map_or_else(|| "time unknown".to_owned(), utc);
+    let state = doubt(data).map_or_else(|| "whole".to_owned(), |doubt| format!("IN DOUBT: it {doubt}"));
+    let mut text = format!("server {id}   epoch {epoch}   last {last}   {time}   {state}\n\n");
+    if last == Zxid::ZERO {
+        return format!("{text}Choose another survivor, because {}.\n", lack_of_data(data));
+    }
+    if data.epochs.lineage.is_newly_restored() {
+        let join = format!("{} --members LIST --join {last}", command(args));
+        return format!(
+            "{text}This member begins a new timeline. To let another member join it, run there:\n  {join}\n"
+        );
+    }
+    text += "Compare this line on all survivors. Choose a whole one with the highest epoch, and then the highest last zxid.\n";
+    text += "Writes that only the lost servers have will be lost.\n";
+    text.extend(config.backup.as_ref().map(|backup| reach_of(&backup.store, last)));
+    let flag = if doubt(data).is_some() { " --even-in-doubt" } else { "" };
+    let _ = writeln!(
+        text,
+        "To continue from this server, add the ids of the other survivors to --members, and run:\n  \
+         {} --members {id} --accept {last}{flag}",
+        command(args)
+    );
+    text
+}
+
+/// Compares the archive with a survivor whose data ends at `last`.
+fn reach_of(location: &Location, last: Zxid) -> String {
+    let newest = || -> Result<_, ArchiveError> {
+        let store = location.open();
+        archive::timelines(&*store)?.last().map(|number| Ok(Timeline::read(&*store, *number)?.end())).transpose()
+    };
+    match newest() {
+        Ok(Some(end)) if end.zxid > last => format!(
+            "The archive reaches FURTHER, to {}. Unless another survivor does too, use `zoo-server backup restore {location} \
+             ZOO_CFG` instead.\n",
+            stamp_text(end)
+        ),
+        Ok(Some(end)) => format!("The archive reaches {}, which is not further than this server.\n", stamp_text(end)),
+        Ok(None) => "The archive has no data.\n".to_owned(),
+        Err(error) => format!("The archive may reach further, but cannot be read: {error}\n"),
+    }
+}
+
+/// The steps after `--accept`. `first` is the first zxid of the new timeline.
+pub(super) fn after_accept(args: &RecoverArgs, members: Option<&NewMembers>, first: Zxid) -> String {
+    let mut text = format!("The new timeline begins at {first}. The old files are kept as *.replaced.\n");
+    let others = members.map(NewMembers::others).unwrap_or_default();
+    if others.is_empty() {
+        return text + "Start this server.\n";
+    }
+    let list = args.members.as_ref().map(|list| format!(" --members {}", quoted(list))).unwrap_or_default();
+    let _ = writeln!(
+        text,
+        "Run this command on the other members ({}), with their own zoo.cfg. Then start ALL members.\n  \
+         {}{list} --join {first}",
+        others.join(", "),
+        command(&args.config)
+    );
+    text
+}
+
+/// The command without its options. The values of `-D` are left out, because they may be secret.
+fn command(args: &ConfigArgs) -> String {
+    let settings: String = args.settings.iter().map(|(key, _)| format!(" -D {key}=...")).collect();
+    format!("zoo-server recover {}{settings}", quoted(&args.file.display().to_string()))
+}
+
+/// A word, quoted for a shell if necessary.
+fn quoted(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-,=:".contains(&byte);
+    if word.bytes().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,70 @@
+"""Runs the commands that read an archive, and reads the trees that they produce."""
+
+import json
+import re
+from pathlib import Path
+
+from tests.lib.client import Client
+from tests.lib.commands import zoo_server
+from tests.lib.frames import Op, string
+from tests.lib.wait import wait_for
+
+DAY_MS = 86_400_000
+
+
+def archiving(folder):
+    """The keys for an archive in `folder`. No session expires, so only the test writes records."""
+    return {"zoo.backup.store": str(folder), "zoo.backup.interval": "1s", "preAllocSize": 64,
+            "minSessionTimeout": DAY_MS, "maxSessionTimeout": DAY_MS}
+
+
+def wait_archived(server, zxid):
+    wait_for(f"the archive reaches {zxid:#x}", lambda: int(server.mntr().get("zk_backup_archived_zxid", "-1"), 0) >= zxid)
+
+
+def succeeds(*arguments, **options):
+    done = zoo_server(*map(str, arguments), **options)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def fails(code, words, *arguments):
+    done = zoo_server(*map(str, arguments))
+    assert done.returncode == code and words in done.stderr and "panicked" not in done.stderr, done
+
+
+def first_zxid(output):
+    return int(re.search(r"new timeline begins at (0x\w+)", output).group(1), 16)
+
+
+def restore(archive, server, *options):
+    """Runs `backup restore` for a server that may never have run. Returns the first zxid of the new timeline."""
+    Path(server.data_folder).mkdir(exist_ok=True)
+    if hasattr(server, "identity"):
+        Path(server.data_folder, "myid").write_text(str(server.identity))
+    server.write_config()
+    return first_zxid(succeeds("backup", "restore", archive, server.config_file, *options))
+
+
+def dump(kind, folder, *options):
+    return [json.loads(line) for line in succeeds(kind, "dump", "--json", *options, folder).splitlines()]
+
+
+def files(folder):
+    return {path: path.read_bytes() for path in Path(folder).rglob("*") if path.is_file()}
+
+
+def znodes(client):
+    """The data, the ACL and the stat of every znode outside /zookeeper."""
+    client.sync()
+    found, paths = {}, ["/" + name for name in client.children("/") if name != "zookeeper"]
+    for path in paths:
+        _, data, stat = client.get(path)
+        found[path] = data, client.ask(Op.GET_ACL, string(path)).body[:-68], stat
+        paths += [f"{path}/{name}" for name in client.children(path)] if stat["numChildren"] else []
+    return found
+
+
+def znodes_of(server):
+    with Client(server) as client:
+        return znodes(client)

@@ -1,0 +1,180 @@
+"""`zoo-server backup restore`: any point of an archive becomes a new timeline, and bad input changes nothing."""
+
+import base64
+import random
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
+from tests.lib.client import OK, Client, Refused
+from tests.lib.commands import zoo_server
+from tests.lib.frames import session_password
+from tests.restore.archives import archiving, dump, fails, files, restore, wait_archived, znodes, znodes_of
+
+
+def random_writes(client, choices, count):
+    """Returns the data of all znodes after each write, by zxid."""
+    tree, states = {}, {}
+    for _ in range(count):
+        path, data = f"/{choices.randrange(40)}", choices.randbytes(choices.randrange(100))
+        if path not in tree:
+            assert client.create(path, data, flags=choices.randrange(2)).err == OK
+            tree[path] = data
+        elif choices.random() < 0.7:
+            assert client.set(path, data).err == OK
+            tree[path] = data
+        else:
+            assert client.delete(path) == OK
+            del tree[path]
+        states[client.last_zxid] = dict(tree)
+    return states
+
+
+@pytest.mark.parametrize("count", [5, pytest.param(100, marks=pytest.mark.full)])
+def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
+    """The archive spans three epochs. The digests in a member's own log and the test's model are the oracles"""
+    archive, choices, states = tmp_path / "archive", random.Random(seed), {}
+    ensemble = new_ensemble(config=QUICK | archiving(archive) | {"autopurge.purgeInterval": 0})
+    leader = ensemble.start()
+    for _ in range(3):
+        client = Client(ensemble[leader])
+        wait_archived(ensemble[leader], client.last_zxid)
+        for name in set(client.children("/")) - {"zookeeper"}:
+            assert client.delete(f"/{name}") == OK
+        states |= random_writes(client, choices, count * 3)
+        wait_archived(ensemble[leader], client.last_zxid)
+        ensemble.kill(leader)
+        leader = ensemble.start([leader])
+    ensemble.shut_down(*ensemble.ids)
+    records = [item for member in ensemble.members.values() for item in dump("log", member.data_folder)]
+    digests = {int(item["zxid"], 16): item["digest"] for item in records if item["item"] == "record" and "digest" in item}
+    server, firsts = new_server({"preAllocSize": 64}), set()
+    for zxid in choices.sample(sorted(states), count):
+        shutil.rmtree(server.data_folder, ignore_errors=True)
+        firsts.add(restore(archive, server, "--to-zxid", hex(zxid)))
+        header, *items = dump("snapshot", server.data_folder, "--data")
+        tree = {item["path"]: base64.b64decode(item["data"]) for item in items
+                if item["item"] == "znode" and item["path"][1:].isdigit()}
+        assert (header["digest"], tree) == (digests[zxid], states[zxid]), hex(zxid)
+    assert len(firsts) == count and min(firsts) > max(digests)
+    print(f"FIGURE restore: {count} random zxids restored, {count} digests equal")
+
+
+def test_sessions_and_clients(start_server, new_server, tmp_path):
+    """A client that has seen later zxids resumes its session, and nobody else can"""
+    archive = tmp_path / "archive"
+    server = start_server(archiving(archive))
+    owner = Client(server)
+    assert owner.create("/lock", flags=1).err == OK and owner.create("/good").err == OK
+    good, before = owner.last_zxid, znodes(owner)
+    assert owner.create("/bad").err == OK
+    wait_archived(server, owner.last_zxid)
+    server.kill()
+    shutil.rmtree(server.data_folder)
+    first = restore(archive, server, "--to-zxid", hex(good))
+    server.start()
+    newcomer = Client(server)
+    for session in owner.session, newcomer.session:
+        with pytest.raises(Refused):
+            Client(server, session=session, password=session_password(session))
+    resumed = Client(server, **owner.ticket())
+    assert znodes(resumed) == before and resumed.create("/after").err == OK and resumed.last_zxid > first
+    wait_archived(server, resumed.last_zxid)
+
+    copy = new_server()
+    assert restore(archive, copy, "--without-sessions") >> 32 > first >> 32
+    copy.start()
+    assert znodes_of(copy).keys() == {"/good", "/after"}, "the archive goes on with the new timeline"
+    with pytest.raises(Refused):
+        Client(copy, **owner.ticket())
+
+
+def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
+    archive = tmp_path / "archive"
+    source = start_server(archiving(archive))
+    client = Client(source)
+    assert client.create("/large", bytes(5000)).err == OK
+    wait_archived(source, client.last_zxid)
+    fails(3, "is not empty", "backup", "restore", archive, source.config_file)
+    source.stop()
+    before = files(source.data_folder)
+    fails(3, "is not empty", "backup", "restore", archive, source.config_file)
+    assert files(source.data_folder) == before
+
+    target = new_server()
+    target.write_config()
+
+    def refused(store, *options, words=""):
+        done = zoo_server("backup", "restore", str(store), target.config_file, *options)
+        assert done.returncode in (1, 2, 3) and "what to do" in done.stderr and words in done.stderr, done
+        assert not Path(target.data_folder).exists()
+
+    refused(tmp_path / "none")
+    refused(source.data_folder)
+    refused(archive, "--to-zxid", hex(client.last_zxid + 100))
+    refused(archive, "--to-time", "2001-01-01T00:00:00Z")
+    refused(archive, "-D", "jute.maxbuffer=4096", words="raise jute.maxbuffer")
+    damaged = Path(shutil.copytree(archive, tmp_path / "damaged"))
+    for path, content in files(damaged).items():
+        if "snapshot" in str(path.relative_to(damaged)):
+            path.write_bytes(content[:len(content) // 2])
+    refused(damaged)
+
+
+def test_all_members_are_destroyed(new_ensemble, tmp_path):
+    """Members that are restored to the same point agree. Others wait for them, or take their data"""
+    archive = tmp_path / "archive"
+    ensemble = new_ensemble(config=QUICK | archiving(archive))
+    leader = ensemble.start()
+    names = write(ensemble, leader, "early")
+    early = ensemble.zxid(leader)
+    names |= write(ensemble, leader, "late")
+    wait_archived(ensemble[leader], ensemble.zxid(leader))
+    ensemble.kill(1, 2, 3)
+    old = ensemble.back_up(3)
+    for identity in ensemble.ids:
+        ensemble.wipe(identity)
+    other = restore(archive, ensemble[3], "--to-zxid", hex(early))
+    assert restore(archive, ensemble[1]) == restore(archive, ensemble[2]) != other
+    ensemble.spawn([3, 1])
+    check_wait(ensemble, (1, 3))
+    ensemble.spawn([2])
+    names = check_serve(ensemble, (1, 2), names)
+    assert not ensemble[3].mode()
+    client = Client(ensemble[1])
+    assert client.password != session_password(client.session), "the leader draws a key although a member is missing"
+
+    ensemble.kill(3)
+    ensemble.restore(3, old)
+    ensemble.spawn([3])
+    wait_diverged(ensemble, 3)
+    ensemble.discard(3)
+    ensemble.start([3])
+    check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.full
+@pytest.mark.quiet
+def test_writes_lost_with_all_members(new_ensemble, tmp_path):
+    """The archive has its default interval. The members die just before a round would have saved more"""
+    archive = tmp_path / "archive"
+    keys = archiving(archive) | {"zoo.backup.interval": None}
+    ensemble = new_ensemble(config=QUICK | keys)
+    leader = ensemble[ensemble.start()]
+    client, times, rounds = Client(leader), [], {}
+    assert client.create("/counter").err == OK
+    while len(rounds) < 3 or time.monotonic() < max(rounds.values()) + 9.5:
+        assert client.set("/counter", str(len(times)).encode()).err == OK
+        times.append(time.monotonic())
+        if len(times) % 50 == 0 and len(rounds) < 3:
+            rounds.setdefault(leader.mntr().get("zk_backup_archived_zxid"), times[-1])
+    ensemble.kill(1, 2, 3)
+    for identity in ensemble.ids:
+        ensemble.wipe(identity)
+        restore(archive, ensemble[identity])
+    lost = times[-1] - times[int(Client(ensemble[ensemble.start()]).get("/counter").data)]
+    print(f"FIGURE restore: all members destroyed, {lost:.1f} s of writes lost")
+    assert lost <= 11
