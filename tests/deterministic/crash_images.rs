@@ -33,7 +33,7 @@ const STEP: usize = if cfg!(debug_assertions) { 7 } else { 1 };
 const LOG_ID: u64 = 0x0123_4567_89ab_cdef;
 
 fn options(force_sync: bool) -> Options {
-    Options { segment_len: 48 << 10, record_len_max: 3 << 10, force_sync, snapshots_retained: 2, short_segments: None }
+    Options { segment_len: 48 << 10, record_len_max: 3 << 10, force_sync, snapshots_retained: 2, ..Options::default() }
 }
 
 /// Builds the transaction with this number. The number alone determines its operation and content.

@@ -36,6 +36,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        scrub_interval: None,
     }
 }
 

@@ -5,6 +5,8 @@
 //! holds evidence of every acknowledged write. One kind of damage cannot be detected and is omitted here: the last
 //! acknowledged frame vanishes before the marker file has recorded it as durable. `storage::core::tests` covers that
 //! case.
+//!
+//! Whatever recovery refuses, a member must set aside, and a repair from an intact copy must not get wrong.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::log::format::{frame_field, record_field, segment_field, segment_sequence};
 use zoo_core::storage::log::{BatchBuilder, LogTail};
 use zoo_core::storage::recovery::{self, Recovered};
+use zoo_core::storage::salvage::{self, LogCopy, Remedy, RepairError, RepairOptions, Source};
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::format::field as snapshot_field;
 use zoo_core::storage::snapshot::snapshot_zxid;
@@ -25,6 +28,7 @@ use zoo_core::time::WallTime;
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::trust::Trust;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -41,6 +45,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        scrub_interval: None,
     }
 }
 
@@ -375,6 +380,7 @@ fn kind_of_file(name: &str, tail: &LogTail) -> String {
 fn damage_never_causes_silent_data_loss() {
     let mut silent = Vec::new();
     let mut total = [0_usize; 2];
+    let mut salvaged: BTreeMap<&str, usize> = BTreeMap::new();
     let ends = [
         ("closed in order", End::Closed),
         ("killed while idle", End::Killed),
@@ -419,6 +425,7 @@ fn damage_never_causes_silent_data_loss() {
                     let words = error.to_string();
                     let named = folder.files.contains_key(error.file()) && words.contains(error.file());
                     assert!(named && words.contains("offset"), "{}, {}: {words}", case.file, case.kind);
+                    *salvaged.entry(salvage(disk, &error, &folder, &case)).or_default() += 1;
                 }
             }
         }
@@ -429,8 +436,48 @@ fn damage_never_causes_silent_data_loss() {
         }
     }
     println!("\n{} recovered, {} refused, {} silent losses", total[0], total[1], silent.len());
+    println!("after the refusals: {salvaged:#?}");
+    assert!(salvaged[REPAIRED] * 2 > total[1], "{salvaged:?}");
     assert!(total[0] > 500 / STEP && total[1] > 500 / STEP, "{total:?}");
     assert!(silent.is_empty(), "\n{}", silent.join("\n"));
+}
+
+const REPAIRED: &str = "set aside, and repaired from a copy";
+
+/// Starts a member on a folder that recovery has refused, and then repairs it. Returns the outcome.
+fn salvage(mut disk: SimDisk, error: &StorageError, folder: &Folder, case: &Case) -> &'static str {
+    let what = format!("{}, {}: {error}", case.file, case.kind);
+    let is_snapshot = snapshot_zxid(&case.file).is_some();
+    if salvage::remedy(&mut disk, error).expect("no fault") != Remedy::SetAside {
+        // If the only snapshot is another log's, nothing tells that from a wrong volume.
+        let kinds = ["file of another log", "block from elsewhere"];
+        assert!(is_snapshot && kinds.contains(&case.kind), "{what}");
+        return "left to the operator, because dataDir seems to be another server's";
+    }
+    salvage::set_aside(&mut disk, true).expect("no fault");
+    let epochs = recover(&disk).unwrap_or_else(|again| panic!("{what}: then {again}")).epochs;
+    assert_eq!((epochs.trust, epochs.accepted), (Trust::Recovering, saved_epochs().accepted), "{what}");
+    let copies = LogCopy::find("the copy", || SimDisk::with_files(folder.files.clone())).expect("no fault");
+    let mut sources: Vec<Box<dyn Source>> = copies.into_iter().map(|copy| Box::new(copy) as _).collect();
+    let recovery = recovery::Options { threads: 0, is_member: true, ..recovery::Options::default() };
+    let how = RepairOptions { recovery, log: options(), accepts_loss: false, log_ids: [1, 2] };
+    match salvage::repair(&mut disk, &mut sources, &how, &mut |_| {}) {
+        Ok(repaired) => {
+            let (repaired, recovered) = (repaired.expect("it is damaged"), recover(&disk).expect("it is repaired"));
+            assert_eq!((repaired.evident, recovered.tree.view().digest()), (folder.end, folder.digest), "{what}");
+            let expected = if repaired.is_whole { saved_epochs() } else { saved_epochs().after_loss(folder.end) };
+            assert_eq!(recovered.epochs, expected, "{what}");
+            REPAIRED
+        }
+        Err(RepairError::UnknownEnd { last }) => {
+            assert_eq!((last, epochs.damaged_through.counter()), (folder.end, Zxid::COUNTER_MAX), "{what}");
+            "set aside; a repair cannot prove the end"
+        }
+        Err(RepairError::NoBeginning | RepairError::Gap { .. }) if is_snapshot => {
+            "set aside; a repair needs a snapshot"
+        }
+        Err(failure) => panic!("{what}: then {failure}"),
+    }
 }
 
 fn go_on(disk: &SimDisk, recovered: &Recovered, what: &str) {

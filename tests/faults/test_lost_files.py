@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib.client import OK, Client, Gone
 from tests.lib.commands import zoo_server
+from tests.lib.damage import data_files, used_segments
 from tests.lib.wait import wait_for
 
 # Segments of the shortest possible length, about 20 MiB. The server ticks every 50 ms.
@@ -17,10 +18,7 @@ RESTORED = "restored the lost data files"
 
 
 def files(folder, prefix):
-    """Returns the paths of the segments or the finished snapshots in a dataDir or dataLogDir, oldest first."""
-    folder = os.path.join(folder, "zoo-1")
-    names = (name for name in os.listdir(folder) if name.startswith(prefix) and len(name) == len(prefix) + 16)
-    return [os.path.join(folder, name) for name in sorted(names)]
+    return [str(path) for path in data_files(folder, prefix)]
 
 
 class Writer:
@@ -134,12 +132,7 @@ def replace_with_copy(path):
 
 
 def current_segment(folder):
-    """The last segment that has a header."""
-    def is_used(path):
-        with open(path, "rb") as file:
-            return file.read(8) == b"zoosegmt"
-
-    return [path for path in files(folder, "log.") if is_used(path)][-1]
+    return str(used_segments(folder)[-1])
 
 
 def test_lost_next_segment(start_server):

@@ -222,7 +222,7 @@ impl World {
             Err(error) => {
                 self.trace(|| format!("server {server} cannot read its log after {after} through {through}: {error}"));
                 self.stats.logs_unread += 1;
-                if !may_be_gone {
+                if !may_be_gone && !self.servers[server].rot.is_rotten() {
                     self.check(Err(format!("the log that a learner needs after {after} is gone: {error}")));
                 }
                 self.close_link(server, link);

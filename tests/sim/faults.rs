@@ -1,8 +1,7 @@
 //! Injects faults into the servers, and heals them.
 //!
-//! The fault model has two limits. First, a disk is corrupted only while the other servers hold every committed
-//! transaction. Second, data is lost only within the promise of property S2: one voter keeps each committed
-//! transaction, and the empty voters are too few to form a quorum. [`crate::operator`] goes beyond that.
+//! Data is lost only within the promise of property S2: one voter keeps each committed transaction, and the empty voters
+//! are too few to form a quorum. [`crate::operator`] goes beyond that. Damage has no such limit ([`crate::rot`]).
 //!
 //! In addition, a server stays down for a while after it loses its disk. A leader may still rely on an answer that the
 //! server gave before the loss, so the server waits until that is no longer possible.
@@ -15,9 +14,10 @@ use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::format::snapshot_zxid;
 use zoo_core::wire::trust::Trust;
 
-use crate::ledger::{DiskState, Ledger};
-use crate::network::{Machine, server_id};
+use crate::ledger::DiskState;
+use crate::network::Machine;
 use crate::plan::{Fault, Handicap, Loss, WIPED_FOR, Wipe};
+use crate::rot::Rot;
 use crate::server::{Crash, Server};
 use crate::world::{Due, Mend, World};
 
@@ -119,11 +119,13 @@ impl World {
                 self.at(long, Due::Mend(Mend::EmptyDisk { server: victim }));
             }
             Fault::Rot if self.plan.is_ensemble() => {
-                // The machine stays off long enough for the others to continue without it.
-                self.servers[victim].is_kept_down = true;
-                self.crash(victim, Crash::PowerCut);
-                let long = self.random.between(1_000_000, 4_000_000);
-                self.at(long, Due::Mend(Mend::Rot { server: victim }));
+                let is_widespread = self.random.one_in(4);
+                for server in (0..self.servers.len()).filter(|server| is_widespread || *server == victim) {
+                    self.rot(server);
+                    if !self.random.one_in(3) {
+                        self.crash(server, Crash::PowerCut);
+                    }
+                }
             }
             Fault::Rot => {}
             Fault::WallJump => {
@@ -142,13 +144,7 @@ impl World {
             Mend::Unblock { from, to } if self.is_faulty => _ = self.network.blocked.remove(&(from, to)),
             Mend::OpenPort { server } if self.is_faulty => _ = self.network.closed_ports.remove(&server),
             Mend::Kill { server, life } if self.servers[server].life == life => self.crash(server, Crash::Kill),
-            Mend::Rot { server } => {
-                if self.is_faulty {
-                    self.rot(server);
-                    self.servers[server].is_kept_down = false;
-                    self.start_later(server);
-                }
-            }
+            Mend::Repair { server } => self.repair(server),
             Mend::Backup => self.back_up(),
             Mend::Discard { server } => self.discard_if_diverged(server),
             Mend::Away { server, long } if self.is_faulty => self.away(server, long),
@@ -172,9 +168,9 @@ impl World {
     fn lose_disk(&mut self, wipe: &Wipe) {
         let majority = self.plan.participants / 2 + 1;
         let others = || (0..self.plan.participants).filter(|other| *other != wipe.server);
-        // A corrupted file may lead to a wipe at the next start.
+        // A corrupted file may be set aside at the next start.
         let with_victim = |is_bad: fn(&Server) -> bool| {
-            1 + others().filter(|other| self.servers[*other].is_rotten || is_bad(&self.servers[*other])).count()
+            1 + others().filter(|other| self.servers[*other].rot.is_rotten() || is_bad(&self.servers[*other])).count()
         };
         let are_most = with_victim(|server| server.trust != Trust::Complete) >= majority;
         // A server that has installed its first snapshot only in memory is empty again after a crash.
@@ -211,7 +207,8 @@ impl World {
     /// Makes a backup of a server's log.
     fn copy_log(&mut self, server: usize) {
         let (disk_state, own) = (&self.ledger.disk_states[server], &mut self.servers[server]);
-        if own.is_serving() && disk_state.truncating.is_none() && disk_state.installing.is_none() {
+        let is_settled = disk_state.truncating.is_none() && disk_state.installing.is_none();
+        if own.is_serving() && is_settled && !own.rot.is_rotten() {
             let mut files = own.device.files();
             files.retain(|name, _| !is_beside_snapshots(name));
             own.log_copy = Some((disk_state.last(), files));
@@ -224,7 +221,7 @@ impl World {
         let own = &mut self.servers[server];
         let Some((last, files)) = own.log_copy.take() else { return false };
         let zxid = newest_snapshot(&own.device);
-        if zxid <= last {
+        if zxid <= last || own.rot.is_rotten() {
             return false;
         }
         self.replace_log(server, files);
@@ -236,7 +233,7 @@ impl World {
     /// server was about to truncate or replace the log.
     fn remove_log(&mut self, server: usize) -> bool {
         let disk_state = &self.ledger.disk_states[server];
-        if disk_state.truncating.is_some() || disk_state.installing.is_some() || self.servers[server].is_rotten {
+        if disk_state.truncating.is_some() || disk_state.installing.is_some() || self.servers[server].rot.is_rotten() {
             return false;
         }
         self.replace_log(server, BTreeMap::new());
@@ -257,11 +254,11 @@ impl World {
     /// Whether a server has a history that lets it vote, now or after its next start.
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
-        // A server with a corrupted file does not count: its next start may detect the damage and lead to a wipe.
+        // A server with a corrupted file does not count: its next start may set all its data aside.
         let disk_state = &self.ledger.disk_states[server];
         // While a server replaces an empty log with a snapshot, it has no log file. A crash then looks like a lost log.
         let may_lack_log = disk_state.durable == Zxid::ZERO && disk_state.installing.is_some();
-        own.has_served && own.trust == Trust::Complete && !own.is_rotten && !may_lack_log
+        own.has_served && own.trust == Trust::Complete && !own.rot.is_rotten() && !may_lack_log
     }
 
     /// Replaces a server's disk with an empty one.
@@ -269,26 +266,9 @@ impl World {
         self.trace(|| format!("server {server} is wiped"));
         let own = &mut self.servers[server];
         (own.trust, own.current_epoch, own.accepted_epoch, own.log_copy) = (Trust::Empty, Epoch(0), Epoch(0), None);
-        own.device = SimDisk::new(self.random.next_u64());
+        (own.device, own.rot) = (SimDisk::new(self.random.next_u64()), Rot::default());
         self.ledger.disk_states[server].lose();
         self.stats.wiped += 1;
-    }
-
-    /// Whether the ensemble can afford to lose this server's data. For a voter, a quorum of other servers must have
-    /// stored every committed transaction and every record in this server's log.
-    fn is_dispensable(&self, server: usize) -> bool {
-        let Some(own) = self.ledger.disk_states.get(server) else { return false };
-        let newest = own.last().max(self.ledger.last());
-        let holders = (0..self.servers.len()).filter(|other| {
-            let disk_state = &self.ledger.disk_states[*other];
-            *other != server && disk_state.durable >= newest && self.servers[*other].is_serving()
-        });
-        let configuration = self.ledger.configuration();
-        let is_voter = configuration.is_participant(server_id(server));
-        self.servers[server].process.is_none()
-            && self.now >= self.servers[server].down_since + 1_000_000
-            && self.is_agreed()
-            && (!is_voter || Ledger::is_quorum(configuration, holders))
     }
 
     /// Whether all servers use the same configuration, and no other is proposed.
@@ -298,28 +278,6 @@ impl World {
             committed.version != 0 && committed.version == self.ledger.configuration().version && next.is_none()
         };
         !self.plan.reconfigures || (0..self.servers.len()).all(has_records)
-    }
-
-    /// Flips some bits in a file while the server is down.
-    fn rot(&mut self, server: usize) {
-        if self.servers[server].is_rotten || !self.is_dispensable(server) {
-            return;
-        }
-        let device: &SimDisk = &self.servers[server].device;
-        let names: Vec<String> =
-            device.files().into_iter().filter(|(_, bytes)| !bytes.is_empty()).map(|(name, _)| name).collect();
-        if names.is_empty() {
-            return;
-        }
-        let name = &names[self.random.index(names.len())];
-        let (at, bit) = (self.random.next_u64(), self.random.below(8));
-        device.damage(name, |bytes| {
-            // Corrupt the data rather than the trailing zeros.
-            let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
-            bytes[(at % used as u64) as usize] ^= 1 << bit;
-        });
-        self.trace(|| format!("{name} of server {server} rots"));
-        self.servers[server].is_rotten = true;
     }
 
     /// Stops injecting faults and heals the servers in `servers`. All other servers stay down.

@@ -344,7 +344,7 @@ impl Ledger {
     }
 
     /// Checks the records that a server recovered at startup. Its log begins after `base`.
-    pub fn recovered(&mut self, server: usize, base: Zxid, records: Vec<Logged>, is_rotten: bool) -> Verdict {
+    pub fn recovered(&mut self, server: usize, base: Zxid, records: Vec<Logged>) -> Verdict {
         let last = records.last().map_or(base, |record| record.zxid);
         let disk_state = &mut self.disk_states[server];
         // The server may have stopped before the disk confirmed a truncation or a snapshot installation. The recovered
@@ -355,7 +355,7 @@ impl Ledger {
         if let Some(zxid) = disk_state.installing.take().filter(|zxid| base == *zxid && disk_state.base != *zxid) {
             disk_state.install(zxid)?;
         }
-        if !is_rotten && last < disk_state.durable {
+        if last < disk_state.durable {
             return Err(format!("server {server} had {} durably and comes back with {last}", disk_state.durable));
         }
         if last > disk_state.last().max(disk_state.base) {

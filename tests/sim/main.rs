@@ -53,6 +53,7 @@ mod plan;
 mod probe;
 mod queue;
 mod random;
+mod rot;
 mod run;
 mod runner;
 mod sabotage;
@@ -101,7 +102,8 @@ fn seeds() {
         // have reached a verdict in nearly all cases.
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
-        let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
+        let more =
+            [total.damaged, total.repaired, total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
         let rare = [total.hangs, total.probes, total.long_closes, total.slowdowns, total.most_wiped];
         let operated = [total.stops, total.diverged, total.attached, total.edited, total.forks, total.standoffs];
         let mut met = met

@@ -40,10 +40,14 @@ pub enum Sabotage {
     InventedCommit,
     /// One server starts from the member list that it had before the operator's edit.
     IgnoredEdit,
+    /// A member that has set damaged files aside counts as complete.
+    TrustedDamage,
+    /// A member forgets at every start how far its damaged files reach.
+    ForgottenDamage,
 }
 
 impl Sabotage {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::AckBeforeSync,
         Self::EpochBeforeHistory,
         Self::CommitWithoutQuorum,
@@ -59,6 +63,8 @@ impl Sabotage {
         Self::ForgottenCommit,
         Self::InventedCommit,
         Self::IgnoredEdit,
+        Self::TrustedDamage,
+        Self::ForgottenDamage,
     ];
 
     /// Whether the sabotage applies to a standalone server.
@@ -533,7 +539,7 @@ impl Plan {
         };
         self.interventions = (0..=random.below(2)).map(|_| kinds[random.index(kinds.len())]).collect();
         self.faulty_for /= 2;
-        // The simulator could not tell whether the others can do without a corrupted server's data.
+        // A copy of a volume would not carry the simulator's record of its damage.
         self.faults.retain(|fault| *fault != Fault::Rot);
     }
 

@@ -14,6 +14,7 @@
 //! - a wiped server that votes: every empty server is told that it is new.
 //! - a forgotten origin: the replica of a formerly standalone server starts from an empty tree.
 //! - a forgotten lineage, a forgotten commit, an invented commit: the replica starts from altered epochs.
+//! - trusted damage: a member with damaged files is told that it is new. Forgotten damage: its epochs lack their end.
 //! - an ignored edit: one server keeps its configuration files (see [`crate::operator`]).
 
 use zoo_core::ids::{Epoch, Zxid};
@@ -49,6 +50,7 @@ impl World {
             Some(Sabotage::ForgottenLineage) => recovered.epochs.lineage = Lineage::default(),
             Some(Sabotage::ForgottenCommit) => recovered.epochs.committed = Zxid::ZERO,
             Some(Sabotage::InventedCommit) => recovered.epochs.committed = last,
+            Some(Sabotage::ForgottenDamage) => recovered.epochs.damaged_through = Zxid::ZERO,
             _ => {}
         }
     }

@@ -46,6 +46,9 @@ pub fn expose(sabotage: Sabotage, checks_disks: bool) -> Option<String> {
         Sabotage::ForgottenLineage => (Plan::calm(3, 1), use_the_zxids_of_an_observer_again),
         Sabotage::ForgottenCommit => (Plan::calm(3, 0), restore_within_an_epoch),
         Sabotage::IgnoredEdit => (growing(), edit_after_a_reconfiguration),
+        Sabotage::TrustedDamage | Sabotage::ForgottenDamage => {
+            (Plan::calm(3, 0), |world| _ = damage_both_copies(world))
+        }
         _ => return None,
     };
     let violation = violation_in(Plan { sabotage: Some(sabotage), checks_disks, ..plan }, script);
@@ -308,6 +311,49 @@ fn two_intact_voters_of_four_and_an_empty_one_elect_a_leader() {
         world.wipe(2);
         world.up(&[0, 1, 2]);
         world.write();
+    });
+}
+
+/// Damages the logs of the two members that have the last writes, and starts all three. Returns whether they elect a
+/// leader before the operator has repaired one.
+fn damage_both_copies(world: &mut World) -> bool {
+    let [leader, follower, lagging] = world.cast();
+    world.down(&[lagging]);
+    world.write();
+    world.down(&[leader, follower]);
+    [leader, follower].into_iter().for_each(|server| world.rot_log(server));
+    world.up(&[leader, follower, lagging]);
+    world.run_until(A_WHILE, |world| world.leader().is_some())
+}
+
+#[test]
+fn two_damaged_voters_and_a_lagging_one_wait_for_a_repair() {
+    play(Plan::calm(3, 0), |world| {
+        assert!(!damage_both_copies(world), "there is a leader without the only copies");
+        world.write();
+        assert!(world.stats.damaged == 2 && world.stats.repaired > 0);
+    });
+}
+
+#[test]
+fn two_damaged_voters_elect_the_third_if_it_has_all_their_records() {
+    play(Plan::calm(3, 0), |world| {
+        world.quiesce();
+        world.down(&[0, 1, 2]);
+        (1..3).for_each(|server| world.rot_log(server));
+        world.up(&[0, 1, 2]);
+        world.write();
+        assert_eq!((world.stats.damaged, world.stats.repaired), (2, 0));
+    });
+}
+
+#[test]
+fn three_damaged_voters_serve_no_empty_tree() {
+    play(Plan::calm(3, 0), |world| {
+        world.down(&[0, 1, 2]);
+        (0..3).for_each(|server| world.rot_log(server));
+        world.up(&[0, 1, 2]);
+        world.must_not("there is a leader without any data", |world| world.leader().is_some());
     });
 }
 

@@ -10,8 +10,8 @@
 //!   the other sectors, names and lengths (`zoo_core::storage::sim_disk`).
 //! - A process can shut down cleanly, at any time and in any role.
 //! - A process can be suspended for longer than any timeout. Messages sent to it meanwhile are queued.
-//! - A disk can be slow, be full for a while, or corrupt a file. If corruption prevents a start, the operator wipes the
-//!   server. A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
+//! - A disk can be slow, be full for a while, or corrupt a file ([`crate::rot`]).
+//!   A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
 //! - Each server has its own clocks. The monotonic clock drifts by up to 2 %, and the wall clock is off by minutes and
 //!   jumps.
 
@@ -52,6 +52,7 @@ use crate::network::{End, Life, StreamId, server_id};
 use crate::plan::Sabotage;
 use crate::probe;
 use crate::random::Random;
+use crate::rot::Rot;
 use crate::shard::Shard;
 use crate::world::{Due, Mend, STEPS_AT_ONCE_MAX, World};
 
@@ -84,8 +85,7 @@ pub struct Server {
     pub paused_until: u64,
     /// The process crashes after this many more steps.
     pub crash_after: Option<(u32, Crash)>,
-    /// A file on its disk was corrupted.
-    pub is_rotten: bool,
+    pub rot: Rot,
     /// Its machine has power.
     pub is_powered: bool,
     /// The operator is about to start the server.
@@ -108,7 +108,6 @@ pub struct Server {
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
     pub disk_slowness: u64,
-    pub down_since: u64,
     /// The configurations in this server's files: the committed one, and a newer proposed one. `None` until the
     /// configuration first changes.
     pub configurations: Option<Configurations>,
@@ -125,7 +124,7 @@ impl Server {
             clock,
             paused_until: 0,
             crash_after: None,
-            is_rotten: false,
+            rot: Rot::default(),
             is_powered: true,
             is_starting: false,
             has_served: false,
@@ -137,7 +136,6 @@ impl Server {
             is_discard_due: false,
             is_kept_down: false,
             disk_slowness: 1,
-            down_since: 0,
             configurations: None,
             folder: None,
         }
@@ -268,6 +266,7 @@ impl World {
             force_sync: true,
             snapshots_retained: SNAPSHOTS_RETAINED,
             short_segments: None,
+            scrub_interval: None,
         }
     }
 
@@ -410,12 +409,7 @@ impl World {
 
     fn refused_to_start(&mut self, server: usize, error: &StorageError) {
         self.trace(|| format!("server {server} does not start: {error}"));
-        let is_disk = matches!(error, StorageError::Disk(_));
-        if self.servers[server].is_rotten && !is_disk {
-            // The corruption was detected. The operator wipes the server, which then recovers from the others.
-            self.servers[server].is_rotten = false;
-            self.wipe(server);
-        } else if !is_disk {
+        if !matches!(error, StorageError::Disk(_)) && !self.replace_damaged_files(server) {
             self.check(Err(format!("server {server} does not start: {error}")));
         }
         self.start_later(server);
@@ -434,10 +428,19 @@ impl World {
     }
 
     fn recover(&mut self, server: usize, disk: &mut SimDisk) -> Result<(LogCore, Replica), StorageError> {
-        let mut recovered = recovery::recover(disk, &self.recovery_options(), &mut |_| {})?;
+        let options = self.recovery_options();
+        let recover = |disk: &mut SimDisk| recovery::recover(disk, &options, &mut |_| {});
+        let mut recovered =
+            recover(disk).or_else(|error| self.set_damage_aside(server, disk, error).and_then(|()| recover(disk)))?;
+        self.note_recovery(server);
         let index = LogIndex::read(disk)?;
         let zxid = recovered.tree.view().zxid();
         let mut base = index.reaches_back_to().or(recovered.snapshot).unwrap_or(Zxid::ZERO);
+        if let Some(snapshot) = recovered.snapshot.filter(|_| self.servers[server].rot.is_rotten()) {
+            // The log before the snapshot may be damaged.
+            base = snapshot;
+            recovered.history.retain(|(zxid, _)| *zxid > base);
+        }
         let mut records = Vec::new();
         let mut replay = index.replay(base)?;
         while let Some(sub_batch) = replay.next_segment(disk)? {
@@ -455,8 +458,7 @@ impl World {
         let log_id = self.random.next_u64();
         // `open` syncs the recovered records. Until it succeeds, they do not count as durable (seed 316441).
         let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
-        let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
-        let verdict = self.ledger.recovered(server, base, records, is_rotten);
+        let verdict = self.ledger.recovered(server, base, records);
         self.check(verdict);
         self.misremember(&mut recovered);
         let zxid = recovered.tree.view().zxid();
@@ -497,6 +499,7 @@ impl World {
         let mut ensemble = ensemble::options(&self.plan, server);
         (ensemble.membership, ensemble.last_seen) = self.files(server);
         let epochs = recovered.epochs;
+        ensemble.is_new |= self.sabotages(Sabotage::TrustedDamage) && epochs.has_damaged_files();
         self.servers[server].current_epoch = epochs.current;
         self.servers[server].accepted_epoch = epochs.accepted;
         Ok((core, Replica::join(options, ensemble, pipeline, epochs, history, now)))
@@ -536,7 +539,6 @@ impl World {
         }
         self.stats.crashes += 1;
         let own = &mut self.servers[server];
-        own.down_since = self.now;
         if crash == Crash::PowerCut {
             own.device = own.device.crash_image(seed);
             own.is_powered = false;
@@ -1095,7 +1097,9 @@ impl World {
                     self.disk_failed(server, &error);
                     return false;
                 }
-                Report::Files(_) | Report::SnapshotNeeded => panic!("nothing changes the files of a running server"),
+                Report::Files(_) | Report::SnapshotNeeded | Report::Scrub(_) => {
+                    panic!("no other program changes the files of a running server, and the scrub is off")
+                }
                 Report::Closed => {
                     if process.shutdown == Some(true) {
                         self.ledger.disk_states[server].stopped();

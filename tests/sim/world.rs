@@ -125,8 +125,8 @@ pub enum Mend {
     EmptyDisk {
         server: usize,
     },
-    /// Restarts a stopped server, possibly after corrupting one of its files.
-    Rot {
+    /// The operator repairs a server that has set damaged files aside, unless it has caught up.
+    Repair {
         server: usize,
     },
     /// A server goes down for the given time.
@@ -201,6 +201,9 @@ pub struct Stats {
     pub disk_failures: u64,
     pub snapshots: u64,
     pub wiped: u64,
+    /// The times that a member has set damaged files aside, and that the operator has repaired one.
+    pub damaged: u64,
+    pub repaired: u64,
     /// Logs that were replaced by an older copy.
     pub restored: u64,
     /// Losses after which most voters lacked their history.
@@ -260,6 +263,8 @@ impl Stats {
         self.disk_failures += other.disk_failures;
         self.snapshots += other.snapshots;
         self.wiped += other.wiped;
+        self.damaged += other.damaged;
+        self.repaired += other.repaired;
         self.restored += other.restored;
         self.most_wiped += other.most_wiped;
         self.stops += other.stops;

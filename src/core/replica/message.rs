@@ -369,6 +369,8 @@ pub struct HistoryReport {
     pub is_newly_restored: bool,
     /// Whether the tree's digest has differed from a leader's, and no snapshot has replaced the tree yet.
     pub has_wrong_tree: bool,
+    /// Whether the member has set damaged files aside, and no leader has replaced their records yet.
+    pub has_damaged_files: bool,
 }
 
 /// Counts what this server, as leader, has done for its learners.

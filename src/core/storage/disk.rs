@@ -74,6 +74,25 @@ pub struct FileStat {
     pub identity: (u64, u64),
     /// The time of the last write. Values can only be compared for equality.
     pub modified: i64,
+    /// Tells the file from a copy of it, also after a reboot.
+    pub birth: Birth,
+}
+
+/// What a copy of a file cannot keep. A field is zero if it is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Birth {
+    /// The number of the inode. A file system may give it to a later file.
+    pub inode: u64,
+    /// When the inode was created. Values can only be compared for equality.
+    pub time: u64,
+}
+
+impl Birth {
+    /// Whether the two certainly belong to different files.
+    pub fn contradicts(self, other: Self) -> bool {
+        let differs = |one, other| one != 0 && other != 0 && one != other;
+        differs(self.inode, other.inode) || differs(self.time, other.time)
+    }
 }
 
 /// An asynchronous file operation.

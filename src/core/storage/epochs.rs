@@ -23,7 +23,8 @@
 //!     24    4  CRC32 of the rest of the block
 //!     28    8  the last zxid that is known to be committed
 //!     36    8  the version of the last reconfiguration that was saved in the configuration files
-//!     44       the lineage (`Lineage::encode`), and then zeros
+//!     44       the lineage (`Lineage::encode`)
+//!           8  how far the damaged files reach, or 0; and then zeros
 //! ```
 //!
 //! Version 3 ends with the CRC. Version 2 also has no marks, so its CRC is at offset 20. A file with an unknown mark is
@@ -33,6 +34,7 @@
 //! `currentEpoch`. Those text files are removed when an epoch is first saved.
 
 use super::blocking::{perform_now, read_range};
+use super::damaged;
 use super::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
 use super::log::format::{get_u32, is_zero, put_u32};
@@ -82,6 +84,8 @@ pub struct Epochs {
     pub configuration: i64,
     /// The identity of the local history.
     pub lineage: Lineage,
+    /// How far the history in the server's damaged files reaches, or zero. See "Damaged files" in the protocol guide.
+    pub damaged_through: Zxid,
 }
 
 /// An update of the epochs. Fields that are `None` stay unchanged.
@@ -111,6 +115,7 @@ impl Epochs {
             committed: change.committed.unwrap_or(self.committed),
             configuration: change.configuration.unwrap_or(self.configuration),
             lineage: change.lineage.unwrap_or(self.lineage),
+            damaged_through: if change.trust == Some(Trust::Complete) { Zxid::ZERO } else { self.damaged_through },
         }
     }
 
@@ -145,6 +150,17 @@ impl Epochs {
     /// recovering, so that it cannot form a new ensemble with other empty members.
     pub fn joining(epoch: Epoch) -> Self {
         Self { accepted: epoch, trust: Trust::Recovering, ..Self::default() }
+    }
+
+    /// Returns the epochs to use after a member has set all its records aside. They may reach through `end`.
+    pub fn after_damage(self, end: Zxid) -> Self {
+        let damaged_through = self.damaged_through.max(end).max(self.committed).max(Zxid::new(self.current, 0));
+        Self { damaged_through, ..self.after_loss(Zxid::ZERO) }
+    }
+
+    /// Whether the member has set damaged files aside, and nothing has replaced their records yet.
+    pub fn has_damaged_files(&self) -> bool {
+        self.damaged_through > Zxid::ZERO
     }
 }
 
@@ -183,7 +199,8 @@ fn temporary(name: &str) -> String {
 /// Whether `name` is one of this module's files, including temporary ones.
 pub fn is_epoch_file(name: &str) -> bool {
     let name = name.strip_suffix(".tmp").unwrap_or(name);
-    COPY_NAMES.contains(&name) || matches!(name, HISTORY_NAME | ACCEPTED_NAME | CURRENT_NAME)
+    COPY_NAMES.contains(&name)
+        || matches!(name, HISTORY_NAME | ACCEPTED_NAME | CURRENT_NAME | damaged::EPOCHS_NAME | damaged::PENDING_NAME)
 }
 
 /// Reads the saved epochs and checks them against `last`, the last zxid of the local history. Apache does this in
@@ -300,17 +317,20 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     if saved.are_both_sound && epochs == before {
         return Ok(());
     }
-    let mut are_new = false;
-    // If the first copy is the only valid one, it must stay so until the second is repaired.
-    for index in if saved.valid == [true, false] { [1, 0] } else { [0, 1] } {
-        are_new |= saved.write(disk, index, &epochs)?;
-    }
-    if are_new {
-        disk.sync_directory()?;
-        remove(disk, ACCEPTED_NAME)?;
-        remove(disk, CURRENT_NAME)?;
-    }
-    Ok(())
+    saved.write_both(disk, &epochs)
+}
+
+/// Like [`save`], but replaces all fields, and even files that cannot be read.
+pub(super) fn overwrite(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
+    Copies::read_any(disk)?.0.write_both(disk, epochs)
+}
+
+/// Whether both epoch files claim a format version that only a later release knows.
+pub(super) fn are_of_later_release(disk: &mut dyn Disk) -> bool {
+    COPY_NAMES.into_iter().all(|name| {
+        let start = read_range(disk, name, 0, ACCEPTED).unwrap_or_default();
+        start.len() == ACCEPTED && start.starts_with(MAGIC_WORD) && get_u32(&start, 8) > VERSION
+    })
 }
 
 /// Syncs the epoch files without changing them. Call this after [`read`] if the disk is too full to rewrite the files.
@@ -341,6 +361,16 @@ struct Copies {
 
 impl Copies {
     fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
+        match Self::read_any(disk)? {
+            (saved, Some(name)) if saved.newest.is_none() => {
+                Err(StorageError::damaged(name, 0, "neither copy of the epoch file is readable".to_owned()))
+            }
+            (saved, _) => Ok(saved),
+        }
+    }
+
+    /// Also returns the name of a copy that is damaged.
+    fn read_any(disk: &mut dyn Disk) -> Result<(Self, Option<&'static str>), StorageError> {
         let entries = disk.list()?;
         let mut saved = Self { newest: None, are_both_sound: true, whole: [false; 2], valid: [false; 2] };
         let mut damaged = None;
@@ -367,12 +397,21 @@ impl Copies {
                 }
             }
         }
-        match damaged {
-            Some(name) if saved.newest.is_none() => {
-                Err(StorageError::damaged(name, 0, "neither copy of the epoch file is readable".to_owned()))
-            }
-            _ => Ok(saved),
+        Ok((saved, damaged))
+    }
+
+    fn write_both(&self, disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
+        let mut are_new = false;
+        // If the first copy is the only valid one, it must stay so until the second is repaired.
+        for index in if self.valid == [true, false] { [1, 0] } else { [0, 1] } {
+            are_new |= self.write(disk, index, epochs)?;
         }
+        if are_new {
+            disk.sync_directory()?;
+            remove(disk, ACCEPTED_NAME)?;
+            remove(disk, CURRENT_NAME)?;
+        }
+        Ok(())
     }
 
     /// Writes one copy of the epoch file and syncs it. Returns whether the directory still needs a sync.
@@ -394,11 +433,18 @@ impl Copies {
 
 /// Chooses between two copies that a crash has left different. The first one is written first, so it wins a tie.
 fn merged(first: Epochs, second: Epochs) -> Epochs {
-    let trust = first.trust.max(second.trust);
-    Epochs { trust, ..if second.accepted > first.accepted { second } else { first } }
+    let (trust, damaged_through) = (first.trust.max(second.trust), first.damaged_through.max(second.damaged_through));
+    Epochs { trust, damaged_through, ..if second.accepted > first.accepted { second } else { first } }
 }
 
 fn write_block(disk: &mut dyn Disk, file: FileId, epochs: &Epochs) -> Result<(), DiskError> {
+    let written = perform_now(disk, file, Operation::Write { offset: 0, block: encode(epochs), durable: true });
+    disk.close(file);
+    written
+}
+
+/// The content of an epoch file.
+pub(super) fn encode(epochs: &Epochs) -> BlockBuf {
     let mut block = BlockBuf::zeroed(BLOCK_LEN);
     let bytes = block.bytes_mut();
     bytes[..8].copy_from_slice(MAGIC_WORD);
@@ -415,12 +461,11 @@ fn write_block(disk: &mut dyn Disk, file: FileId, epochs: &Epochs) -> Result<(),
     rest.put_i64(epochs.committed.0);
     rest.put_i64(epochs.configuration);
     epochs.lineage.encode(&mut rest);
+    rest.put_i64(epochs.damaged_through.0);
     bytes[COMMITTED..][..rest.len()].copy_from_slice(&rest);
     let crc = block_crc(bytes);
     put_u32(bytes, CRC, crc);
-    let written = perform_now(disk, file, Operation::Write { offset: 0, block, durable: true });
-    disk.close(file);
-    written
+    block
 }
 
 fn block_crc(bytes: &[u8]) -> u32 {
@@ -430,7 +475,8 @@ fn block_crc(bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn decode(bytes: &[u8]) -> Option<Epochs> {
+/// Reads an epoch file. Returns `None` if it is invalid.
+pub(super) fn decode(bytes: &[u8]) -> Option<Epochs> {
     if bytes.len() != BLOCK_LEN || !bytes.starts_with(MAGIC_WORD) {
         return None;
     }
@@ -455,6 +501,7 @@ fn decode(bytes: &[u8]) -> Option<Epochs> {
         committed: Zxid(rest.i64().ok()?),
         configuration: rest.i64().ok()?,
         lineage: Lineage::decode(&mut rest)?,
+        damaged_through: Zxid(rest.i64().ok()?),
     };
     (epochs.accepted.0 <= EPOCH_MAX && epochs.current.0 <= EPOCH_MAX).then_some(epochs)
 }

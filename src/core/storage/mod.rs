@@ -10,6 +10,8 @@
 //! | [`snapshot`] | file format of an exact copy of one version of the tree |
 //! | [`image`] | encoding of snapshot records |
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
+//! | [`salvage`] | after a failed recovery: sets the damaged files aside, or repairs them from another copy |
+//! | [`damaged`] | the names under which damaged files are kept |
 //! | [`epochs`] | accepted and current epoch of an ensemble member |
 //! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
 //! | [`retention`] | which old snapshots and segments may be purged |
@@ -24,6 +26,7 @@ pub mod apache;
 pub mod archive;
 mod blocking;
 pub mod core;
+pub mod damaged;
 pub mod disk;
 pub mod dump;
 pub mod durable_tree;
@@ -34,6 +37,7 @@ pub mod log;
 mod placement;
 pub mod recovery;
 pub mod retention;
+pub mod salvage;
 pub mod sim_disk;
 pub mod snapshot;
 pub mod timeline;

@@ -1,11 +1,13 @@
 //! Decides which snapshots and segments may be purged. The log core applies the rule after each snapshot (autopurge).
 //! `zoo-server purge` applies it from outside, through [`plan_purge`].
 
+use super::damaged::is_damaged;
 use super::disk::{Disk, DiskError, FileEntry};
 use super::error::StorageError;
 use super::log::{LogIndex, segment_sequence};
+use super::placement::is_beside_snapshots;
 use super::snapshot::SnapshotReader;
-use super::snapshot::format::{field, is_damaged, snapshot_name, snapshot_zxid};
+use super::snapshot::format::{field, snapshot_name, snapshot_zxid};
 use crate::ids::Zxid;
 
 /// The lowest number of snapshots that an operator may choose to keep, as in Apache's `PurgeTxnLog`.
@@ -26,7 +28,7 @@ pub(super) fn covered_segments(segments: &[(u64, Zxid)], snapshot: Zxid) -> usiz
     segments.iter().skip(1).take_while(|&&(_, base)| base <= snapshot).count()
 }
 
-/// Whether `name` is a file that recovery cannot use: a corrupted snapshot, or a segment before a gap in the log.
+/// Whether `name` is a file that recovery cannot use: a damaged file, or a segment before a gap in the log.
 /// `oldest` is the sequence number of the first segment after the gap.
 pub(super) fn is_leftover(name: &str, oldest: u64) -> bool {
     is_damaged(name) || segment_sequence(name).is_some_and(|sequence| sequence < oldest)
@@ -51,9 +53,11 @@ pub struct PurgePlan {
 pub fn plan_purge(snapshots: &mut dyn Disk, log: &mut dyn Disk, retained: usize) -> Result<PurgePlan, StorageError> {
     let mut files = snapshots.list()?;
     files.retain(|file| snapshot_zxid(&file.name).is_some() || is_damaged(&file.name));
+    files.retain(|file| is_beside_snapshots(&file.name));
     files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let mut segment_files = log.list()?;
-    segment_files.retain(|file| segment_sequence(&file.name).is_some());
+    segment_files.retain(|file| segment_sequence(&file.name).is_some() || is_damaged(&file.name));
+    segment_files.retain(|file| !is_beside_snapshots(&file.name));
     segment_files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let index = LogIndex::read(log)?;
 

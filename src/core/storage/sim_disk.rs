@@ -20,7 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use self::sparse::{SECTOR_LEN, Sparse};
 use super::disk::{
-    BLOCK_LEN, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took, UNDER_WAY_MAX,
+    BLOCK_LEN, Birth, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
+    UNDER_WAY_MAX,
 };
 use crate::random::{Random, spread};
 
@@ -109,6 +110,8 @@ struct Device {
     copies_on_write: bool,
     /// Whether renames fail for lack of space.
     names_full: bool,
+    /// The birth of all files.
+    birth: Birth,
     writes: u64,
     syncs: u64,
     fail_write: Option<u64>,
@@ -300,6 +303,11 @@ impl SimDisk {
         self.device().copies_on_write = copies_on_write;
     }
 
+    /// Sets the birth of all files. It is unknown at first, and in every disk that is made from this one.
+    pub fn set_birth(&self, birth: Birth) {
+        self.device().birth = birth;
+    }
+
     /// Sets whether renames fail for lack of space.
     pub fn set_names_full(&self, names_full: bool) {
         self.device().names_full = names_full;
@@ -350,6 +358,24 @@ impl SimDisk {
         inode.modified += 1;
     }
 
+    /// Flips the bits `mask` of one byte, as a failing medium would. Unlike [`Self::damage`], this keeps the file's
+    /// modification time, and makes nothing durable.
+    ///
+    /// # Panics
+    /// If there is no such file.
+    pub fn rot(&self, name: &str, offset: usize, mask: u8) {
+        let mut device = self.device();
+        let inode = device.names[name];
+        let inode = device.inodes.get_mut(&inode).expect("a named inode exists");
+        let is_synced = !inode.dirty.contains(&(offset / SECTOR_LEN));
+        for bytes in [Some(&mut inode.bytes), is_synced.then_some(&mut inode.synced)].into_iter().flatten() {
+            let mut byte = [0];
+            if bytes.read(offset as u64, &mut byte) == 1 {
+                bytes.write(offset, &[byte[0] ^ mask]);
+            }
+        }
+    }
+
     /// Simulates the loss of a file: removes it durably, without going through the `Disk` interface.
     pub fn lose(&self, name: &str) {
         let mut device = self.device();
@@ -373,7 +399,7 @@ impl Device {
     }
 
     fn stat(&self, inode: u64) -> FileStat {
-        FileStat { identity: (0, inode), modified: self.inodes[&inode].modified }
+        FileStat { identity: (0, inode), modified: self.inodes[&inode].modified, birth: self.birth }
     }
 
     fn used(&self) -> u64 {

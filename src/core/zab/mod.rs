@@ -177,6 +177,8 @@ pub struct Options {
     pub supporters: BTreeSet<ServerId>,
     /// For a learner: whether it follows a mere candidate whose history is `Unlisted`.
     pub follows_unlisted: bool,
+    /// How far the server's damaged files reach. It counts in discovery only for a history that reaches as far.
+    pub damaged_through: Zxid,
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
@@ -202,6 +204,7 @@ impl Options {
             has_wrong_tree: false,
             supporters: BTreeSet::new(),
             follows_unlisted: false,
+            damaged_through: Zxid::ZERO,
             key: KeyUse::Unable,
         }
     }

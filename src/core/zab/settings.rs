@@ -41,6 +41,11 @@ impl Settings {
         self.ticks(self.init_limit)
     }
 
+    /// How long a member without its epochs must stay down. See A2 in the protocol guide.
+    pub const fn time_to_forget_promises(&self) -> Duration {
+        self.init_timeout().saturating_mul(3)
+    }
+
     /// `syncLimit` as a duration.
     pub const fn sync_timeout(&self) -> Duration {
         self.ticks(self.sync_limit)

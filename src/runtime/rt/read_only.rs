@@ -7,8 +7,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use zoo_core::storage::disk::{
-    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation,
+    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
 };
+
+use super::ring::file_stat;
 
 /// The most bytes that one uncached read asks for. A write of the log may have to wait for that read.
 const UNCACHED_READ_LEN: usize = 256 << 10;
@@ -114,6 +116,10 @@ impl Disk for ReadOnlyFolder {
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         let (name, file) = self.file(file);
         file.metadata().map(|metadata| metadata.len()).map_err(|error| failed("stat", name, 0, &error))
+    }
+
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        fs::metadata(self.folder.join(name)).ok().as_ref().map(file_stat)
     }
 
     fn truncate(&mut self, file: FileId, _len: u64) -> Result<(), DiskError> {

@@ -89,7 +89,8 @@ use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
-use self::folder::{LockedFolder, drop_cache, file_len, file_stat, free_bytes, is_same, reserve, write_in_place};
+pub(super) use self::folder::file_stat;
+use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, is_same, reserve, write_in_place};
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;

@@ -29,6 +29,9 @@ const START_OR_INITIALIZE: &str = "Start the voters that are down, because one o
     write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
     lose acknowledged writes.";
 
+const START_OR_REPAIR: &str = "Start the voters that are down. If no leader is elected although they run, the damaged \
+    files may have the only copy of a write. Then stop this member, and run `zoo-server repair ZOO_CFG --from COPY`.";
+
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
     votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
     If a quorum is lost for good, see `zoo-server recover --help`.";
@@ -57,6 +60,11 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
         (Trust::Diverged, ..) => {
             (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), Decision, DISCARD_OR_KEEP)
         }
+        _ if history.has_damaged_files => (
+            "has set damaged files aside, and needs a leader that has their writes".to_owned(),
+            Decision,
+            START_OR_REPAIR,
+        ),
         _ if history.has_wrong_tree => {
             ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
         }
@@ -114,7 +122,9 @@ mod tests {
         let declined = |trust| HistoryReport { declined: two, ..history(trust, &[]) };
         let restored = |trust| HistoryReport { is_newly_restored: true, ..declined(trust) };
         let wrong_tree = HistoryReport { has_wrong_tree: true, ..history(Complete, &[]) };
+        let damaged = HistoryReport { has_damaged_files: true, ..history(Recovering, &[]) };
         for (history, leader, reason, remedy) in [
+            (damaged, two, "has set damaged files aside", START_OR_REPAIR),
             (history(Complete, &[2, 3, 5]), None, "has no leader; it waits for servers 2, 3 and 5", START_VOTERS),
             (history(Empty, &[2, 3]), None, "no data, so its vote does not count yet; it waits", START_OR_INITIALIZE),
             (history(Recovering, &[3]), None, "count yet; it waits for server 3", START_OR_INITIALIZE),

@@ -7,12 +7,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use zoo_core::ids::Zxid;
 use zoo_core::quorum::Membership;
 use zoo_core::storage::StorageError;
-use zoo_core::storage::core::{Command, FileEvent, LogCore, Report};
+use zoo_core::storage::core::{Command, FileEvent, LogCore, Report, ScrubEvent};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
 
+use crate::admin::scrub::ScrubStatus;
 use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
@@ -49,8 +51,11 @@ pub(super) fn run(
     config_store: Option<&dyn ConfigStore>,
     mut inbox: Receiver<LogCommand>,
     mut reporter: Reporter<'_>,
-    activity: &DiskActivity,
 ) -> Ended {
+    let activity = reporter.activity;
+    if let Some(interval) = core.options().scrub_interval {
+        activity.publish_scrub(ScrubStatus { interval, ..ScrubStatus::default() }, clock::now());
+    }
     let mut commands = Vec::with_capacity(INBOX_BATCH_MAX);
     let mut completions = Vec::new();
     // The hold must be in place before the first purge.
@@ -149,6 +154,7 @@ pub(super) struct Reporter<'a> {
     pub(super) space: SpaceMonitor,
     pub(super) has_log_file: Option<HasLogFile>,
     pub(super) archiver: Option<Arc<Exchange>>,
+    pub(super) activity: &'a DiskActivity,
 }
 
 /// A report that the log thread must handle itself.
@@ -178,6 +184,13 @@ impl Reporter<'_> {
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
+                Report::Scrub(ref event) => {
+                    self.count_scrub_event(event);
+                    continue;
+                }
+                // Only a leader that has every committed write sends a snapshot or records. So the damaged files may go.
+                Report::InstallFailed { .. } => core.give_up_damaged_files(),
+                Report::Space { full: true, .. } if core.durable() > Zxid::ZERO => core.give_up_damaged_files(),
                 Report::Durable { through, took } => {
                     self.has_log_file.iter_mut().for_each(HasLogFile::on_durable);
                     if let Some(span) = self.slow.written(took, through, clock::now) {
@@ -189,6 +202,20 @@ impl Reporter<'_> {
             self.send(LogMessage::Report(report));
         }
         ControlFlow::Continue(())
+    }
+
+    fn count_scrub_event(&self, event: &ScrubEvent) {
+        let now = clock::now();
+        let Some(mut status) = self.activity.scrub(now) else { return };
+        match event {
+            ScrubEvent::Damaged { .. } => status.unrepaired += 1,
+            ScrubEvent::Repaired { .. } => {
+                (status.repairs, status.unrepaired) = (status.repairs + 1, status.unrepaired.saturating_sub(1));
+            }
+            ScrubEvent::Skipped { .. } => {}
+            ScrubEvent::Finished { .. } => (status.age, status.waited) = (Some(Duration::ZERO), Duration::ZERO),
+        }
+        self.activity.publish_scrub(status, now);
     }
 
     /// Reloads the data from disk after a log truncation. Sends the recovered state to the replica, and returns the
@@ -216,6 +243,7 @@ fn log_report(report: &Report) {
         }
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Files(event) => log_file_event(event),
+        Report::Scrub(event) => log_scrub_event(event),
         Report::Truncated { through } => {
             tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
         }
@@ -243,8 +271,27 @@ fn log_report(report: &Report) {
     }
 }
 
+fn log_scrub_event(event: &ScrubEvent) {
+    match event {
+        ScrubEvent::Damaged { error } => tracing::error!(
+            target: "storage",
+            %error,
+            "the scrub found a damaged file; the data in memory is intact. Do not stop this server until it has \
+             repaired the file, and check the disk"
+        ),
+        ScrubEvent::Repaired { file } => {
+            tracing::warn!(target: "storage", file, "repaired a damaged file; recovery does not depend on it");
+        }
+        ScrubEvent::Skipped { error } => {
+            tracing::warn!(target: "storage", %error, "the scrub cannot open a file, leaving it for the next pass");
+        }
+        ScrubEvent::Finished { bytes } => tracing::info!(target: "storage", bytes, "the scrub has read all data files"),
+    }
+}
+
 fn log_file_event(event: &FileEvent) {
     match event {
+        FileEvent::Lost { files } if files.is_empty() => {}
         FileEvent::Lost { files } => {
             let files: Vec<_> = files.iter().map(|(name, loss)| format!("{name} ({loss})")).collect();
             tracing::error!(

@@ -48,6 +48,7 @@ pub mod node;
 pub mod options;
 mod peers;
 mod per_address;
+pub mod repair;
 mod replica_loop;
 pub mod restore;
 mod shard;

@@ -317,9 +317,9 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
-        let reporter =
-            Reporter { to_replica: &reports, slow: SlowOperations::new(sync_warning), space, has_log_file, archiver };
-        let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter, &disk_activity);
+        let slow = SlowOperations::new(sync_warning);
+        let reporter = Reporter { to_replica: &reports, slow, space, has_log_file, archiver, activity: &disk_activity };
+        let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
             let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));

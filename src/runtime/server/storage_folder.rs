@@ -1,5 +1,6 @@
 //! Opens, locks, tests and recovers a server's data folder.
 
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use zoo_core::storage::core::LogCore;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::recovery::{self, Progress};
+use zoo_core::storage::salvage::{self, Remedy};
 use zoo_core::time::Instant;
 use zoo_core::tree::Tree;
 
@@ -93,13 +95,71 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
     let start = clock::now();
     let mut progress_log = ProgressLog::new();
     let mut snapshot_read = start;
-    let recovered = recovery::recover(&mut *folder.disk, &recovery_options(options), &mut |progress| {
-        if matches!(progress, Progress::Snapshot { .. }) {
-            snapshot_read = clock::now();
-        }
-        progress_log.record(progress);
-    })?;
+    let mut recover = |disk: &mut dyn Disk| {
+        recovery::recover(disk, &recovery_options(options), &mut |progress| {
+            if matches!(progress, Progress::Snapshot { .. }) {
+                snapshot_read = clock::now();
+            }
+            progress_log.record(progress);
+        })
+    };
+    let disk = &mut *folder.disk;
+    let recovered =
+        recover(disk).or_else(|error| set_damage_aside(disk, options, error).and_then(|()| recover(disk)))?;
     let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
+    log_findings(&recovered);
+    tracing::info!(
+        target: "storage",
+        zxid = %recovered.tree.view().zxid(),
+        znodes = recovered.tree.view().node_count(),
+        sessions = recovered.sessions.len(),
+        took_ms = clock::now().since(start).as_millis() as u64,
+        "loaded znodes and sessions from disk"
+    );
+    let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
+    Ok(Recovered {
+        tree: recovered.tree,
+        sessions: recovered.sessions.into_iter().collect(),
+        core,
+        epochs: recovered.epochs,
+        history: recovered.history,
+        transactions: recovered.transactions,
+        snapshot_len: recovered.snapshot_len,
+        snapshot_took,
+        log_took,
+    })
+}
+
+/// Lets a member start although recovery has failed with `error`. Returns that error if the operator must decide.
+fn set_damage_aside(disk: &mut dyn Disk, options: &Options, error: StorageError) -> Result<(), StorageError> {
+    let Some(member) = options.ensemble.as_ref().map(|ensemble| &ensemble.replica) else { return Err(error) };
+    // With `initialize`, the operator has vouched for this data, and the member would vote without it.
+    if member.is_new || member.membership.participants().all(|voter| voter.id == member.my_id) {
+        return Err(error);
+    }
+    match salvage::remedy(disk, &error)? {
+        Remedy::AskOperator => return Err(error),
+        Remedy::SetAside => {}
+        Remedy::WaitAndSetAside => {
+            let wait = member.zab.time_to_forget_promises();
+            tracing::error!(
+                target: "storage",
+                %error, seconds = wait.as_secs(),
+                "both epoch files are damaged; this member waits until no leader can rely on its promises"
+            );
+            thread::sleep(wait);
+        }
+    }
+    tracing::error!(
+        target: "storage",
+        %error, folder = %options.log_folder.display(),
+        "data files are damaged; this member keeps them as *.damaged, and takes the leader's state. Check the disk"
+    );
+    salvage::set_aside(disk, true)
+}
+
+/// Logs what recovery has found wrong, but could deal with.
+fn log_findings(recovered: &recovery::Recovered) {
     for damage in &recovered.skipped {
         tracing::error!(
             target: "storage",
@@ -134,26 +194,22 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
             "tree digest differs from the digest in the log; the recovered data may be corrupted"
         );
     }
-    tracing::info!(
-        target: "storage",
-        zxid = %recovered.tree.view().zxid(),
-        znodes = recovered.tree.view().node_count(),
-        sessions = recovered.sessions.len(),
-        took_ms = clock::now().since(start).as_millis() as u64,
-        "loaded znodes and sessions from disk"
-    );
-    let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
-    Ok(Recovered {
-        tree: recovered.tree,
-        sessions: recovered.sessions.into_iter().collect(),
-        core,
-        epochs: recovered.epochs,
-        history: recovered.history,
-        transactions: recovered.transactions,
-        snapshot_len: recovered.snapshot_len,
-        snapshot_took,
-        log_took,
-    })
+    if recovered.log.repairs.is_partly_copied {
+        tracing::warn!(
+            target: "storage",
+            last_zxid = %recovered.log.tail.end.zxid,
+            "the data files were copied from a running server. This server starts from the transactions that the copy \
+             has without a gap, and lacks later writes"
+        );
+    }
+    if recovered.epochs.has_damaged_files() {
+        tracing::warn!(
+            target: "storage",
+            damaged_through = %recovered.epochs.damaged_through,
+            "this member has set damaged files aside, and helps to elect only a leader that has their writes. If the \
+             other members run and elect none, stop this member and run `zoo-server repair`"
+        );
+    }
 }
 
 /// Logs the progress of a long recovery.

@@ -88,9 +88,13 @@ fn storage(error: &StorageError, config: &Config) -> String {
          which files are intact. "
     );
     text += match &config.quorum {
-        None => "Restore the folder from a backup",
+        None => {
+            "`zoo-server repair ZOO_CFG --from COPY` fills a damaged log from an archive or a copy of the folder. \
+             Otherwise restore the data from a backup, with `zoo-server backup restore` or by hand"
+        }
         Some(_) => {
-            "Run `zoo-server discard ZOO_CFG`: the member then gets all data from the others if they have a quorum"
+            "Run `zoo-server discard ZOO_CFG`: the member then gets all data from the others if they have a quorum. If \
+             only this member has the data, run `zoo-server repair ZOO_CFG --from COPY`"
         }
     };
     if !config.storage.force_sync {

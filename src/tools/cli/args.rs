@@ -68,6 +68,8 @@ pub(super) enum Command {
     Discard(DiscardArgs),
     /// Continue from the surviving members after a quorum is lost for good.
     Recover(RecoverArgs),
+    /// Fill the gaps in a stopped server's damaged log from an archive or another copy of the log.
+    Repair(RepairArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
     /// Inspect and verify the transaction log.
@@ -380,6 +382,27 @@ pub(super) struct ConfigArgs {
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
 }
+
+/// The arguments of `zoo-server repair`.
+#[derive(Args, Clone, Debug)]
+#[command(after_long_help = REPAIR_HELP)]
+pub(super) struct RepairArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+
+    /// Another member's dataLogDir, a copy of this server's, or an archive. Repeat it to try several.
+    #[arg(long, value_name = "FOLDER_OR_ARCHIVE")]
+    pub(super) from: Vec<crate::store::Location>,
+
+    /// Give up the transactions from the first damage that cannot be repaired. Acknowledged writes can be lost.
+    #[arg(long)]
+    pub(super) accept_loss: bool,
+}
+
+const REPAIR_HELP: &str = "\
+The log's checksums prove which transactions belong into a gap, so a wrong copy does no harm. The copy may be damaged in
+other places, and its server may be running. Nothing changes unless the repair succeeds. The old files are kept as
+*.damaged. A member rarely needs this command, because it takes the leader's state by itself.";
 
 impl RunArgs {
     /// The configuration source that the positional arguments select.

@@ -27,9 +27,6 @@ use super::takeover::{PROMISED, USED, configured, ended, folder_failed, restore_
 use super::{EXIT_CONFIG, EXIT_DATA, advice, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, DISCARD, FOLDER, INITIALIZE, QuorumConfig};
 
-/// How long a member without its epochs must stay down, in multiples of `initLimit`. See A2 in the protocol guide.
-const INIT_LIMITS_DOWN: u32 = 3;
-
 /// Precedes the epoch in the file `discard`.
 const JOINS: &str = "joins epoch ";
 
@@ -81,7 +78,7 @@ pub(super) fn finish(config: &Config, options: &Options) -> Result<(), Failure> 
 }
 
 fn next_steps(quorum: &QuorumConfig) -> String {
-    let seconds = (quorum.zab.ticks(quorum.zab.init_limit) * INIT_LIMITS_DOWN).as_millis().div_ceil(1000);
+    let seconds = quorum.zab.time_to_forget_promises().as_millis().div_ceil(1000);
     let how = if quorum.db_autocreate { "" } else { ", this time with -D db.autocreate=true" };
     format!(
         "\nNext steps:\n  \

@@ -291,7 +291,13 @@ fn verify_own(disk: &mut ReadOnlyFolder) -> Result<Verified, String> {
     while let Some(segment) = replay.next_segment(disk).map_err(|error| error.to_string())? {
         records += segment.records().count() as u64;
     }
-    replay.finish(disk).map_err(|error| error.to_string())?;
+    let (tail, repairs) = replay.finish(disk).map_err(|error| error.to_string())?;
+    if repairs.is_partly_copied {
+        tracing::warn!(
+            target: "storage",
+            last_zxid = %tail.end.zxid, "this is a copy of a running server; a start uses the log up to its first gap"
+        );
+    }
     // Checking the digest rebuilds the tree, which needs a snapshot or the whole log. Skip the check if neither is
     // present, as can happen in a separate dataLogDir.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;

@@ -21,6 +21,7 @@ mod machine;
 mod notify;
 mod purge;
 mod recover;
+mod repair;
 mod run;
 mod setting;
 pub mod shell;
@@ -89,6 +90,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Backup(command) => takeover::ended(backup::run(&command)),
         Command::Discard(args) => discard::run(&args),
         Command::Recover(args) => recover::run(&args),
+        Command::Repair(args) => repair::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),

@@ -463,7 +463,7 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
 /// Runs `command`, then fixes the ownership of the files in this server's data folders (`zoo-1`). A command that runs
 /// as root creates files that the server's user may be unable to open. Each file that belongs to root is therefore
 /// given to the owner of the enclosing folder. This happens even if the command fails.
-fn with_folders(
+pub(super) fn with_folders(
     args: &ConfigArgs,
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
 ) -> Result<ExitCode, Failure> {
@@ -580,7 +580,8 @@ pub(super) fn check_own_is_newest(
     options: &Options,
     refuse: fn(&Config, &Comparison) -> Failure,
 ) -> Result<(), Failure> {
-    let comparison = takeover::compare(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
+    let comparison =
+        takeover::compare(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;
     comparison.map_or(Ok(()), |comparison| match comparison.decision {
         Decision::Own | Decision::OwnInDoubt => Ok(()),
         Decision::Apache | Decision::Unknown => Err(refuse(config, &comparison)),

@@ -7,6 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use zoo_core::storage::damaged::{PENDING_NAME, is_damaged};
 use zoo_core::storage::log::segment_sequence;
 use zoo_core::storage::snapshot::format::{installed_zxid, snapshot_zxid};
 
@@ -192,7 +193,10 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
         return Ok(false);
     }
     let has_snapshot = names(data_dir).iter().any(|name| snapshot_zxid(name).is_some());
-    if !has_snapshot && !has_log_file(data_dir).exists() {
+    // The server has set its damaged log aside, or was doing so. Recovery knows what to do about that.
+    let has_damaged_log = names(data_log_dir).iter().any(|name| name.starts_with("log.") && is_damaged(name));
+    let is_set_aside = has_damaged_log && (!has_snapshot || folder(data_dir).join(PENDING_NAME).exists());
+    if is_set_aside || !has_snapshot && !has_log_file(data_dir).exists() {
         return Ok(false);
     }
     if is_marked {
@@ -294,6 +298,21 @@ mod tests {
         check_log(data.path(), log.path(), false).expect_err("the log's folder is not mounted");
         fs::write(log.path().join("zoo-1/epochs.1"), "").unwrap();
         check_log(data.path(), log.path(), false).expect("the log had no record yet");
+    }
+
+    #[test]
+    fn a_log_that_was_set_aside_is_not_treated_as_lost() {
+        let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let check = || check_log(data.path(), log.path(), false);
+        prepare(data.path(), log.path(), true).unwrap();
+        fs::write(has_log_file(data.path()), "").unwrap();
+        check().expect_err("the log's folder is not mounted");
+        fs::write(log.path().join("zoo-1/log.0000000000000001.damaged"), "").unwrap();
+        check().expect("all files are set aside");
+        fs::write(data.path().join("zoo-1/snapshot.0000000100000005"), "").unwrap();
+        check().expect_err("the log after a later snapshot is lost");
+        fs::write(folder(data.path()).join(PENDING_NAME), "").unwrap();
+        check().expect("the snapshot is about to be set aside");
     }
 
     #[test]

@@ -223,6 +223,7 @@ impl Config {
                 PurgeWhen::AfterSnapshot | PurgeWhen::EveryMs(_) => self.storage.autopurge.retain as usize,
             },
             short_segments: None,
+            scrub_interval: self.storage.scrub_interval,
         }
     }
 

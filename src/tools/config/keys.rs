@@ -194,6 +194,7 @@ pub(super) const APPLIED: &[&str] = &[
     "zoo.log.core",
     "zoo.pin",
     "zoo.replica.core",
+    "zoo.scrub.interval",
     "zoo.sessionPasswords",
     "zoo.shard.cores",
     "zoo.shards",

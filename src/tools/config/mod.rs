@@ -12,6 +12,7 @@
 //! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
+//! | `zoo.scrub.interval` | time between two passes that read all data files; 0 turns them off | `7d` |
 //! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
 //! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 50 if pinned to more than 4 cores, else 0 |
 //!

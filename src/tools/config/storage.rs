@@ -1,6 +1,7 @@
 //! Storage settings: the data folders, the durability of the log, and when snapshots are taken and purged.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use zoo_core::storage::retention::RETAINED_MIN;
 
@@ -34,6 +35,8 @@ pub struct StorageConfig {
     pub trusts_empty_snapshot: bool,
     /// The settings from the `autopurge.*` keys.
     pub autopurge: Autopurge,
+    /// `zoo.scrub.interval`: the time between two passes of the scrub. `None` turns it off.
+    pub scrub_interval: Option<Duration>,
 }
 
 /// Settings for the automatic removal of old snapshots and of the log that precedes them.
@@ -97,6 +100,7 @@ impl StorageConfig {
             segment_bytes: segment_bytes(settings),
             trusts_empty_snapshot: settings.flag("snapshot.trust.empty", false),
             autopurge,
+            scrub_interval: scrub_interval(settings)?,
         })
     }
 }
@@ -125,6 +129,21 @@ impl Autopurge {
             };
         }
         Ok(autopurge)
+    }
+}
+
+fn scrub_interval(settings: &mut Settings) -> Result<Option<Duration>, ConfigError> {
+    const DEFAULT: Duration = Duration::from_secs(7 * 86_400);
+    /// A much longer interval would overflow the clock.
+    const MS_MAX: i64 = 3650 * 86_400_000;
+    let Some(setting) = settings.text("zoo.scrub.interval") else { return Ok(Some(DEFAULT)) };
+    match parse_interval(&setting.value, 3_600_000) {
+        Some(0) => Ok(None),
+        Some(ms @ 1..=MS_MAX) => Ok(Some(Duration::from_millis(ms.unsigned_abs()))),
+        _ => Err(setting.refuse(
+            format!("\"{}\" is not an interval of at most 3650 days", setting.value),
+            "use hours, or a number with s, m, h or d; 0 turns the scrub off",
+        )),
     }
 }
 

@@ -34,8 +34,8 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 
 /// Handles a report from the log core.
 ///
-/// Four reports need no action from a member. After `Truncated`, the caller reloads the state and sends
-/// `Event::Reloaded`, and the member acts on that event instead. `Purged` only lists old files that were removed.
+/// Five reports need no action from a member. After `Truncated`, the caller reloads the state and sends
+/// `Event::Reloaded`, and the member acts on that event instead. `Purged` and `Scrub` are only for the log.
 /// After `Failed` or `Closed`, the caller stops the replica.
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
@@ -51,7 +51,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded => {}
         // These reports need no action from a member (see this function's doc comment).
-        Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
+        Report::Truncated { .. } | Report::Purged { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
 }

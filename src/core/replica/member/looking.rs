@@ -71,6 +71,10 @@ impl Looking {
         let waited = cx.now().since(self.since);
         let delay = cx.options.ticks(1).max(READ_ONLY_DELAY_MIN);
         let trust = trust::current(cx);
+        if cx.disk.epochs().has_damaged_files() {
+            // The member has no tree worth reading, and `initialize` is the wrong advice.
+            return;
+        }
         let may_serve = cx.options.read_only_mode() && trust != Trust::Diverged && !cx.carryover.has_wrong_tree();
         if may_serve && !self.is_read_only && waited >= delay {
             self.enter_read_only(cx.common);

@@ -366,6 +366,7 @@ impl Member {
             declined: self.carryover.declined(),
             is_newly_restored: self.disk.epochs().lineage.is_newly_restored(),
             has_wrong_tree: self.carryover.has_wrong_tree(),
+            has_damaged_files: self.disk.epochs().has_damaged_files(),
         };
         let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {

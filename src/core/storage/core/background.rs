@@ -53,6 +53,7 @@ pub(super) enum Background {
     },
     PurgeSync,
     PurgeRemove,
+    ScrubRead,
 }
 
 /// Tracks the one background operation that may be in flight, and when the next one may start.
@@ -157,12 +158,15 @@ impl LogCore {
             return Ok(false);
         }
         self.release_unneeded_files(disk)?;
-        self.drop_useless_offer();
+        self.drop_useless_offer(disk);
         if let Some(after) = self.controls.barrier()
             && !self.is_appending()
             && self.frames.durable.zxid >= after
         {
             return self.do_control(disk);
+        }
+        if self.is_closing() && self.scrub.holds_offer() {
+            return self.do_scrub(disk);
         }
         // Closing waits for an emergency snapshot, unless a full disk keeps the log from reaching its zxid.
         if self.is_closing()
@@ -181,7 +185,7 @@ impl LogCore {
         if self.do_purge(disk)? || self.zeroing.pays_off() && !self.waits_for_snapshot() && self.do_zero(disk)? {
             return Ok(false);
         }
-        let again = self.do_snapshot(disk)?;
+        let again = self.do_snapshot(disk)? || self.background.is_free() && self.do_scrub(disk)?;
         // Return `true` if background work is paused and no frame is being written. The caller then calls `step` again
         // instead of waiting for I/O. Paused work resumes only in `step`, and without a frame write, no I/O completion
         // would trigger that call.
@@ -205,6 +209,7 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
+            Background::ScrubRead => self.scrub.complete_read(block, result),
             // Ignore a "disk full" error from writing the marker or from syncing a zero-filled segment. The log works
             // without these operations. The marker records how far the log is durable, which only helps to detect
             // corruption. Zero-filling only speeds up appends.

@@ -10,7 +10,7 @@
 //! control command, and before the log closes.
 //!
 //! A changed length or modification time shows that another program has written to a file. Corruption that changes
-//! neither is found only when the file is read.
+//! neither is found only when the file is read ([`super::scrub`]).
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,10 +18,11 @@ use std::time::Duration;
 
 use super::LogCore;
 use super::background::Background;
-use super::interface::{FileEvent, Loss, Report};
+use super::interface::{FileEvent, Loss, Report, ScrubEvent};
 use crate::ids::Zxid;
 use crate::storage::apache::origin;
 use crate::storage::blocking::{read_range, remove_if_present};
+use crate::storage::damaged::damaged_name;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, FileStat};
 use crate::storage::epochs::COPY_NAMES;
 use crate::storage::error::StorageError;
@@ -47,6 +48,8 @@ pub(super) struct Guard {
     /// The reports that promise durability and wait for a check.
     deferred_reports: VecDeque<Report>,
     incident: Option<Incident>,
+    /// The names of the files in which the scrub has found damage, until the incident ends.
+    damaged: Vec<String>,
     /// Whether the next check must look at each file.
     is_check_due: bool,
     /// Whether a snapshot may have made some of `files` unneeded.
@@ -205,6 +208,23 @@ impl Guard {
         Ok(())
     }
 
+    /// Makes the next check treat a needed file as overwritten.
+    pub(super) fn note_damaged_file(&mut self, kind: FileKind) {
+        let guarded = self.files.iter_mut().find(|guarded| guarded.kind == kind).expect("a needed file is guarded");
+        guarded.contents = Contents::Overwritten;
+        self.damaged.push(kind.name());
+    }
+
+    /// Makes the next check treat one of `small_files` as replaced.
+    pub(super) fn note_damaged_small_file(&mut self, index: usize) {
+        self.small_files[index].stat = FileStat::default();
+        self.damaged.push(self.small_files[index].name.to_owned());
+    }
+
+    pub(super) fn awaits_snapshot(&self, kind: FileKind) -> bool {
+        self.files.iter().any(|guarded| guarded.kind == kind && guarded.contents == Contents::AwaitsSnapshot)
+    }
+
     /// Queues a report until a check has found all files in place.
     pub(super) fn defer_report(&mut self, report: Report) {
         self.deferred_reports.push_back(report);
@@ -306,6 +326,8 @@ impl LogCore {
             Some(Phase::Verifying) if !self.is_replacing_overwritten_files() => {
                 self.guard.incident = None;
                 self.reports.push_back(Report::Files(FileEvent::Restored));
+                let repaired = self.guard.damaged.drain(..).map(|file| Report::Scrub(ScrubEvent::Repaired { file }));
+                self.reports.extend(repaired);
             }
             Some(_) => return Ok(()),
         }
@@ -339,6 +361,7 @@ impl LogCore {
         files.retain(|(name, _)| !incident.reported.contains(name));
         incident.reported.extend(files.iter().map(|(name, _)| name.clone()));
         if !files.is_empty() {
+            files.retain(|(name, _)| !guard.damaged.contains(name));
             self.reports.push_back(Report::Files(FileEvent::Lost { files }));
         }
         Ok(lost)
@@ -371,15 +394,32 @@ impl LogCore {
             return Ok(());
         }
         let is_needed = self.needed_files();
-        for guarded in self.guard.files.extract_if(.., |guarded| !is_needed(guarded.kind)) {
+        let unneeded: Vec<_> = self.guard.files.extract_if(.., |guarded| !is_needed(guarded.kind)).collect();
+        for guarded in unneeded {
             self.segments.forget_retired(guarded.file);
             disk.close(guarded.file);
             if matches!(guarded.contents, Contents::Overwritten | Contents::AwaitsSnapshot) {
+                if self.guard.damaged.contains(&guarded.kind.name()) {
+                    self.set_damaged_file_aside(disk, guarded.kind)?;
+                }
                 remove_if_present(disk, &guarded.kind.name())?;
                 disk.sync_directory()?;
                 self.guard.is_check_due = true;
             }
         }
+        Ok(())
+    }
+
+    /// Renames a damaged file that recovery does not need. A later purge removes it.
+    pub(super) fn set_damaged_file_aside(&mut self, disk: &mut dyn Disk, kind: FileKind) -> Result<(), DiskError> {
+        let name = kind.name();
+        match disk.rename(&name, &damaged_name(&name)) {
+            Ok(()) => self.purge.add_leftover(damaged_name(&name)),
+            Err(DiskError::Full { .. } | DiskError::NotFound { .. }) => remove_if_present(disk, &name)?,
+            Err(error) => return Err(error),
+        }
+        // The snapshot must not count as retained.
+        self.snapshots.on_disk.retain(|&zxid| FileKind::Snapshot(zxid) != kind);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Commands, reports and options of the log core.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Took};
@@ -39,6 +40,8 @@ pub struct Options {
     /// Allows shorter segments when disk space is low, within these limits. With `None`, every segment has the length
     /// [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
+    /// The time between two passes of the scrub, or `None` to turn it off. The scrub needs ticks and the time.
+    pub scrub_interval: Option<Duration>,
 }
 
 /// Segment limits for a disk with little free space. See [`Options::with_short_segments`].
@@ -63,6 +66,7 @@ impl Default for Options {
             force_sync: true,
             snapshots_retained: 3,
             short_segments: None,
+            scrub_interval: None,
         }
     }
 }
@@ -281,6 +285,8 @@ pub enum Report {
     },
     /// Another program has removed or changed files that recovery needs.
     Files(FileEvent),
+    /// News from the scrub. The caller need not act on it.
+    Scrub(ScrubEvent),
     /// A file was overwritten, and only the caller's memory has its data. Nothing is acknowledged until the caller
     /// sends [`Command::EmergencySnapshot`] with a state that is new enough. Every tick repeats this report.
     SnapshotNeeded,
@@ -295,7 +301,7 @@ pub enum Report {
 pub enum FileEvent {
     /// Nothing is acknowledged from now until [`FileEvent::Restored`].
     Lost {
-        /// The name of each file, and what has happened to it.
+        /// The name of each file, and what has happened to it. The scrub reports its own findings instead.
         files: Vec<(String, Loss)>,
     },
     /// The files cannot be restored yet. Every tick tries again, without a further report.
@@ -305,6 +311,31 @@ pub enum FileEvent {
     },
     /// All data is durable again.
     Restored,
+}
+
+/// What the scrub has found or done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScrubEvent {
+    /// A file is damaged. If recovery needs it, [`FileEvent::Lost`] follows.
+    Damaged {
+        /// The file, the offset and the problem.
+        error: StorageError,
+    },
+    /// Nothing depends on a damaged file any more.
+    Repaired {
+        /// Its former name.
+        file: String,
+    },
+    /// A file could not be opened, and is left out this time.
+    Skipped {
+        /// The cause.
+        error: StorageError,
+    },
+    /// A pass is complete.
+    Finished {
+        /// The bytes that it has read.
+        bytes: u64,
+    },
 }
 
 /// What another program has done to a file.

@@ -5,7 +5,7 @@ use super::background::Background;
 use super::guard::FileKind;
 use crate::ids::Zxid;
 use crate::storage::blocking::remove_if_present;
-use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
+use crate::storage::disk::{BLOCK_LEN, Birth, BlockBuf, Disk, DiskError, FileId, Operation};
 use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker};
 
 pub(super) struct MarkerWriter {
@@ -17,11 +17,13 @@ pub(super) struct MarkerWriter {
     marked: Zxid,
     /// Set if a new marker must be written. That marker must record that the log is durable at least up to this zxid.
     due: Option<Zxid>,
+    /// The birth in the last marker that this `MarkerWriter` has written.
+    birth: Birth,
 }
 
 impl MarkerWriter {
     pub(super) fn new(file: Option<FileId>, counter: u64) -> Self {
-        Self { file, counter, marked: Zxid::ZERO, due: None }
+        Self { file, counter, marked: Zxid::ZERO, due: None, birth: Birth::default() }
     }
 
     pub(super) fn request(&mut self, through: Zxid) {
@@ -34,8 +36,22 @@ impl MarkerWriter {
         }
     }
 
+    /// Requests a marker if this run has written none. Until then, nothing shows that a copy is a hot one.
+    pub(super) fn request_if_first(&mut self, through: Zxid) {
+        if self.marked == Zxid::ZERO && self.due.is_none() {
+            self.request_if_newer(through);
+        }
+    }
+
+    /// Requests the marker of a clean shutdown, unless it is written.
+    pub(super) fn request_last(&mut self, through: Zxid) {
+        if through > self.marked || self.birth != Birth::default() {
+            self.request(through);
+        }
+    }
+
     pub(super) fn complete(&mut self, marker: &Marker) {
-        self.marked = marker.through.zxid;
+        (self.marked, self.birth) = (marker.through.zxid, marker.birth);
     }
 
     /// Call this when the guard has closed the file.
@@ -82,11 +98,13 @@ impl LogCore {
         }
         self.marker.due = None;
         let synced = self.frames.synced;
-        if synced.zxid <= self.marker.marked || synced.sequence == 0 {
+        let must_drop_birth = self.is_closing() && self.marker.birth != Birth::default();
+        if synced.zxid <= self.marker.marked && !must_drop_birth || synced.sequence == 0 {
             return Ok(false);
         }
         let Some(file) = self.marker_file(disk)? else { return Ok(false) };
-        let marker = Marker { log_id: self.log_id, counter: self.marker.counter, through: synced };
+        let birth = if self.is_closing() { Birth::default() } else { disk.stat_open(file)?.birth };
+        let marker = Marker { log_id: self.log_id, counter: self.marker.counter, through: synced, birth };
         self.marker.counter += 1;
         let mut block = self.buffers.take().unwrap_or_else(|| BlockBuf::zeroed(BLOCK_LEN));
         marker.encode(&mut block);

@@ -33,7 +33,7 @@
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
 //!
 //! Other programs may delete or change the files. The log core notices that before it acknowledges a write (`guard`),
-//! and makes the data durable again (`restore`).
+//! and makes the data durable again (`restore`). It does the same about damage that it finds by reading them (`scrub`).
 mod activity;
 mod background;
 mod buffers;
@@ -49,6 +49,7 @@ mod opening;
 mod purge;
 mod repair;
 mod restore;
+mod scrub;
 mod segments;
 mod snapshots;
 mod space;
@@ -69,12 +70,13 @@ use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
-    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ShortSegments,
+    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ScrubEvent, ShortSegments,
 };
 pub use self::kept::KEPT_SUFFIX;
 use self::kept::Kept;
 use self::marker::MarkerWriter;
 use self::purge::Purge;
+use self::scrub::Scrub;
 use self::segments::Segments;
 use self::snapshots::Snapshots;
 use self::space::LogSpace;
@@ -113,6 +115,7 @@ pub struct LogCore {
     snapshots: Snapshots,
     purge: Purge,
     kept: Kept,
+    scrub: Scrub,
 
     activity: Activity,
     buffers: SpareBuffers,
@@ -247,6 +250,8 @@ impl LogCore {
         self.space.allow_retry();
         self.guard.request_check();
         self.request_emergency_snapshot();
+        self.tick_scrub();
+        self.marker.request_if_first(self.frames.durable.zxid);
         if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
             // The log is idle, so free its megabytes of spare buffers. Also resume zero-filling if it was stopped.
@@ -335,7 +340,7 @@ impl LogCore {
         }
         self.check_recoverable()?;
         self.give_up_snapshot(disk)?;
-        self.marker.request_if_newer(self.frames.durable.zxid);
+        self.marker.request_last(self.frames.durable.zxid);
         if self.do_marker(disk)? || self.guard.is_check_due() {
             return Ok(false);
         }
@@ -348,6 +353,7 @@ impl LogCore {
     /// Closes all files. No I/O may be in flight on them.
     fn close_files(&mut self, disk: &mut dyn Disk) {
         self.stop_purging(disk);
+        self.scrub.interrupt(disk);
         self.guard.close_all(disk);
         self.segments.forget_files();
         self.marker.forget_file();

@@ -14,6 +14,7 @@ use super::kept::Kept;
 use super::marker::MarkerWriter;
 use super::purge::Purge;
 use super::repair::{RepairedLog, repair};
+use super::scrub::Scrub;
 use super::segments::{Next, OpenSegment, Segments};
 use super::snapshots::Snapshots;
 use super::space::LogSpace;
@@ -66,6 +67,7 @@ impl LogCore {
             kept: Kept::found(kept, &snapshots),
             snapshots: Snapshots::new(snapshots),
             purge: Purge::with_leftovers(leftovers),
+            scrub: Scrub::after(end),
             activity: Activity::default(),
             buffers: SpareBuffers::default(),
             reports: VecDeque::new(),

@@ -20,10 +20,11 @@ use super::background::Background;
 use super::interface::{Hold, KEPT_BYTES_MAX, Report};
 use super::kept::is_kept;
 use crate::ids::Zxid;
+use crate::storage::damaged::is_damaged;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::log::format::{segment_name, segment_sequence};
 use crate::storage::retention::{covered_segments, oldest_retained};
-use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
+use crate::storage::snapshot::format::{snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
 /// The number of bytes that a purge step normally frees. If the log and snapshots have grown by more than this since
@@ -85,6 +86,10 @@ impl Purge {
     /// Moves `files` into the purge queue.
     pub(super) fn choose(&mut self, files: &mut Vec<String>) {
         self.chosen.append(files);
+    }
+
+    pub(super) fn add_leftover(&mut self, name: String) {
+        self.leftovers.push(name);
     }
 
     pub(super) fn keep_after(&mut self, zxid: Option<Zxid>) {
@@ -152,6 +157,11 @@ impl LogCore {
         let covered = if may_purge { covered_segments(in_use, self.snapshots.on_disk[0]) } else { 0 };
         let held = covered.saturating_sub(covered_segments(in_use, after)) as u64;
         held.min(bytes_max / self.options.segment_len) * self.options.segment_len
+    }
+
+    /// Removes the damaged files now, to free their space. Call this only if a leader or the log has their data.
+    pub fn give_up_damaged_files(&mut self) {
+        self.purge.chosen.extend(self.purge.leftovers.extract_if(.., |name| is_damaged(name)));
     }
 
     /// Selects the segments to delete. A segment can be deleted once the oldest snapshot covers all its records. If

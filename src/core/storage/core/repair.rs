@@ -5,7 +5,8 @@ use super::kept::{is_kept, set_aside};
 use super::new_segment::{begin_segment, unused_sequence};
 use super::purge::is_purged;
 use crate::ids::Zxid;
-use crate::storage::blocking::sync_now;
+use crate::storage::blocking::{remove_if_present, sync_now};
+use crate::storage::damaged::damaged_name;
 use crate::storage::disk::{Disk, DiskError};
 use crate::storage::epochs;
 use crate::storage::error::StorageError;
@@ -13,9 +14,7 @@ use crate::storage::log::LogTail;
 use crate::storage::log::format::NEW_NAME;
 use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME};
 use crate::storage::retention::is_leftover;
-use crate::storage::snapshot::format::{
-    damaged_name, installed_name, installed_zxid, is_temporary, snapshot_name, snapshot_zxid,
-};
+use crate::storage::snapshot::format::{installed_name, installed_zxid, is_temporary, snapshot_name, snapshot_zxid};
 use crate::storage::unrepaired::{EpochRepair, UnrepairedLog};
 
 /// The contents of a directory after its repair.
@@ -41,6 +40,10 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     }
     if log.repairs.behind_snapshot.is_some() {
         let log = begin_after_snapshot(disk, log, options)?;
+        return repair(disk, &log, options);
+    }
+    if log.repairs.is_partly_copied {
+        let log = end_hot_copy(disk, log, options)?;
         return repair(disk, &log, options);
     }
     let mut repaired = clean_up_files(disk, log)?;
@@ -83,16 +86,16 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
             || installed.is_some()
             || entry.name == NEW_NAME
             || (entry.name == MARKER_NAME && entry.len != MARKER_LEN as u64);
-        let damaged = snapshot_zxid(&entry.name).filter(|zxid| log.snapshots.damaged.contains(zxid));
+        let is_damaged = snapshot_zxid(&entry.name).is_some_and(|zxid| log.snapshots.damaged.contains(&zxid));
         if half_made || log.is_obsolete(&entry.name) && entry.name == MARKER_NAME {
             disk.remove(&entry.name)?;
         } else if log.is_obsolete(&entry.name) {
             obsolete.push(entry);
-        } else if let Some(zxid) = damaged {
+        } else if is_damaged {
             // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. Otherwise, a later
             // startup that does not read the file would count it as a valid snapshot.
-            match disk.rename(&entry.name, &damaged_name(zxid)) {
-                Ok(()) => leftovers.push(damaged_name(zxid)),
+            match disk.rename(&entry.name, &damaged_name(&entry.name)) {
+                Ok(()) => leftovers.push(damaged_name(&entry.name)),
                 // The disk is too full even for a rename. Keep the old name, although a later start may then count this
                 // snapshot as valid.
                 Err(DiskError::Full { .. }) => {}
@@ -133,4 +136,17 @@ fn begin_after_snapshot(
     let UnrepairedLog { tail, mut repairs, .. } = UnrepairedLog::reread(disk, zxid)?;
     repairs.obsolete.extend_from_slice(&old.repairs.obsolete);
     Ok(UnrepairedLog { tail, repairs, snapshots: old.snapshots.clone(), epochs: None })
+}
+
+/// Continues a hot copy in a new segment, after the last record that it has without a gap. Later frames become obsolete.
+fn end_hot_copy(disk: &mut dyn Disk, old: &UnrepairedLog, options: &Options) -> Result<UnrepairedLog, StorageError> {
+    let log_id = old.tail.log_id.expect("a hot copy has a segment");
+    let sequence = unused_sequence(disk)?;
+    begin_segment(disk, sequence, options, log_id, old.tail.end, None)?;
+    disk.sync_directory()?;
+    // The marker goes last, because only it explains the gap.
+    remove_if_present(disk, MARKER_NAME)?;
+    disk.sync_directory()?;
+    let UnrepairedLog { tail, repairs, .. } = UnrepairedLog::reread(disk, old.tail.end.zxid)?;
+    Ok(UnrepairedLog { tail, repairs, snapshots: old.snapshots.clone(), epochs: old.epochs.clone() })
 }

@@ -229,13 +229,16 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Drops the state that was offered for an emergency snapshot, unless it can replace the overwritten files.
-    pub(super) fn drop_useless_offer(&mut self) {
+    /// Drops the state that was offered for an emergency snapshot, unless it can replace the overwritten files. The
+    /// scrub may still find such files.
+    pub(super) fn drop_useless_offer(&mut self, disk: &mut dyn Disk) {
         let is_useful = self.snapshots.offered.as_ref().is_some_and(|source| {
             !self.is_rebuilding() && self.overwritten_file().is_some_and(|(zxid, _)| source.info().zxid >= zxid)
         });
-        if !is_useful {
-            self.snapshots.offered = None;
+        if let Some(source) = self.snapshots.offered.take_if(|_| !is_useful)
+            && !self.is_rebuilding()
+        {
+            self.hold_offer(disk, source);
         }
     }
 

@@ -5,6 +5,7 @@ mod hold;
 mod kept;
 mod lost;
 mod retention;
+mod scrub;
 mod short;
 mod write_retry;
 
@@ -27,6 +28,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        scrub_interval: None,
     }
 }
 

@@ -101,6 +101,8 @@ const SEGMENT_MAGIC: &[u8; 8] = b"zoosegmt";
 const FRAME_MAGIC: &[u8; 4] = b"zfrm";
 /// The version written into segment headers.
 pub const FORMAT_VERSION: u32 = 1;
+/// The problem of an intact file that a later release has written.
+pub(in crate::storage) const UNSUPPORTED_VERSION: &str = "unsupported format version";
 
 /// Field offsets in a segment header.
 pub mod segment_field {
@@ -308,7 +310,7 @@ impl SegmentHeader {
             return Err((CRC as u64, "the segment header does not match its CRC"));
         }
         if get_u32(block, VERSION) != FORMAT_VERSION || get_u32(block, BLOCK) as usize != BLOCK_LEN {
-            return Err((VERSION as u64, "unsupported format version"));
+            return Err((VERSION as u64, UNSUPPORTED_VERSION));
         }
         if let Some(stray) = block[LEN..BLOCK_LEN].iter().position(|&byte| byte != 0) {
             return Err(((LEN + stray) as u64, "non-zero bytes after the segment header"));

@@ -53,6 +53,8 @@ pub struct LogIndex {
     pub obsolete: Vec<u64>,
     /// The contents of the marker file.
     pub markers: Markers,
+    /// Whether the files were copied from a server that had not shut down. See [`super::marker`].
+    pub is_hot_copy: bool,
 }
 
 impl LogIndex {
@@ -132,7 +134,11 @@ impl LogIndex {
                 .map(|first| missing_below(&first.header));
         }
         let log_id = segments.last().map(|segment| segment.header.log_id);
-        Ok(Self { log_id, segments, below, unopened, obsolete, markers })
+        let is_hot_copy = markers
+            .newest
+            .filter(|marker| Some(marker.log_id) == log_id)
+            .is_some_and(|marker| disk.stat(MARKER_NAME).is_some_and(|file| file.birth.contradicts(marker.birth)));
+        Ok(Self { log_id, segments, below, unopened, obsolete, markers, is_hot_copy })
     }
 
     /// If this log began with the installation of a leader's snapshot, returns that snapshot's zxid. Such an

@@ -10,6 +10,10 @@
 //! The file has two blocks. Markers are written to them alternately, so the newest marker is never overwritten. If the
 //! file is lost, no data is lost. Recovery just cannot make the checks described above.
 //!
+//! A program that copies the files of a running server reads them at different times. The marker of such a *hot copy* may
+//! be ahead of its log, although nothing is lost. So a running server puts the [`Birth`] of this file into each marker,
+//! and a marker in any other file is a hot copy's. The last marker of a clean shutdown has none, and binds every copy.
+//!
 //! ```text
 //! offset size
 //!      0    8  magic "zoomarkr"
@@ -22,11 +26,13 @@
 //!     48    8  zxid of the last record
 //!     56    4  chained CRC of that record
 //!     60    4  CRC32 of bytes 0..60
+//!     64   16  inode and creation time of this file; if they are zero, so is the next field
+//!     80    4  CRC32 of bytes 64..80
 //! ```
 
 use super::format::{FORMAT_VERSION, Position, SEQUENCE_MAX, get_u32, get_u64, is_zero, put_u32, put_u64};
 use crate::ids::Zxid;
-use crate::storage::disk::{BLOCK_LEN, BlockBuf};
+use crate::storage::disk::{BLOCK_LEN, Birth, BlockBuf};
 use crate::storage::error::StorageError;
 
 /// Name of the file.
@@ -45,8 +51,11 @@ const END: usize = SEQUENCE + 8;
 const ZXID: usize = END + 8;
 const CHAIN: usize = ZXID + 8;
 const CRC: usize = CHAIN + 4;
-const LEN: usize = CRC + 4;
-const _: () = assert!(LEN == 64 && LEN <= super::format::SECTOR_LEN);
+const INODE: usize = CRC + 4;
+const CREATED: usize = INODE + 8;
+const BIRTH_CRC: usize = CREATED + 8;
+const LEN: usize = BIRTH_CRC + 4;
+const _: () = assert!(LEN == 84 && LEN <= super::format::SECTOR_LEN);
 
 /// A marker states that the log is durable up to a certain position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +66,8 @@ pub struct Marker {
     pub counter: u64,
     /// How far the log is durable.
     pub through: Position,
+    /// The file that the marker was written to, or the default if the server was shutting down.
+    pub birth: Birth,
 }
 
 impl Marker {
@@ -81,6 +92,10 @@ impl Marker {
         put_u32(bytes, CHAIN, self.through.chain);
         let crc = crc32fast::hash(&bytes[..CRC]);
         put_u32(bytes, CRC, crc);
+        put_u64(bytes, INODE, self.birth.inode);
+        put_u64(bytes, CREATED, self.birth.time);
+        let crc = birth_crc(bytes);
+        put_u32(bytes, BIRTH_CRC, crc);
     }
 
     /// Decodes the marker file. An all-zero slot holds no marker.
@@ -117,6 +132,7 @@ impl Marker {
             && get_u32(bytes, SLOT) as usize == slot
             && get_u64(bytes, COUNTER) % 2 == slot as u64
             && get_u64(bytes, COUNTER) <= SEQUENCE_MAX
+            && get_u32(bytes, BIRTH_CRC) == birth_crc(bytes)
             && is_zero(&bytes[LEN..]);
         sound.then(|| Self {
             log_id: get_u64(bytes, LOG_ID),
@@ -127,8 +143,14 @@ impl Marker {
                 chain: get_u32(bytes, CHAIN),
                 zxid: Zxid(get_u64(bytes, ZXID) as i64),
             },
+            birth: Birth { inode: get_u64(bytes, INODE), time: get_u64(bytes, CREATED) },
         })
     }
+}
+
+fn birth_crc(slot: &[u8]) -> u32 {
+    let birth = &slot[INODE..BIRTH_CRC];
+    if is_zero(birth) { 0 } else { crc32fast::hash(birth) }
 }
 
 /// The contents of the marker file.
@@ -145,7 +167,8 @@ mod tests {
     use super::*;
 
     fn marker(counter: u64) -> Marker {
-        Marker { log_id: 5, counter, through: Position { sequence: 2, offset: 8192, chain: 3, zxid: Zxid(9) } }
+        let through = Position { sequence: 2, offset: 8192, chain: 3, zxid: Zxid(9) };
+        Marker { log_id: 5, counter, through, birth: Birth { inode: 7, time: 8 } }
     }
 
     fn file(markers: &[Marker]) -> Vec<u8> {

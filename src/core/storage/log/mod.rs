@@ -15,6 +15,7 @@ pub mod marker;
 pub mod replay;
 pub mod scan;
 pub mod tail;
+pub(super) mod verifier;
 
 pub use batch::{Batch, BatchBuilder};
 pub use format::{Position, segment_name, segment_sequence};

@@ -167,8 +167,18 @@ struct OpenSegment {
 struct Checked {
     /// The position after the last valid frame.
     at: Position,
-    /// Whether the segment has no further valid frame.
-    is_end: bool,
+    stop: Stop,
+}
+
+/// Why [`Replay::check_frames`] has stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// The segment may have further valid frames.
+    Paused,
+    /// The next frame is blank or torn.
+    Unwritten,
+    /// The segment has no further valid frame, for another reason.
+    Ended,
 }
 
 /// The valid records of one segment, or of a piece of it.
@@ -285,7 +295,7 @@ impl Replay<'_> {
         bytes.extend_from_slice(&ahead);
         let mut piece = ReplaySegment { name, frames: Vec::new(), bytes, base: at.offset as usize, from: self.from };
         piece.read_on(disk, PIECE_LEN, read_len)?;
-        let Checked { at, is_end } = self.check_frames(disk, &mut piece, at, read_len)?;
+        let Checked { at, stop } = self.check_frames(disk, &mut piece, at, read_len)?;
         if is_first
             && !piece.frames.is_empty()
             && let Some(frame) = FrameHeader::decode(&piece.bytes)
@@ -304,22 +314,27 @@ impl Replay<'_> {
             return Ok(Some(piece));
         }
         let rest = piece.bytes.get(at.offset as usize - piece.base..).unwrap_or_default();
-        if !is_end {
+        if stop == Stop::Paused {
             self.open = Some(OpenSegment { at, ahead: rest.to_vec() });
             return Ok(Some(piece));
         }
         let has_no_frame = is_first && piece.frames.is_empty();
-        match link {
-            Some(_) if has_no_frame => {
-                return Err(StorageError::damaged(piece.name, at.offset, "segment contains no frame"));
-            }
+        let ended = match link {
+            Some(_) if has_no_frame => Err(StorageError::damaged(&piece.name, at.offset, "segment contains no frame")),
             Some(link) if link != at => {
                 let what = format!("the log ends here at {at:?}, but {} continues {link:?}", self.following_name());
-                return Err(StorageError::damaged(piece.name, at.offset, what));
+                Err(StorageError::damaged(&piece.name, at.offset, what))
             }
-            Some(_) => {}
-            None => self.last = LastSegment::Used(classify_tail(disk, &piece.name, info, at, rest)?),
+            Some(_) => Ok(()),
+            None => classify_tail(disk, &piece.name, info, at, rest).map(|tail| self.last = LastSegment::Used(tail)),
+        };
+        if self.index.is_hot_copy && stop == Stop::Unwritten && matches!(ended, Err(StorageError::Damaged { .. })) {
+            // The server has overtaken the program that copied its files.
+            (self.last, self.next) = (LastSegment::PartlyCopied, self.index.segments.len());
+            self.at = if has_no_frame { self.at } else { at };
+            return Ok(Some(piece));
         }
+        ended?;
         self.next += 1;
         if has_no_frame {
             // The segment's first write was torn: its header reached the disk, but its first frame did not. So the
@@ -361,7 +376,10 @@ impl Replay<'_> {
                     piece.frames.push((at.offset as usize + FRAME_HEADER_LEN, frame.header.records_len as usize));
                     at = frame.after;
                 }
-                _ if is_newest => return Ok(Checked { at, is_end: true }),
+                FrameCheck::Blank | FrameCheck::Torn { .. } if is_newest || self.index.is_hot_copy => {
+                    return Ok(Checked { at, stop: Stop::Unwritten });
+                }
+                _ if is_newest => return Ok(Checked { at, stop: Stop::Ended }),
                 FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(&piece.name, offset, what)),
                 FrameCheck::Blank | FrameCheck::Torn { .. } => {
                     let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
@@ -369,7 +387,7 @@ impl Replay<'_> {
                 }
             }
         }
-        Ok(Checked { at, is_end: at.offset >= read_len })
+        Ok(Checked { at, stop: if at.offset >= read_len { Stop::Ended } else { Stop::Paused } })
     }
 
     fn following_name(&self) -> String {

@@ -44,6 +44,9 @@ pub struct LogRepairs {
     /// log directory is an outdated copy. In this case [`LogTail::end`] holds the snapshot's zxid, and the log
     /// continues from there in a new segment.
     pub behind_snapshot: Option<Zxid>,
+    /// Whether the files are a hot copy that lacks some of the records which the server wrote while it was copied. The
+    /// log ends before the first of them, and continues in a new segment.
+    pub is_partly_copied: bool,
     /// Files to remove, because they are obsolete or their first write was torn.
     pub obsolete: Vec<String>,
     /// Harmless anomalies for the server to log.
@@ -71,6 +74,8 @@ pub(super) enum LastSegment {
     Used(Tail),
     /// The segment with this sequence number has a header but no frame, because its first write was torn.
     TornFirstWrite(u64),
+    /// The replay of a hot copy has ended at a frame that was written after its place had been copied.
+    PartlyCopied,
 }
 
 /// The place where a replay ran out of valid frames.
@@ -97,11 +102,12 @@ impl ReplayEnd<'_> {
         let mut repairs = LogRepairs {
             torn: None,
             behind_snapshot: is_behind.then_some(self.at.zxid),
+            is_partly_copied: matches!(self.last, LastSegment::PartlyCopied),
             obsolete: index.obsolete.iter().map(|&sequence| segment_name(sequence)).collect(),
             notes: Vec::new(),
         };
         match self.last {
-            LastSegment::Unread | LastSegment::Used(Tail::Clean) => {}
+            LastSegment::Unread | LastSegment::Used(Tail::Clean) | LastSegment::PartlyCopied => {}
             LastSegment::Used(Tail::Torn { offset, len }) => {
                 repairs.torn = Some(TornWrite { file: segment_name(self.at.sequence), offset, len });
             }
@@ -112,8 +118,15 @@ impl ReplayEnd<'_> {
                 repairs.obsolete.push(file);
             }
         }
-        let prepared = self.check_unopened_segments(disk, &mut repairs)?;
-        self.check_marker(&mut repairs)?;
+        let checked = self.check_unopened_segments(disk, &mut repairs);
+        let prepared = match checked.and_then(|prepared| self.check_marker(&mut repairs).map(|()| prepared)) {
+            // These errors show that later records existed. A hot copy need not have them.
+            Err(StorageError::Damaged { .. } | StorageError::Missing { .. }) if index.is_hot_copy => {
+                repairs.is_partly_copied = true;
+                None
+            }
+            checked => checked?,
+        };
         let tail = LogTail {
             log_id: index.log_id,
             end: match index.log_id {
@@ -147,7 +160,7 @@ impl ReplayEnd<'_> {
         let mut prepared = None;
         let first = match self.last {
             LastSegment::TornFirstWrite(sequence) => sequence + 1,
-            LastSegment::Unread | LastSegment::Used(_) => self.at.sequence + 1,
+            LastSegment::Unread | LastSegment::Used(_) | LastSegment::PartlyCopied => self.at.sequence + 1,
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
@@ -275,7 +288,12 @@ pub(super) fn classify_tail(
 }
 
 /// Whether a file holds only zeros from `offset` up to `end` or the end of the file, whichever comes first.
-fn is_zero_from(disk: &mut dyn Disk, name: &str, offset: u64, end: u64) -> Result<bool, StorageError> {
+pub(in crate::storage) fn is_zero_from(
+    disk: &mut dyn Disk,
+    name: &str,
+    offset: u64,
+    end: u64,
+) -> Result<bool, StorageError> {
     let file = disk.open(name)?;
     let mut bytes = vec![0; ZERO_CHECK_LEN.min(usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX))];
     let mut at = offset;

@@ -38,6 +38,7 @@ use self::load_snapshot::{Start, load_snapshot};
 pub use self::options::{Options, Progress};
 use self::replay_log::replay_log;
 use super::core::LogCore;
+use super::damaged;
 use super::disk::Disk;
 use super::epochs::{self, Epochs};
 use super::error::StorageError;
@@ -88,6 +89,7 @@ pub fn recover(
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Recovered, StorageError> {
+    check_not_set_aside(disk, options)?;
     let index = LogIndex::read(disk)?;
     let Candidates { snapshots, installed, obsolete } = candidates(disk, &index)?;
     let newest = snapshots.first().map(|(zxid, _)| *zxid);
@@ -102,7 +104,7 @@ pub fn recover(
         // error from loading that snapshot.
         return Err(skipped.swap_remove(0));
     }
-    let mut has_lost_records = repairs.behind_snapshot.is_some();
+    let mut has_lost_records = repairs.behind_snapshot.is_some() || repairs.is_partly_copied;
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
         // There is a snapshot but no log, for example after a restore. Start a new log with the snapshot's log id.
         tail.log_id = Some(log_id);
@@ -133,6 +135,16 @@ pub fn recover(
         epochs,
         history,
     })
+}
+
+/// Fails if [`super::salvage`] has set only a part of the files aside. Also fails if it has set all of a standalone
+/// server's files aside, because no leader would replace them.
+fn check_not_set_aside(disk: &mut dyn Disk, options: &Options) -> Result<(), StorageError> {
+    if damaged::is_pending(disk) || !options.is_member && damaged::is_unreplaced(disk)? {
+        let what = format!("it was damaged and has been renamed to *{}, but it is not repaired", damaged::SUFFIX);
+        return Err(StorageError::Missing { file: "the data".to_owned(), offset: 0, what });
+    }
+    Ok(())
 }
 
 /// A standalone server continues the last epoch of a former member's data. That epoch's id would then name two different
@@ -191,7 +203,18 @@ pub fn load(
     // A snapshot from the leader is installed under a temporary name and renamed later. A crash may have prevented the
     // rename, so try the temporary name first.
     let name = Some(installed_name(zxid)).filter(is_there).unwrap_or_else(|| snapshot_name(zxid));
-    let Start { tree, sessions, .. } = load_snapshot(disk, &name, zxid, None, options, progress)?;
+    load_named(disk, &name, zxid, options, progress)
+}
+
+/// Like [`load`], with an explicit file name.
+pub(super) fn load_named(
+    disk: &mut dyn Disk,
+    name: &str,
+    zxid: Zxid,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<(Tree, BTreeMap<SessionId, i32>), StorageError> {
+    let Start { tree, sessions, .. } = load_snapshot(disk, name, zxid, None, options, progress)?;
     Ok((tree, sessions))
 }
 

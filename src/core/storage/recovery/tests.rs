@@ -1,6 +1,7 @@
 //! Tests of recovery from snapshots and the log.
 
 mod behind;
+mod hot_copy;
 mod samples;
 
 use super::*;

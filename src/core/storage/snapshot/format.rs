@@ -39,7 +39,7 @@
 
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
-use crate::storage::log::format::{get_u32, get_u64, is_zero, put_u32, put_u64};
+use crate::storage::log::format::{UNSUPPORTED_VERSION, get_u32, get_u64, is_zero, put_u32, put_u64};
 
 const MAGIC_WORD: &[u8; 4] = b"zsnp";
 /// The version written into headers.
@@ -100,17 +100,6 @@ pub fn installed_name(zxid: Zxid) -> String {
 /// Parses the zxid from an `installed_name`.
 pub fn installed_zxid(name: &str) -> Option<Zxid> {
     name.strip_suffix(".install").and_then(snapshot_zxid)
-}
-
-/// The new file name for a corrupted snapshot that recovery did not need. The server ignores such a file, but keeps it
-/// for a while so that the operator can inspect it.
-pub fn damaged_name(zxid: Zxid) -> String {
-    format!("{}.damaged", snapshot_name(zxid))
-}
-
-/// Whether `name` is the file name of a snapshot that was marked as corrupted, in the format of `damaged_name`.
-pub fn is_damaged(name: &str) -> bool {
-    name.strip_suffix(".damaged").is_some_and(|name| snapshot_zxid(name).is_some())
 }
 
 /// Whether a name is that of a snapshot that was never finished.
@@ -371,7 +360,7 @@ impl SnapshotValidator {
             return Err("header or footer has the wrong length");
         }
         if get_u32(payload, 0) != FORMAT_VERSION {
-            return Err("unsupported format version");
+            return Err(UNSUPPORTED_VERSION);
         }
         let info = SnapshotInfo {
             zxid: self.zxid,

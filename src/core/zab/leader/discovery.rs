@@ -269,6 +269,7 @@ impl Leader {
         let was_never_active = self.summary.current <= Zxid(newest.version).epoch()
             && self.options.membership.participants().all(|member| complete.contains(&member.id));
         self.has_quorum(answered)
+            && self.summary.end() >= self.options.damaged_through
             && self.options.membership.suffices(answered, &complete)
             && (was_never_active || newest.suffices(answered, &complete))
     }

@@ -163,6 +163,7 @@ impl Learner {
         let Options { my_id, trust, supporters, membership, .. } = &self.options;
         let is_safe = *trust == Trust::Complete || supporters.contains(my_id) || !membership.is_participant(*my_id);
         let counts = *trust != Trust::Diverged && (is_safe || !self.has_apache_leader());
+        let counts = counts && self.leaders_lineage.leaders_position().end() >= self.options.damaged_through;
         let current = current.filter(|_| counts).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));
         self.phase = LearnerPhase::AwaitPlan;
         let data = Bytes::copy_from_slice(&current.to_be_bytes());

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
 use thiserror::Error;
-use zoo_core::storage::disk::{DiskError, FileStat};
+use zoo_core::storage::disk::{Birth, DiskError, FileStat};
 
 use super::disk_error;
 use crate::rt::backend::{BackendError, Choice};
@@ -237,9 +237,11 @@ impl Drop for LockedFolder {
     }
 }
 
-pub(super) fn file_stat(metadata: &Metadata) -> FileStat {
+pub(in crate::rt) fn file_stat(metadata: &Metadata) -> FileStat {
     let modified = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
-    FileStat { identity: (metadata.dev(), metadata.ino()), modified }
+    let created = metadata.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let birth = Birth { inode: metadata.ino(), time: created.map_or(0, |time| time.as_nanos() as u64) };
+    FileStat { identity: (metadata.dev(), metadata.ino()), modified, birth }
 }
 
 /// The length of a file. Unlike `stat`, this does not read the modification time, which would make the next write

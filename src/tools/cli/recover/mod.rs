@@ -76,7 +76,12 @@ impl<'a> Recovery<'a> {
         config::check_log(&storage.data_dir, &storage.data_log_dir, false)?;
         check_own_is_newest(self.config, self.options, |config, _| {
             let problem = format!("{APACHE_FOLDER} has transactions that {FOLDER} lacks");
-            Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("run `zoo-server import ZOO_CFG` first"))
+            Failure::new(
+                EXIT_DATA,
+                problem,
+                Some(&config.storage.data_dir.display()),
+                Some("run `zoo-server import ZOO_CFG` first"),
+            )
         })?;
         StoppedFolder::open(self.options).map_err(|error| self.failed(error))
     }

@@ -149,7 +149,7 @@ fn every_supported_key_takes_effect() {
          zookeeper.znode.container.maxNeverUsedIntervalMs=13\ndatadir.autocreate=false\nforceSync=no\nfsync.warningthresholdms=14\n\
          snapCount=15\nsnapshot.trust.empty=true\nsnapSizeLimitInKb=16\npreAllocSize=128\ntxnLogSizeLimitInKb=1700\n\
          autopurge.snapRetainCount=5\nautopurge.purgeInterval=2\nreadonlymode.enabled=true\nzoo.shards=2\n\
-         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
+         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.scrub.interval=1d\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
          enforce.auth.enabled=true\nenforce.auth.schemes=digest, ip",
     );
     let Config { client, session, access, tree, storage, cores, .. } = zoo.load().unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::storage::log::marker::MARKER_NAME;
 
-fn saved_epochs() -> Epochs {
+pub(super) fn saved_epochs() -> Epochs {
     Epochs { accepted: Epoch(5), current: Epoch(4), committed: Zxid(7), configuration: 6, ..Epochs::default() }
 }
 
@@ -37,7 +37,11 @@ impl Harm {
 
 /// A member's directory: epochs, two snapshots, two unneeded and three needed segments, the next one, and the marker.
 fn member(force_sync: bool) -> Rig {
-    let mut rig = Rig::new(Options { force_sync, snapshots_retained: 0, ..options() });
+    member_with(Options { force_sync, ..options() })
+}
+
+pub(super) fn member_with(options: Options) -> Rig {
+    let mut rig = Rig::new(Options { snapshots_retained: 0, ..options });
     rig.core.handle(Command::SaveEpochs(saved_epochs().into()));
     for iteration in 1..=70 {
         rig.append(1);
@@ -66,12 +70,12 @@ fn needed(rig: &Rig) -> Vec<String> {
     needed
 }
 
-fn offer(rig: &mut Rig) {
+pub(super) fn offer(rig: &mut Rig) {
     rig.core.handle(Command::EmergencySnapshot(Box::new(Numbers { zxid: Zxid(rig.next - 1), given: 0 })));
 }
 
 /// The last zxid and the epochs that a start would find.
-fn recovered(disk: &SimDisk) -> Result<(i64, Epochs), StorageError> {
+pub(super) fn recovered(disk: &SimDisk) -> Result<(i64, Epochs), StorageError> {
     let newest = disk.files().keys().filter_map(|name| snapshot_zxid(name)).max();
     newest.map(|zxid| SnapshotReader::verify(&mut disk.clone(), zxid)).transpose()?;
     let from = newest.unwrap_or(Zxid::ZERO);
@@ -82,7 +86,7 @@ fn recovered(disk: &SimDisk) -> Result<(i64, Epochs), StorageError> {
 }
 
 /// Runs the core as a replica would. Fails if a crash right after a report would break the report's promise.
-fn run_checked(rig: &mut Rig, case: &str) {
+pub(super) fn run_checked(rig: &mut Rig, case: &str) {
     let mut done = Vec::new();
     loop {
         let mut again = rig.core.step(&mut rig.disk);

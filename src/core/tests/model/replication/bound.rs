@@ -48,6 +48,10 @@ pub(super) enum Step {
     Wipe(usize),
     /// A member loses the last record of its log.
     LoseRecord(usize),
+    /// A member finds its files damaged, and sets them aside.
+    Damage(usize),
+    /// The operator repairs a member's damaged files.
+    Repair(usize),
     /// The operator copies a member's data to the spare volume.
     Copy(usize),
     /// The operator replaces a member's data with that of the spare volume.
@@ -72,6 +76,8 @@ pub(super) struct Budget {
     pub(super) crashes: u8,
     pub(super) wipes: u8,
     pub(super) lost_records: u8,
+    pub(super) damages: u8,
+    pub(super) repairs: u8,
     pub(super) copies: u8,
     pub(super) restores: u8,
     pub(super) discards: u8,
@@ -92,6 +98,8 @@ impl Budget {
             Step::Crash(_) | Step::ProposeUnlogged(_) => &mut self.crashes,
             Step::Wipe(_) => &mut self.wipes,
             Step::LoseRecord(_) => &mut self.lost_records,
+            Step::Damage(_) => &mut self.damages,
+            Step::Repair(_) => &mut self.repairs,
             Step::Copy(_) => &mut self.copies,
             Step::Restore(_) => &mut self.restores,
             Step::Discard(_) => &mut self.discards,
@@ -114,6 +122,8 @@ pub(super) enum Flaw {
     JoinsByZxid,
     /// A recovering member becomes complete when it wins an election.
     TrustsVotes,
+    /// A member with damaged files counts like one that has lost its records.
+    ForgetsDamage,
     /// Members suffice only if the complete ones are a quorum, or if all voters answer.
     WaitsForAllVoters,
     /// The voters of a proposed configuration must always suffice by themselves.

@@ -124,6 +124,17 @@ impl Ensemble {
                 folder.truncate(folder.records.iter().rev().nth(1).map_or(Zxid::ZERO, |(zxid, _)| *zxid));
                 folder.epochs = folder.epochs.clone().after_loss(folder.last);
             }
+            Step::Damage(member) => {
+                let folder = &mut self.stop(state, member).folder;
+                let old = Box::new(std::mem::take(folder));
+                (folder.epochs, folder.damaged) = (old.epochs.clone().after_damage(old.last), Some(old));
+            }
+            Step::Repair(member) => {
+                let folder = &mut self.stop(state, member).folder;
+                let accepted = folder.epochs.accepted;
+                *folder = *folder.damaged.take().expect("the member has damaged files");
+                folder.epochs.accepted = accepted;
+            }
             Step::Copy(member) => {
                 let mut folder = self.servers[member].folder.clone();
                 // A leader would save this at its shutdown.

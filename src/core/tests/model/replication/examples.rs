@@ -45,6 +45,9 @@ pub(super) const DISCARDED: Example = ("every member is complete again after a d
     state.budget.discards == 0 && state.members.iter().all(|member| member.data.trust == Trust::Complete)
 });
 
+pub(super) const ALL_DAMAGED: Example =
+    ("every member has damaged files", |_, state| state.members.iter().all(|member| member.data.damaged.is_some()));
+
 pub(super) const EQUAL_ZXIDS: Example = ("two records have the same zxid", |_, state| {
     records(state).any(|one| records(state).any(|other| one != other && one.zxid() == other.zxid()))
 });

@@ -6,7 +6,7 @@ use zoo_core::random::Random;
 use super::bound::{Bound, Budget, Stage, Step};
 use super::checker::{Example, Replication};
 use super::examples::{
-    DISCARDED, DIVERGED, DOUBTFUL_QUORUM, EDITED_LEADER, EQUAL_ZXIDS, INFORMED_OBSERVER, LATE_ACTIVATION,
+    ALL_DAMAGED, DISCARDED, DIVERGED, DOUBTFUL_QUORUM, EDITED_LEADER, EQUAL_ZXIDS, INFORMED_OBSERVER, LATE_ACTIVATION,
     LOST_PROPOSAL, RESTORED_ENSEMBLE, RESTORED_MINORITY, SECOND_TIMELINE, TWO_LEADERS,
 };
 use super::replay::replay;
@@ -88,6 +88,20 @@ fn a_wipe_and_a_lost_record() {
     let (prefix, budget) =
         ([election(&ALL), write(&[0, 1])].concat(), budget(0, |it| (it.wipes, it.lost_records) = (1, 1)));
     explore(Bound { prefix, budget, ..three_voters(3, &[]) }, &[DOUBTFUL_QUORUM, SECOND_TIMELINE]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn damage_on_any_members_and_a_repair() {
+    let budget = budget(1, |it| (it.damages, it.repairs) = (3, 1));
+    explore(Bound { budget, ..three_voters(2, &[]) }, &[ALL_DAMAGED, DOUBTFUL_QUORUM]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn damage_and_a_wipe() {
+    let (prefix, budget) = ([election(&ALL), write(&[0, 1])].concat(), budget(0, |it| (it.damages, it.wipes) = (1, 1)));
+    explore(Bound { prefix, budget, ..three_voters(3, &[]) }, &[DOUBTFUL_QUORUM]);
 }
 
 #[test]
@@ -198,6 +212,7 @@ fn replay_walks(count: u64) {
     for bound in [
         Bound { prefix: Vec::new(), budget: budget(3, |it| it.wipes = 1), ..three_voters(6, &[]) },
         Bound { budget: operator, ..three_voters(6, &[]) },
+        Bound { budget: budget(3, |it| (it.damages, it.repairs, it.wipes) = (3, 2, 1)), ..three_voters(6, &[]) },
         with_foreign_volume(Bound {
             budget: budget(2, |it| (it.restores, it.discards) = (2, 1)),
             ..three_voters(4, &[])

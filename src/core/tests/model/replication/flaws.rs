@@ -64,6 +64,12 @@ fn old_votes_would_let_a_member_lead_that_has_lost_a_write() {
 }
 
 #[test]
+fn two_damaged_members_would_help_a_lagging_one_to_lose_a_write() {
+    let prefix = [write(&[0, 1]), vec![Step::Damage(0), Step::Damage(1)]];
+    check(Flaw::ForgetsDamage, ONE_TIMELINE, &three_voters(2, &prefix));
+}
+
+#[test]
 fn an_empty_member_would_wait_for_all_four_voters() {
     let all = [0, 1, 2, 3];
     let prefix = [election(&all), write(&all), vec![Step::Wipe(0)]].concat();

@@ -37,7 +37,7 @@ impl Rules {
         // An empty candidate gives up when it sees a history.
         let gives_up =
             Self::trust_after_seeing(state, candidate, up_to(Trust::Recovering) & self.voters(*files)) != data.trust;
-        (suffice && !gives_up).then_some(Epoch(highest.0 + 1))
+        (suffice && !gives_up && self.reaches_damage(state, candidate, candidate)).then_some(Epoch(highest.0 + 1))
     }
 
     pub(super) fn lead(&self, state: &mut State, candidate: usize, connected: Set) {
@@ -81,7 +81,8 @@ impl Rules {
         }
         let Member { data, leader: Some(leader), .. } = &mut state.members[candidate] else { unreachable!() };
         (leader.phase, leader.links) = (Phase::Synchronization, Default::default());
-        (data.current, data.lineage, data.trust) = (leader.term.epoch(), leader.lineage.clone(), Trust::Complete);
+        (data.current, data.lineage) = (leader.term.epoch(), leader.lineage.clone());
+        data.become_complete();
         data.ancestry = data.ancestry.with(leader.term);
     }
 

@@ -76,6 +76,7 @@ impl Rules {
         let (relation, epoch) = (self.relation(state, learner, leader), state.leader(leader).term.epoch());
         let (leaders, files) = (state.members[leader].data.position(), state.members[leader].files);
         let seen = Self::lineage_of(state, leader).leaders_position();
+        let has_vote = self.voters(files).contains(learner) && self.reaches_damage(state, leader, learner);
         let data = &mut state.members[learner].data;
         let is_refused = match relation {
             Relation::Outdated | Relation::Diverged => true,
@@ -85,7 +86,7 @@ impl Rules {
         if is_refused || epoch < data.accepted {
             return None;
         }
-        let is_counted = epoch > data.accepted && data.trust != Trust::Diverged && self.voters(files).contains(learner);
+        let is_counted = epoch > data.accepted && data.trust != Trust::Diverged && has_vote;
         let answer = Link::Answered {
             is_complete: data.trust_after_seeing(leaders) <= Trust::Empty,
             is_ahead: data.position() > leaders,
@@ -178,7 +179,7 @@ impl Rules {
         if until >= Stage::Current && current < epoch {
             let data = &mut member.data;
             (data.current, data.ancestry) = (epoch, ancestry);
-            data.trust = Trust::Complete;
+            data.become_complete();
         }
         if until >= Stage::Synchronized && phase == Phase::Synchronization && self.voters(files).contains(learner) {
             state.leader_mut(leader).links[learner] = Link::Synchronized;
@@ -192,7 +193,7 @@ impl Rules {
         state.ledger.check(state.members[learner].data.log[..] == history[..committed], Violation::DifferentRecords);
         Self::learn_commits(state, learner, leader);
         let member = &mut state.members[learner];
-        member.data.trust = Trust::Complete;
+        member.data.become_complete();
         if self.observers.contains(learner) {
             return;
         }

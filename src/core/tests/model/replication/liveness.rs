@@ -58,6 +58,7 @@ impl Rules {
             && files()
                 .all(|files| is_outdated(files) || self.suffice_with(None, state, files, current, group, complete))
             && group.iter().all(|member| data(member).trust != Trust::Diverged)
+            && group.iter().all(|member| data(member).damaged_through() <= best.position().end())
             && (!state.ledger.may_fork() || group.iter().all(is_of_timeline))
     }
 

@@ -43,10 +43,28 @@ impl Rules {
         self.note_loss(state);
     }
 
+    /// The member keeps its promises, so it need not stay down. No second timeline is allowed, whoever is damaged.
+    pub(super) fn damage(state: &mut State, member: usize) {
+        Self::stop(state, member);
+        let data = &mut state.members[member].data;
+        let (accepted, lineage) = (data.accepted, data.lineage.clone());
+        let damaged = Some(Box::new(std::mem::take(data)));
+        *data = Data { accepted, lineage, damaged, trust: Trust::Recovering, ..Data::default() };
+    }
+
+    pub(super) fn repair(state: &mut State, member: usize) {
+        Self::stop(state, member);
+        let data = &mut state.members[member].data;
+        *data = Data { accepted: data.accepted, ..*data.damaged.take().expect("the member has damaged files") };
+    }
+
     /// Allows a second timeline if the voters have lost every copy of a committed record.
     fn note_loss(&self, state: &mut State) {
         let voters = if state.ledger.is_reconfigured() { self.new.all } else { self.old.all };
-        let is_kept = |record| voters.iter().any(|voter| state.members[voter].data.log.contains(record));
+        let copies = || voters.iter().map(|voter| &state.members[voter].data);
+        let is_kept = |record| {
+            copies().chain(copies().filter_map(|data| data.damaged.as_deref())).any(|data| data.log.contains(record))
+        };
         if !state.ledger.history().unwrap_or_default().iter().all(is_kept) {
             state.ledger.allow_fork();
         }

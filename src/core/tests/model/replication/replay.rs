@@ -22,6 +22,7 @@ struct Outcome {
     last: Zxid,
     records: Vec<Record>,
     trust: Trust,
+    damaged_through: Zxid,
     /// The member's last record that it knows to be committed because it has shown it.
     shown: Zxid,
     has_proposal: bool,
@@ -109,6 +110,7 @@ impl Replay<'_> {
             last: folder.last,
             records: folder.records.iter().map(|(_, bytes)| self.records[bytes]).collect(),
             trust: folder.epochs.trust.max(if is_empty { Trust::Empty } else { Trust::Complete }),
+            damaged_through: folder.epochs.damaged_through,
             shown: folder.records.iter().map(|(zxid, _)| *zxid).rfind(|zxid| *zxid <= shown).unwrap_or_default(),
             has_proposal: server.files.1.is_some(),
             is_reconfigured: Zxid(server.files.0.version).epoch() > Epoch(0),
@@ -124,6 +126,7 @@ fn expected(Member { data, files, leader, .. }: &Member) -> Outcome {
         last: data.last,
         records: data.log.to_vec(),
         trust: data.trust,
+        damaged_through: data.damaged_through(),
         shown: data.log.iter().map(|record| record.zxid()).rfind(|zxid| *zxid <= data.shown).unwrap_or_default(),
         has_proposal: *files == Files::Proposed,
         is_reconfigured: *files == Files::New,

@@ -74,6 +74,12 @@ impl Rules {
             && (files != Files::Proposed || was_never_active || suffice(&self.new))
     }
 
+    /// Whether the candidate has come as far as a member's damaged files.
+    pub(super) fn reaches_damage(&self, state: &State, candidate: usize, member: usize) -> bool {
+        self.has(Flaw::ForgetsDamage)
+            || state.members[candidate].data.position().end() >= state.members[member].data.damaged_through()
+    }
+
     /// Whether the leader closes the learner's connection at once, because the learner has a later configuration.
     pub(super) fn rejects(state: &State, leader: usize, learner: usize) -> bool {
         state.members[learner].files == Files::New && state.members[leader].files != Files::New

@@ -33,6 +33,8 @@ pub(super) struct Folder {
     pub(super) records: Records,
     /// The zxid of the last record, or the start of a later epoch if a snapshot has named that.
     pub(super) last: Zxid,
+    /// The folder as it was before its last damage.
+    pub(super) damaged: Option<Box<Self>>,
 }
 
 impl Folder {
@@ -127,7 +129,7 @@ impl Server {
     /// Stops the process in an orderly way, if there is one, and starts another.
     pub(super) fn restart(&mut self, seed: u64) {
         self.stop();
-        let Folder { epochs, records, last } = self.folder.clone();
+        let Folder { epochs, records, last, .. } = self.folder.clone();
         let sessions = Sessions::new(2000, first_id(self.id, self.now.wall));
         let auth = pipeline::auth::Options { skip_acl: true, ..Default::default() };
         let options = pipeline::Options { reconfig_enabled: true, auth, ..Default::default() };

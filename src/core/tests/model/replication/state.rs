@@ -39,6 +39,8 @@ pub(super) struct Data {
     pub(super) trust: Trust,
     /// The terms that this history really descends from. Only the checks read it, so that they need not trust `lineage`.
     pub(super) ancestry: Terms,
+    /// The data that the member has set aside because it is damaged, until the member is complete again.
+    pub(super) damaged: Option<Box<Self>>,
 }
 
 impl Data {
@@ -48,6 +50,14 @@ impl Data {
 
     pub(super) fn position(&self) -> StateSummary {
         StateSummary { current: self.current.max(self.last.epoch()), last: self.last }
+    }
+
+    pub(super) fn damaged_through(&self) -> Zxid {
+        self.damaged.as_ref().map_or(Zxid::ZERO, |damaged| damaged.position().end())
+    }
+
+    pub(super) fn become_complete(&mut self) {
+        (self.trust, self.damaged) = (Trust::Complete, None);
     }
 
     pub(super) fn append(&mut self, record: Record) {

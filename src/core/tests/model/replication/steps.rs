@@ -11,13 +11,15 @@ use super::state::{Data, Files, Member, Phase, State};
 use super::timeline::Beginning;
 
 /// The steps that involve only one member.
-const OWN_STEPS: [fn(usize) -> Step; 13] = [
+const OWN_STEPS: [fn(usize) -> Step; 14] = [
     Step::Propose,
     Step::ProposeUnlogged,
     Step::Reconfigure,
     Step::Crash,
     Step::Wipe,
     Step::LoseRecord,
+    Step::Damage,
+    Step::Repair,
     Step::Copy,
     Step::Restore,
     Step::Discard,
@@ -72,6 +74,8 @@ impl Rules {
             }
             Step::Wipe(member) | Step::Discard(member) => self.replace(state, member, Data::empty()),
             Step::LoseRecord(member) => self.lose_record(state, member),
+            Step::Damage(member) => Self::damage(state, member),
+            Step::Repair(member) => Self::repair(state, member),
             Step::Copy(member) => state.volume = Some(state.members[member].data.clone()),
             Step::Restore(member) => {
                 state.ledger.allow_fork();
@@ -104,6 +108,14 @@ impl Rules {
             Step::Crash(member) => state.members[member].data.shown > Zxid::ZERO,
             Step::Wipe(member) | Step::Copy(member) => state.members[member].data.accepted > Epoch(0),
             Step::LoseRecord(member) => !state.members[member].data.log.is_empty(),
+            Step::Damage(member) => {
+                let data = &state.members[member].data;
+                data.current > Epoch(0) && data.trust != Trust::Diverged && data.damaged.is_none()
+            }
+            Step::Repair(member) => {
+                let data = &state.members[member].data;
+                data.damaged.is_some() && data.current == Epoch(0)
+            }
             Step::Restore(_) => state.volume.is_some(),
             Step::Discard(member) => state.members[member].data.trust == Trust::Diverged,
             Step::Edit(member) => state.members[member].files != Files::Edited,

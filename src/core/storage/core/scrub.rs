@@ -1,0 +1,297 @@
+//! Reads the data files in the background, to find damage while the tree in memory is still right.
+//!
+//! A *pass* reads all snapshots and segments, newest first, and then the epochs. A damaged file that recovery needs is
+//! treated like one that another program has overwritten: an emergency snapshot replaces it ([`super::restore`]). Either
+//! way the file is renamed, so that neither recovery nor a learner relies on it.
+//!
+//! The log's own writes hide another program's writes from the guard. So the *recent* segments, which the log has
+//! written to since their last check, are read more often, and again before the log closes.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::time::Duration;
+
+use super::LogCore;
+use super::background::Background;
+use super::guard::FileKind;
+use super::interface::{Report, ScrubEvent};
+use crate::storage::blocking::read_range;
+use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
+use crate::storage::error::StorageError;
+use crate::storage::log::Position;
+use crate::storage::log::verifier::{Expected, SegmentVerifier};
+use crate::storage::snapshot::{SnapshotReader, SnapshotSource};
+use crate::time::Instant;
+
+/// The longest time from the start to the first pass. A server that restarts often would otherwise never have one.
+const FIRST_PASS_AFTER: Duration = Duration::from_secs(600);
+/// The longest time between two checks of the recent segments.
+const RECENT_EVERY: Duration = Duration::from_secs(60);
+
+/// The bytes of a segment that one slice reads.
+const SLICE_LEN: usize = 64 << 10;
+/// The bytes that the scrub reads per second while clients write, and while they do not.
+const BUSY_RATE: u64 = 2 << 20;
+const IDLE_RATE: u64 = 64 << 20;
+
+pub(super) struct Scrub {
+    /// `None` until the first tick with a time.
+    schedule: Option<Schedule>,
+    pass: Option<Pass>,
+    /// The recent segments that wait for their check. They come before the files of the pass.
+    recent: VecDeque<FileKind>,
+    /// Where the log ended when the recent segments were last chosen.
+    checked: Position,
+    reading: Option<Reading>,
+    /// The bytes that may be read until the next tick.
+    budget: u64,
+    /// The state that the caller has offered before it closes the log. It is needed if a recent segment is damaged.
+    offer: Option<Box<dyn SnapshotSource>>,
+}
+
+struct Schedule {
+    ticked_at: Instant,
+    pass_at: Instant,
+    recent_at: Instant,
+}
+
+#[derive(Default)]
+struct Pass {
+    waiting: VecDeque<FileKind>,
+    bytes: u64,
+}
+
+/// The file that is being read. It has a handle of its own, because opening it drops it from the page cache.
+struct Reading {
+    kind: FileKind,
+    is_recent: bool,
+    file: FileId,
+    len: u64,
+    verifier: Verifier,
+    failure: Option<DiskError>,
+}
+
+enum Verifier {
+    Segment(SegmentVerifier),
+    Snapshot(Box<SnapshotReader>),
+}
+
+impl Scrub {
+    /// Recovery has just read the log through `end`.
+    pub(super) const fn after(end: Position) -> Self {
+        Self {
+            schedule: None,
+            pass: None,
+            recent: VecDeque::new(),
+            checked: end,
+            reading: None,
+            budget: 0,
+            offer: None,
+        }
+    }
+
+    pub(super) const fn holds_offer(&self) -> bool {
+        self.offer.is_some()
+    }
+
+    /// Closes the file that is being read. It is read again later. No read may be in flight.
+    pub(super) fn interrupt(&mut self, disk: &mut dyn Disk) {
+        let Some(Reading { kind, is_recent, file, .. }) = self.reading.take() else { return };
+        disk.close(file);
+        match &mut self.pass {
+            Some(pass) if !is_recent => pass.waiting.push_front(kind),
+            _ => self.recent.push_front(kind),
+        }
+    }
+
+    pub(super) fn complete_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
+        let (reading, block) = self.reading.as_mut().zip(block).expect("the scrub has submitted a read");
+        match (result, &mut reading.verifier) {
+            (Ok(()), Verifier::Segment(verifier)) => verifier.feed(block.bytes()),
+            (Ok(()), Verifier::Snapshot(reader)) => reader.feed(block.bytes()),
+            (Err(error), _) => reading.failure = Some(error),
+        }
+    }
+}
+
+impl Reading {
+    /// Validates what was read. Returns the offset and the length of the next read, or `None` if the file is valid.
+    fn advance(&mut self, disk: &mut dyn Disk, log_id: u64) -> Result<Option<(u64, usize)>, StorageError> {
+        if let Some(error) = self.failure.take() {
+            return Err(error.into());
+        }
+        match &mut self.verifier {
+            Verifier::Segment(verifier) => Ok(verifier.advance()?.map(|offset| (offset, SLICE_LEN))),
+            Verifier::Snapshot(reader) => loop {
+                let wanted = reader.wants(self.len)?;
+                if wanted.is_some() || reader.is_complete() {
+                    return Ok(wanted);
+                }
+                reader.next_frame_or_header(disk)?;
+                if reader.log_id() != Some(log_id) {
+                    return Err(StorageError::damaged(reader.name(), 0, "it belongs to another log"));
+                }
+            },
+        }
+    }
+}
+
+impl LogCore {
+    /// Chooses the files that are due, and grants the bytes for this tick.
+    pub(super) fn tick_scrub(&mut self) {
+        let Some((interval, now)) = self.options.scrub_interval.zip(self.activity.now()) else { return };
+        let recent_at = now + interval.min(RECENT_EVERY);
+        let first = || Schedule { ticked_at: now, pass_at: now + interval.min(FIRST_PASS_AFTER), recent_at };
+        let schedule = self.scrub.schedule.get_or_insert_with(first);
+        let elapsed = now.since(mem::replace(&mut schedule.ticked_at, now)).min(Duration::from_secs(1));
+        let rate = if self.activity.is_idle(now) { IDLE_RATE } else { BUSY_RATE };
+        self.scrub.budget = rate * elapsed.as_micros() as u64 / 1_000_000;
+        if now >= schedule.pass_at && self.scrub.pass.is_none() {
+            let snapshots = self.snapshots.on_disk.iter().rev().map(|&zxid| FileKind::Snapshot(zxid));
+            let segments = self.segments.in_use.iter().rev().map(|&(sequence, _)| FileKind::Segment(sequence));
+            let (is_needed, mut files) = (self.needed_files(), snapshots.chain(segments).collect::<Vec<_>>());
+            // An older file is given up only once the files that replace it have proved sound.
+            files.sort_by_key(|&kind| !is_needed(kind));
+            self.scrub.pass = Some(Pass { waiting: files.into(), bytes: 0 });
+        }
+        if let Some(schedule) = self.scrub.schedule.as_mut().filter(|schedule| now >= schedule.recent_at) {
+            schedule.recent_at = recent_at;
+            self.choose_recent_segments();
+        }
+    }
+
+    fn choose_recent_segments(&mut self) {
+        let checked = mem::replace(&mut self.scrub.checked, self.frames.durable);
+        if checked == self.frames.durable {
+            return;
+        }
+        for &(sequence, _) in self.segments.in_use.iter().filter(|(sequence, _)| *sequence >= checked.sequence) {
+            if !self.scrub.recent.contains(&FileKind::Segment(sequence)) {
+                self.scrub.recent.push_back(FileKind::Segment(sequence));
+            }
+        }
+    }
+
+    /// Takes a state that no emergency needs yet, and keeps it until the recent segments are checked.
+    pub(super) fn hold_offer(&mut self, disk: &mut dyn Disk, source: Box<dyn SnapshotSource>) {
+        if self.options.scrub_interval.is_none() {
+            return;
+        }
+        self.choose_recent_segments();
+        if !self.scrub.recent.is_empty() || self.scrub.reading.as_ref().is_some_and(|reading| reading.is_recent) {
+            self.scrub.interrupt(disk);
+            self.scrub.offer = Some(source);
+        }
+    }
+
+    /// Runs the next slice. Returns whether more work can start without waiting for a completion.
+    pub(super) fn do_scrub(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        let may_read = self.scrub.budget > 0 && self.guard.phase().is_none() && !self.is_rebuilding();
+        if !may_read && !self.scrub.holds_offer() {
+            return Ok(false);
+        }
+        let Some(mut reading) = self.scrub.reading.take() else { return self.open_next_file(disk) };
+        // A purge frees a file's blocks, which then read as zeros.
+        let outcome = if self.has_file(reading.kind) { reading.advance(disk, self.log_id) } else { Ok(None) };
+        if let Ok(Some((offset, len))) = outcome {
+            self.scrub.budget = self.scrub.budget.saturating_sub(len as u64);
+            self.scrub.pass.iter_mut().filter(|_| !reading.is_recent).for_each(|pass| pass.bytes += len as u64);
+            let (file, operation) = (reading.file, Operation::Read { offset, block: BlockBuf::zeroed(len) });
+            self.scrub.reading = Some(reading);
+            self.submit_background(disk, file, operation, Background::ScrubRead)?;
+            return Ok(false);
+        }
+        let named = disk.stat(&reading.kind.name()).map(|named| named.identity);
+        let is_in_place = named == Some(disk.stat_open(reading.file)?.identity);
+        disk.close(reading.file);
+        self.background.use_slice();
+        if let Some(damage) = outcome.err().filter(|_| is_in_place) {
+            self.repair_file(disk, reading.kind, damage)?;
+        }
+        Ok(true)
+    }
+
+    /// Whether the file is still a part of the data, and is not about to be replaced.
+    fn has_file(&self, kind: FileKind) -> bool {
+        !self.guard.awaits_snapshot(kind)
+            && match kind {
+                FileKind::Snapshot(zxid) => self.snapshots.on_disk.contains(&zxid),
+                FileKind::Segment(sequence) => self.expected_segment(sequence).is_some(),
+                FileKind::Marker => false,
+            }
+    }
+
+    /// `None` if the segment is not in use, or if its first write is still in flight.
+    fn expected_segment(&self, sequence: u64) -> Option<Expected> {
+        let (in_use, durable) = (&self.segments.in_use, self.frames.durable);
+        let at = in_use.iter().position(|&(other, _)| other == sequence && sequence <= durable.sequence)?;
+        let end = in_use.get(at + 1).map_or(durable.zxid, |&(_, base)| base);
+        Some(Expected { log_id: self.log_id, sequence, base: in_use[at].1, end })
+    }
+
+    fn open_next_file(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        let recent = self.scrub.recent.pop_front();
+        if recent.is_none() && self.scrub.offer.take().is_some() {
+            return Ok(true);
+        }
+        let Some(kind) = recent.or_else(|| self.scrub.pass.as_mut()?.waiting.pop_front()) else {
+            return self.finish_pass(disk);
+        };
+        if !self.has_file(kind) || recent.is_some() && !self.needed_files()(kind) {
+            return Ok(true);
+        }
+        let file = match disk.open(&kind.name()) {
+            Ok(file) => file,
+            // The guard deals with a lost file. Other failures, such as a lack of descriptors, are no damage.
+            Err(DiskError::NotFound { .. }) => return Ok(true),
+            Err(error) => {
+                self.reports.push_back(Report::Scrub(ScrubEvent::Skipped { error: error.into() }));
+                return Ok(true);
+            }
+        };
+        let len = disk.len(file)?;
+        let verifier = match kind {
+            FileKind::Snapshot(zxid) => Verifier::Snapshot(Box::new(SnapshotReader::of_file(kind.name(), file, zxid))),
+            FileKind::Segment(sequence) => {
+                Verifier::Segment(SegmentVerifier::new(self.expected_segment(sequence).expect("it is in use"), len))
+            }
+            FileKind::Marker => unreachable!("the marker holds no data"),
+        };
+        self.scrub.reading = Some(Reading { kind, is_recent: recent.is_some(), file, len, verifier, failure: None });
+        Ok(true)
+    }
+
+    /// Ends a pass with the files of one block, whose bytes the guard has in memory.
+    fn finish_pass(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        let Some(Pass { bytes, .. }) = self.scrub.pass.take() else { return Ok(false) };
+        for index in 0..self.guard.small_files.len() {
+            let small = &self.guard.small_files[index];
+            if read_range(disk, small.name, 0, BLOCK_LEN).is_ok_and(|bytes| bytes != small.bytes) {
+                let error = StorageError::damaged(small.name, 0, "it differs from what was written");
+                self.reports.push_back(Report::Scrub(ScrubEvent::Damaged { error }));
+                self.guard.note_damaged_small_file(index);
+            }
+        }
+        self.find_losses(disk)?;
+        if let (Some(schedule), Some(interval)) = (&mut self.scrub.schedule, self.options.scrub_interval) {
+            schedule.pass_at = schedule.ticked_at + interval;
+        }
+        self.reports.push_back(Report::Scrub(ScrubEvent::Finished { bytes }));
+        Ok(true)
+    }
+
+    fn repair_file(&mut self, disk: &mut dyn Disk, kind: FileKind, error: StorageError) -> Result<(), StorageError> {
+        self.reports.push_back(Report::Scrub(ScrubEvent::Damaged { error }));
+        if !self.needed_files()(kind) {
+            self.set_damaged_file_aside(disk, kind)?;
+            self.reports.push_back(Report::Scrub(ScrubEvent::Repaired { file: kind.name() }));
+            return Ok(());
+        }
+        self.guard.note_damaged_file(kind);
+        self.find_losses(disk)?;
+        if let Some(source) = self.scrub.offer.take() {
+            self.snapshots.offer(source);
+        }
+        Ok(())
+    }
+}

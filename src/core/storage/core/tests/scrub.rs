@@ -1,0 +1,162 @@
+//! Tests that the scrub finds and repairs damage which changes neither a length nor a modification time.
+
+use std::time::Duration;
+
+use super::lost::{member_with, offer, recovered, run_checked, saved_epochs};
+use super::*;
+use crate::random::Random;
+use crate::storage::damaged::damaged_name;
+use crate::storage::log::marker::MARKER_NAME;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A member's log core, and its clock.
+struct Scrubbed {
+    rig: Rig,
+    now: Instant,
+}
+
+impl Scrubbed {
+    fn new() -> Self {
+        let rig = member_with(Options { scrub_interval: Some(24 * HOUR), ..options() });
+        let mut scrubbed = Self { rig, now: Instant(1) };
+        scrubbed.wait(Duration::ZERO);
+        scrubbed
+    }
+
+    fn wait(&mut self, time: Duration) {
+        self.now = self.now + time;
+        self.rig.core.set_time(self.now);
+        self.rig.core.handle(Command::Tick);
+        run_checked(&mut self.rig, "scrub");
+    }
+
+    /// Takes the events so far, and returns the damaged files, the repaired files and the number of passes.
+    fn findings(&mut self) -> (Vec<String>, Vec<String>, usize) {
+        let (mut damaged, mut repaired, mut passes) = (Vec::new(), Vec::new(), 0);
+        for report in self.rig.reports.drain(..) {
+            match report {
+                Report::Scrub(ScrubEvent::Damaged { error }) => damaged.push(error.file().to_owned()),
+                Report::Scrub(ScrubEvent::Repaired { file }) => repaired.push(file),
+                Report::Scrub(ScrubEvent::Finished { .. }) => passes += 1,
+                Report::Files(FileEvent::Lost { files }) => assert_eq!(files, []),
+                Report::Scrub(ScrubEvent::Skipped { error }) | Report::Failed(error) => panic!("{error}"),
+                _ => {}
+            }
+        }
+        damaged.sort_unstable();
+        repaired.sort_unstable();
+        (damaged, repaired, passes)
+    }
+
+    /// Each file that holds data, and the length of the blocks that it uses.
+    fn files(&self) -> Vec<(String, usize)> {
+        let used = |bytes: &[u8]| Some((bytes.iter().rposition(|byte| *byte != 0)? + 1).next_multiple_of(BLOCK_LEN));
+        let files = self.rig.disk.files().into_iter().filter(|(name, _)| name != MARKER_NAME);
+        files.filter_map(|(name, bytes)| Some((name, used(&bytes)?))).collect()
+    }
+
+    fn assert_recovers(&self) {
+        assert_eq!(recovered(&self.rig.disk.crash_image(1)), Ok((self.rig.next - 1, saved_epochs())));
+    }
+}
+
+#[test]
+fn passes_keep_their_interval_and_change_no_intact_file() {
+    let mut scrubbed = Scrubbed::new();
+    let before = scrubbed.rig.disk.files();
+    for (time, passes) in [(HOUR / 12, 0), (HOUR / 12, 1), (23 * HOUR, 0), (HOUR, 1)] {
+        scrubbed.wait(time);
+        assert_eq!(scrubbed.findings(), (Vec::new(), Vec::new(), passes));
+    }
+    assert!(scrubbed.rig.disk.files() == before);
+}
+
+#[test]
+fn one_pass_finds_and_repairs_any_flipped_bit() {
+    let mut random = Random::new(5);
+    for round in 0..if cfg!(debug_assertions) { 18 } else { 900 } {
+        let mut scrubbed = Scrubbed::new();
+        let files = scrubbed.files();
+        let (name, len) = files[round % files.len()].clone();
+        scrubbed.rig.disk.rot(&name, random.index(len), 1 << random.index(8));
+        scrubbed.wait(HOUR);
+        assert_eq!(scrubbed.findings(), (vec![name.clone()], vec![name.clone()], 1));
+        assert!(name.starts_with("epochs") || scrubbed.rig.disk.files().contains_key(&damaged_name(&name)), "{name}");
+        scrubbed.assert_recovers();
+        scrubbed.rig.append(1);
+        scrubbed.wait(24 * HOUR);
+        assert_eq!((scrubbed.rig.durable(), scrubbed.findings()), (71, (Vec::new(), Vec::new(), 1)), "{name}");
+    }
+}
+
+#[test]
+fn one_pass_repairs_all_files_at_once() {
+    let mut scrubbed = Scrubbed::new();
+    let names: Vec<String> = scrubbed.files().into_iter().map(|(name, _)| name).collect();
+    names.iter().for_each(|name| scrubbed.rig.disk.rot(name, 100, 1));
+    scrubbed.now = scrubbed.now + HOUR;
+    scrubbed.rig.core.set_time(scrubbed.now);
+    scrubbed.rig.core.handle(Command::Tick);
+    // The usual check of each promise would trip over the damage that is not found yet.
+    scrubbed.rig.settle();
+    offer(&mut scrubbed.rig);
+    scrubbed.rig.settle();
+    assert_eq!(scrubbed.findings(), (names.clone(), names, 1));
+    scrubbed.assert_recovers();
+}
+
+#[test]
+fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_within_a_minute_or_at_shutdown() {
+    for is_closed in [false, true] {
+        let mut scrubbed = Scrubbed::new();
+        scrubbed.wait(HOUR / 60);
+        scrubbed.rig.append(1);
+        scrubbed.rig.core.step(&mut scrubbed.rig.disk);
+        scrubbed.rig.disk.damage(&segment_name(5), |bytes| bytes[BLOCK_LEN..2 * BLOCK_LEN].fill(7));
+        scrubbed.rig.settle();
+        assert!(recovered(&scrubbed.rig.disk).is_err() && scrubbed.rig.durable() == 71, "the guard has noticed it");
+        if is_closed {
+            offer(&mut scrubbed.rig);
+            scrubbed.rig.core.handle(Command::Close);
+            scrubbed.rig.settle();
+            assert_eq!(scrubbed.rig.reports.last(), Some(&Report::Closed));
+        } else {
+            scrubbed.wait(HOUR / 60);
+        }
+        assert_eq!(scrubbed.findings(), (vec![segment_name(5)], vec![segment_name(5)], 0));
+        scrubbed.assert_recovers();
+    }
+}
+
+#[test]
+fn a_pass_keeps_to_its_rate_and_survives_purges_and_truncations() {
+    let mut rig = Rig::new(Options { scrub_interval: Some(Duration::from_millis(1)), ..options() });
+    let mut total = 0;
+    for tick in 1..=300 {
+        rig.core.set_time(Instant(0) + Duration::from_millis(10 * tick));
+        rig.core.handle(Command::Tick);
+        rig.append(1);
+        if tick % 20 == 0 && !rig.core.is_snapshotting() {
+            rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(rig.next - 2), given: 0 })));
+        }
+        if tick % 70 == 0 {
+            rig.core.handle(Command::Truncate { to: Zxid(rig.next - 2) });
+        }
+        let (operations, mut done) = (rig.disk.operations(), Vec::new());
+        // `settle` would wait for ever for a paused snapshot, because the time stands still.
+        for _ in 0..40 {
+            rig.core.step(&mut rig.disk);
+            rig.disk.wait(true, &mut done).expect("no fault");
+            done.drain(..).for_each(|completion| rig.core.complete(completion));
+        }
+        let history = rig.disk.history();
+        let reads = history[operations as usize..].iter().filter(|line| line.starts_with("read log.")).count();
+        assert!(reads <= 1, "{reads} reads in 10 ms");
+        total += reads;
+    }
+    while let Some(report) = rig.core.poll_report() {
+        assert!(!matches!(report, Report::Scrub(ScrubEvent::Damaged { .. }) | Report::Failed(_)), "{report:?}");
+    }
+    assert!(total > 50, "{total} reads");
+}
