@@ -24,7 +24,6 @@ use crate::storage::log::scan::{Record, Records};
 use crate::storage::recovery::{self, Applied, Progress};
 use crate::storage::{UnrepairedLog, core};
 use crate::tree::Tree;
-use crate::wire::txn::TxnRecord;
 
 /// The settings of [`repair`].
 #[derive(Clone, Debug)]
@@ -250,12 +249,7 @@ impl Rebuild<'_, '_> {
             zxid: record.zxid,
             what,
         };
-        let txn = TxnRecord::decode(record.payload).map_err(|error| unusable(error.to_string()))?;
-        if txn.header.zxid != record.zxid {
-            return Err(unusable(format!("its header has zxid {}", txn.header.zxid)));
-        }
-        self.applied.transaction(&txn, record.payload);
-        Ok(())
+        self.applied.record(record.zxid, record.payload).map_err(unusable)
     }
 
     fn has_later_record(&mut self) -> bool {

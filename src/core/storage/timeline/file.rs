@@ -24,7 +24,8 @@ pub struct FileSummary {
     pub znodes: u64,
     /// The size of their paths and data, in bytes.
     pub data_bytes: u64,
-    fingerprint: u64,
+    /// See [`fingerprint`].
+    sum: u64,
     /// A hash of the file.
     hash: u64,
 }
@@ -38,7 +39,7 @@ impl FileSummary {
         let mut file = Hashed { file, hasher: Sha256::new() };
         let (zxid, totals) = skim_snapshot(&mut file, NAME, fingerprint_of)?;
         let hash = first_bytes(file.hasher);
-        Ok(Self { zxid, znodes: totals.znodes, data_bytes: totals.data_bytes, fingerprint: totals.sum, hash })
+        Ok(Self { zxid, znodes: totals.znodes, data_bytes: totals.data_bytes, sum: totals.sum, hash })
     }
 
     /// Chooses the history id that an ensemble member has after the restore. `disk` is the member's folder, and
@@ -46,8 +47,11 @@ impl FileSummary {
     ///
     /// # Errors
     /// If the epoch files cannot be read.
-    pub fn origin(&self, disk: &mut dyn Disk, current: u64) -> Result<HistoryId, StorageError> {
-        Ok(epochs::read(disk, Zxid::ZERO)?.epochs.origin_of_file(self.hash, current != self.fingerprint))
+    pub fn origin(&self, disk: &mut dyn Disk, current: Fingerprint) -> Result<HistoryId, StorageError> {
+        // An earlier tree proves no change: an empty member can get the restored state and its origin from the others
+        // while its own upload runs.
+        let has_changed = current.zxid > self.zxid && current.sum != self.sum;
+        Ok(epochs::read(disk, Zxid::ZERO)?.epochs.origin_of_file(self.hash, has_changed))
     }
 }
 
@@ -61,10 +65,18 @@ pub fn read_file(file: &mut dyn Read, options: tree::Options, limits: Limits) ->
     State::new(tree, sessions, newest.epoch(), limits)
 }
 
+/// What a restore remembers of the tree that it replaces.
+#[derive(Clone, Copy, Debug)]
+pub struct Fingerprint {
+    zxid: Zxid,
+    sum: u64,
+}
+
 /// A checksum of the tree that changes when a client writes a persistent znode. It ignores ephemeral, container and TTL
 /// znodes, because the server deletes those by itself.
-pub fn fingerprint(view: &View) -> u64 {
-    view.iter().map(|znode| fingerprint_of(znode.path(), &znode.persisted())).fold(0, u64::wrapping_add)
+pub fn fingerprint(view: &View) -> Fingerprint {
+    let sum = view.iter().map(|znode| fingerprint_of(znode.path(), &znode.persisted())).fold(0, u64::wrapping_add);
+    Fingerprint { zxid: view.zxid(), sum }
 }
 
 fn fingerprint_of(path: &str, stat: &StatPersisted) -> u64 {

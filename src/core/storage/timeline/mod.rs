@@ -13,6 +13,6 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use file::{FileSummary, fingerprint, read_file};
+pub use file::{FileSummary, Fingerprint, fingerprint, read_file};
 pub use install::{Outcome, Plan, Replaced, install, resume, save_joining};
 pub use state::{EPOCH_MAX, Invalid, Limits, State};

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
 use zoo_core::replica::could_hold;
-use zoo_core::storage::timeline::{self, FileSummary, Limits, Plan, State};
+use zoo_core::storage::timeline::{self, FileSummary, Fingerprint, Limits, Plan, State};
 use zoo_core::tree;
 
 use super::error::RestoreError;
@@ -67,7 +67,7 @@ impl Staging {
 ///
 /// # Errors
 /// If the upload fails or the file is invalid. The server's state is unchanged after an error.
-pub fn stage(staging: &Staging, current: u64, body: &mut dyn Read) -> Result<Zxid, RestoreError> {
+pub fn stage(staging: &Staging, current: Fingerprint, body: &mut dyn Read) -> Result<Zxid, RestoreError> {
     let (memory, folder) = (Memory::find(), &staging.snapshot_folder);
     let limit = memory.limit();
     let mut upload = pending::new_file(folder)?;
