@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Call this when recovery has succeeded.
-    pub const fn note_recovery(&mut self, server: usize) {
+    pub fn note_recovery(&mut self, server: usize) {
         self.servers[server].rot.is_interrupted = false;
     }
 

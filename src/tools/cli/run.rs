@@ -22,7 +22,7 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard, takeover, timeline};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, takeover, timeline};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 

@@ -203,6 +203,7 @@ fn every_supported_key_takes_effect() {
             snap_log_bytes: Some(16 << 10),
             segment_bytes: 128 << 10,
             trusts_empty_snapshot: true,
+            scrub_interval: Some(std::time::Duration::from_hours(24)),
             autopurge: Autopurge { retain: 5, when: PurgeWhen::EveryMs(7_200_000) },
         }
     );

@@ -49,8 +49,8 @@ impl Folder {
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time, op: OpCode::ERROR };
         let mut record = Vec::new();
         TxnRecord { header, txn: Txn::Error { err: ErrorCode::NO_NODE }, digest: None }.encode(&mut record);
-        *self =
-            Self { epochs: self.epochs.after_restore(origin, zxid), records: vec![(zxid, record.into())], last: zxid };
+        let epochs = self.epochs.after_restore(origin, zxid);
+        *self = Self { epochs, records: vec![(zxid, record.into())], last: zxid, damaged: None };
     }
 
     fn tree(&self) -> Tree {

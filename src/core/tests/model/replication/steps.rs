@@ -11,7 +11,7 @@ use super::state::{Data, Files, Member, Phase, State};
 use super::timeline::Beginning;
 
 /// The steps that involve only one member.
-const OWN_STEPS: [fn(usize) -> Step; 14] = [
+const OWN_STEPS: [fn(usize) -> Step; 15] = [
     Step::Propose,
     Step::ProposeUnlogged,
     Step::Reconfigure,
