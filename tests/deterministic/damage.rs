@@ -54,6 +54,8 @@ struct Folder {
     files: Files,
     end: Zxid,
     digest: u64,
+    /// The last zxid of the log before each truncation.
+    cut_off: Vec<Zxid>,
 }
 
 struct Writer {
@@ -149,6 +151,7 @@ fn recover(disk: &SimDisk) -> Result<Recovered, StorageError> {
 /// table.
 fn folder(log_id: u64, end: End) -> Folder {
     let mut writer = Writer::new(log_id);
+    let mut cut_off = Vec::new();
     if end == End::Rebuilt {
         // Build a log that starts with an installed snapshot. Then truncate the log twice: once within a frame, and
         // once at a frame boundary.
@@ -156,9 +159,11 @@ fn folder(log_id: u64, end: End) -> Folder {
         writer.install(log_id ^ 0xffff);
         writer.create(30, 900);
         writer.create(20, 900);
+        cut_off.push(writer.durable);
         writer.truncate(Zxid(31));
         writer.create(1, 400);
         writer.create(3, 400);
+        cut_off.push(writer.durable);
         writer.truncate(Zxid(32));
     }
     writer.epochs(12, 11);
@@ -185,7 +190,7 @@ fn folder(log_id: u64, end: End) -> Folder {
     writer.settle();
     let (end, digest) = (writer.tree.view().zxid(), writer.tree.view().digest());
     assert_eq!(writer.durable, end);
-    Folder { files: writer.disk.files(), end, digest }
+    Folder { files: writer.disk.files(), end, digest, cut_off }
 }
 
 fn saved_epochs() -> Epochs {
@@ -475,6 +480,10 @@ fn salvage(mut disk: SimDisk, error: &StorageError, folder: &Folder, case: &Case
         }
         Err(RepairError::NoBeginning | RepairError::Gap { .. }) if is_snapshot => {
             "set aside; a repair needs a snapshot"
+        }
+        // Only the lost segment has said where the log was cut. The records that were cut off lead to no later chain.
+        Err(RepairError::Gap { after, .. }) if folder.cut_off.contains(&after) => {
+            "set aside; a repair cannot find an earlier truncation"
         }
         Err(failure) => panic!("{what}: then {failure}"),
     }

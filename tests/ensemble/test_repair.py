@@ -100,6 +100,7 @@ def test_damaged_majority(new_ensemble):
 
     assert "running server" in repair(follower).stderr
     ensemble.stop(leader)
+    assert "run `zoo-server repair` on it first" in zoo_server("recover", ensemble[leader].config_file).stdout
     done = repair(lagging)
     assert done.returncode != 0 and "nothing was changed" in done.stderr, done
     done = repair(follower)

@@ -116,7 +116,7 @@ impl World {
         {
             return Err(problem.into());
         }
-        let is_one_history = self.plan.interventions.is_empty();
+        let is_one_history = self.plan.interventions.is_empty() && self.ledger.timeline.forks == 0;
         if is_one_history && archive::timelines(store)? != [1] {
             return Err("one history has several timelines".into());
         }

@@ -229,6 +229,16 @@ fn take_member_parts(
     Ok(Some(MemberParts { replica, wiring, config_store }))
 }
 
+fn raise_open_files() {
+    if let Err(error) = limits::raise_open_files() {
+        tracing::warn!(
+            target: "server",
+            %error,
+            "cannot raise the open file limit; connections may fail under load; raise ulimit -n and restart"
+        );
+    }
+}
+
 /// Builds the replica from the recovered state. Also returns the log core, which the log thread takes over.
 fn build_replica(
     options: &Options,
@@ -303,12 +313,12 @@ struct LogParts {
     core: LogCore,
     config_store: Option<Arc<dyn ConfigStore>>,
     inbox: Receiver<LogCommand>,
-    disk_activity: Arc<DiskActivity>,
+    activity: Arc<DiskActivity>,
     archiver: Option<Arc<Exchange>>,
 }
 
 fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
-    let LogParts { folder, core, config_store, mut inbox, disk_activity, archiver } = parts;
+    let LogParts { folder, core, config_store, mut inbox, activity, archiver } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
@@ -318,7 +328,7 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
         let slow = SlowOperations::new(sync_warning);
-        let reporter = Reporter { to_replica: &reports, slow, space, has_log_file, archiver, activity: &disk_activity };
+        let reporter = Reporter { to_replica: &reports, slow, space, has_log_file, archiver, activity: &activity };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
@@ -418,13 +428,7 @@ impl Server {
     /// Like [`Server::start`], but `hosting` says whether the server has its own process or is embedded in another
     /// program.
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
-        if let Err(error) = limits::raise_open_files() {
-            tracing::warn!(
-                target: "server",
-                %error,
-                "cannot raise the open file limit; connections may fail under load; raise ulimit -n and restart"
-            );
-        }
+        raise_open_files();
         align_lengths(&mut options);
         let mut folder = storage_folder::open(&options)?;
         let is_direct = folder.is_direct;
@@ -452,14 +456,8 @@ impl Server {
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::default());
         let archiver = Exchange::new(&options, &replica);
-        let log_parts = LogParts {
-            folder,
-            core,
-            config_store,
-            inbox: inboxes.log,
-            disk_activity: disk_activity.clone(),
-            archiver: archiver.clone(),
-        };
+        let (inbox, activity) = (inboxes.log, disk_activity.clone());
+        let log_parts = LogParts { folder, core, config_store, inbox, activity, archiver: archiver.clone() };
         let health_monitor =
             HealthMonitor::new(&options, init_limit, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());

@@ -10,7 +10,7 @@ pub(super) const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,impor
 #[derive(Args, Clone, Debug)]
 pub(super) struct LogArgs {
     /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
-    /// server, ensemble, storage, import, client and http.
+    /// server, ensemble, storage, backup, import, client and http.
     #[arg(
         long,
         global = true,

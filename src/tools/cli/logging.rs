@@ -52,7 +52,7 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
 /// Rejects a log filter that contains an unknown target. The parser would accept a mistyped level as a target and
 /// enable only that target, which would turn off all logging.
 fn check_targets(filter: &str) -> Result<(), String> {
-    const TARGETS: [&str; 6] = ["server", "ensemble", "storage", "import", "client", "http"];
+    const TARGETS: [&str; 7] = ["server", "ensemble", "storage", "backup", "import", "client", "http"];
     let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
     match filter.split(',').filter_map(|part| part.split('=').next()).find(|name| !is_known(name)) {
         Some(name) => Err(format!(

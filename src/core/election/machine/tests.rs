@@ -991,11 +991,17 @@ fn an_empty_server_that_knows_data_existed_waits_for_all_voters() {
     let mut election = empty(1, 3, true);
     election.handle(at(1), ServerId(2), &empty_notification(2, true));
     assert_eq!(candidate(&election), (1, LOST));
-    // A vote for this server is ignored, because it dates from before this server lost its disk.
-    election.handle(at(2), ServerId(3), &notification_of(Looking, 1, 9, 1));
-    assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(3), ServerId(3), &empty_notification(3, true));
     assert_eq!(candidate(&election), (1, Zxid::ZERO), "no server has data");
+}
+
+#[test]
+fn a_wiped_server_answers_a_vote_from_before_it_lost_its_disk() {
+    let mut election = empty(1, 3, true);
+    election.handle(at(1), ServerId(2), &notification_of(Looking, 1, 9, 1));
+    assert_eq!(candidate(&election), (1, LOST));
+    election.handle(at(2), ServerId(3), &notification_of(Looking, 1, 9, 1));
+    assert_eq!(candidate(&election), (1, Zxid::new(Epoch(1), 9)), "discovery must end this candidacy");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Reads the committed part of a server's own log and snapshots. The server may be writing and purging meanwhile.
 
 use super::format::{Fingerprint, Stamp};
-use crate::ids::{HistoryId, Zxid};
+use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::storage::disk::Disk;
 use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
@@ -27,7 +27,9 @@ impl Committed {
     /// If the epoch files cannot be read, or contradict `end`.
     pub fn of_member(snapshots: &mut dyn Disk, end: Zxid) -> Result<(Self, Trust), StorageError> {
         let Epochs { lineage, committed, trust, .. } = epochs::read(snapshots, end)?.epochs;
-        Ok((Self { zxid: lineage.known_committed(end, committed), origin: lineage.origin() }, trust))
+        // Only a standalone server writes in epoch 0, and it needs no quorum.
+        let shown = if end.epoch() == Epoch(0) { end } else { committed };
+        Ok((Self { zxid: lineage.known_committed(end, shown), origin: lineage.origin() }, trust))
     }
 }
 

@@ -116,7 +116,8 @@ impl<'a> Recovery<'a> {
     fn install(&self, folder: &mut StoppedFolder<'_>, data: Contents, last: Zxid) -> Result<(Pending, Zxid), Failure> {
         let own = data.tree.view().zxid();
         if own == Zxid::ZERO {
-            return Err(self.refusal(report::lack_of_data(&data), "or choose another survivor; nothing was changed"));
+            let (problem, advice) = report::lack_of_data(&data);
+            return Err(self.refusal(problem, &format!("{advice}; nothing was changed")));
         }
         if own != last {
             let advice = "run the command without options on all survivors, and compare again; nothing was changed";

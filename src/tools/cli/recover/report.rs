@@ -24,9 +24,14 @@ pub(super) fn doubt(data: &Contents) -> Option<&'static str> {
     }
 }
 
-/// What to say about a member without any transaction.
-pub(super) fn lack_of_data(_data: &Contents) -> &'static str {
-    "this member has no data"
+/// The problem of a member without any transaction, and the remedy.
+pub(super) fn lack_of_data(data: &Contents) -> (&'static str, &'static str) {
+    if data.epochs.has_damaged_files() {
+        let advice = "run `zoo-server repair` on it first, because those files may reach furthest";
+        ("this member has set damaged files aside", advice)
+    } else {
+        ("this member has no data", "choose another survivor, or run `zoo-server backup restore`")
+    }
 }
 
 /// The line that the operator compares on all survivors, and the next command.
@@ -37,7 +42,8 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     let state = doubt(data).map_or_else(|| "whole".to_owned(), |doubt| format!("IN DOUBT: it {doubt}"));
     let mut text = format!("server {id}   epoch {epoch}   last {last}   {time}   {state}\n\n");
     if last == Zxid::ZERO {
-        return format!("{text}Choose another survivor, because {}.\n", lack_of_data(data));
+        let (problem, advice) = lack_of_data(data);
+        return format!("{text}You cannot continue from here, because {problem}: {advice}.\n");
     }
     if data.epochs.lineage.is_newly_restored() {
         let join = format!("{} --members LIST --join {last}", command(args));
