@@ -39,10 +39,7 @@ def figure(server, name):
 
 
 def wait_archived(server, zxid, **options):
-    def is_archived():
-        figures = server.mntr()
-        return int(figures.get("zk_backup_archived_zxid", "-1"), 0) >= zxid and "zk_backup_restorable_to_ms" in figures
-    wait_for(f"{server.name} sees {zxid:#x} in the archive", is_archived, **options)
+    wait_for(f"{server.name} sees {zxid:#x} in the archive", lambda: figure(server, "archived_zxid") >= zxid, **options)
 
 
 def write(server, count=1, size=100):

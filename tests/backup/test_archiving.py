@@ -149,7 +149,8 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
         assert first_segment.exists() and figure(server, "failures") > 0
     wait_archived(server, last)
     wait_for("the held segment is purged", lambda: not first_segment.exists() and figure(server, "held_bytes") == 0)
-    assert len(spans(store)) == 1 and "archiving works again" in server.log()
+    wait_for("the log reports the return", lambda: "archiving works again" in server.log())
+    assert len(spans(store)) == 1
 
     needed = sorted(first_segment.parent.glob("log.0*"))[-1]
     with away(store):

@@ -61,7 +61,7 @@ def test_archiving_costs_at_most_5_percent_of_the_throughput(start_server, tmp_p
 
 def test_a_restore_costs_little_more_than_a_start(start_server, new_server, tmp_path):
     count = scaled(1_000_000)
-    server = start_server({"snapCount": 1 << 30, "snapSizeLimitInKb": 0})
+    server = start_server({"snapCount": 1 << 30, "snapSizeLimitInKb": 0}, log_level="info")
     fill(server, count)
     # One snapshot with all znodes, and then only log.
     server.stop()

@@ -69,5 +69,6 @@ def test_the_store_must_prove_who_it_is(new_proxy, s3, s3_store, server):
     assert "NoSuchBucket" in backup("list", "s3://absent/zk", code=1, environment=plain)
 
     # A range of an empty object is an error in S3, but it is damage in the archive.
-    s3.send("PUT", s3_store.removeprefix("s3:/") + "/1/snapshot/0000000000000000")
+    name = s3_store.removeprefix("s3:/") + "/1/snapshot/0000000000000000"
+    assert s3.send("PUT", name, headers={"Authorization": "any"})[0] == 200
     assert "0000000000000000 is damaged" in backup("verify", s3_store, code=1, environment=plain)

@@ -3,6 +3,7 @@
 import shutil
 from pathlib import Path
 
+from tests.backup.helpers import wait_archived
 from tests.faults.test_lost_files import SMALL, Writer
 from tests.lib.commands import zoo_server
 from tests.lib.damage import BLOCK, damaged_files, flip_bit_in, overwrite, used_length, used_segments
@@ -12,7 +13,7 @@ from tests.lib.wait import wait_for
 def write_and_wait_for_marker(server, writer):
     """The server writes `log.marker` when it is idle. Its slots hold the last zxid at offset 48."""
     writer.write(5)
-    zxid = writer.client.exists(writer.acknowledged[-1]).czxid.to_bytes(8, "big")
+    zxid = writer.client.exists(writer.acknowledged[-1])["czxid"].to_bytes(8, "big")
     marker = Path(server.data_folder, "zoo-1", "log.marker")
     wait_for("the marker", lambda: marker.exists() and zxid in (marker.read_bytes()[at + 48:at + 56] for at in (0, BLOCK)))
 
@@ -90,11 +91,9 @@ def test_repair_command(start_server, temp_folder, tmp_path):
 
 def test_repair_from_an_archive(start_server, tmp_path):
     server = start_server({**SMALL, "zoo.backup.store": tmp_path / "archive", "zoo.backup.interval": "1s"})
-    wait_for("the archive begins", lambda: "zk_backup_archived_zxid" in server.mntr())
     writer = Writer(server)
     writer.write(5)
-    last = writer.client.exists(writer.acknowledged[-1]).czxid
-    wait_for("the writes are archived", lambda: int(server.mntr()["zk_backup_archived_zxid"], 0) >= last)
+    wait_archived(server, writer.client.last_zxid)
     server.stop()
     flip_bit_in(used_segments(server.data_folder)[-1], writer.acknowledged[3].encode())
     done = zoo_server("repair", server.config_file, "--from", tmp_path / "archive")

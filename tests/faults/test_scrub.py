@@ -31,7 +31,7 @@ def paused(server):
 @pytest.mark.parametrize("segments, snapshots", [(1, 3), pytest.param(10, 90, marks=pytest.mark.full)])
 def test_flipped_bits(start_server, seed, segments, snapshots):
     """One pass finds and repairs a flipped bit in each closed file of a standalone server, also in the newest snapshot."""
-    server = start_server({**SMALL, "snapCount": 20, "autopurge.purgeInterval": 0, "zoo.scrub.interval": "1s"})
+    server = start_server({**SMALL, "snapCount": 20, "autopurge.purgeInterval": 0, "zoo.scrub.interval": "1s"}, log_level="info")
     folder, writer, chance = server.data_folder, Writer(server), random.Random(seed)
     wait_for("closed segments", lambda: writer.fill(5) or len(used_segments(folder)) > segments, 300)
     writer.client.delete("/large")
@@ -78,7 +78,7 @@ def test_hidden_overwrite_before_shutdown(start_server):
 @pytest.mark.quiet
 def test_cost_of_the_scrub(start_server, tmp_path):
     """The p99 latency of writes is at most 5 % higher while the scrub reads without a break."""
-    servers = {interval: start_server({"zoo.scrub.interval": interval}) for interval in ("0", "1ms")}
+    servers = {interval: start_server({"zoo.scrub.interval": interval}, log_level="info") for interval in ("0", "1ms")}
 
     def p99(server):
         done = zoo_server("bench", "set", "--hosts", server.address, "--rate", "5000", "--duration", "5s", "--keys", "100000",

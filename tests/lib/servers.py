@@ -130,10 +130,11 @@ class Server:
     variables, and `binary` replaces ours. All of these may change between starts."""
 
     def __init__(self, kind="zoo", config=None, *, folder=None, jvm_flags=None, name=None, extra_lines=(), launch=(),
-                 environment=None, binary=None):
+                 environment=None, binary=None, log_level=None):
         kind, _, self.class_path = kind.partition("@")
         assert kind in ("apache", "zoo"), kind
         self.kind = kind
+        self.arguments = ["--log-level", log_level] if log_level else []
         self.name = name or kind
         self.host = "127.0.0.1"
         self.port = free_port()
@@ -184,7 +185,7 @@ class Server:
             properties = [f"-D{key}={self.keys[key]}" for key in PROPERTY_ONLY if key in self.keys]
             class_path = self.class_path or os.environ.get("ZOO_APACHE_CP", APACHE_CLASS_PATH)
             return ["java", *self.jvm_flags, *properties, "-cp", class_path, APACHE_MAIN, self.config_file]
-        return [self.binary or zoo_binary(), "run", self.config_file]
+        return [self.binary or zoo_binary(), "run", self.config_file, *self.arguments]
 
     def write_config(self):
         written = {k: v for k, v in self.keys.items() if self.kind != "apache" or k not in PROPERTY_ONLY}

@@ -7,7 +7,6 @@ from pathlib import Path
 from tests.lib.client import Client
 from tests.lib.commands import zoo_server
 from tests.lib.frames import Op, string
-from tests.lib.wait import wait_for
 
 DAY_MS = 86_400_000
 
@@ -16,10 +15,6 @@ def archiving(folder):
     """The keys for an archive in `folder`. No session expires, so only the test writes records."""
     return {"zoo.backup.store": str(folder), "zoo.backup.interval": "1s", "preAllocSize": 64,
             "minSessionTimeout": DAY_MS, "maxSessionTimeout": DAY_MS}
-
-
-def wait_archived(server, zxid):
-    wait_for(f"the archive reaches {zxid:#x}", lambda: int(server.mntr().get("zk_backup_archived_zxid", "-1"), 0) >= zxid)
 
 
 def succeeds(*arguments, **options):

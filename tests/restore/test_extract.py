@@ -2,11 +2,12 @@
 
 import pytest
 
+from tests.backup.helpers import wait_archived
 from tests.faults.helpers import Bystander
 from tests.lib.client import OK, Client
 from tests.lib.commands import zoo_server
 from tests.lib.frames import ALL, OPEN, READ, Op, auth_body, create_body, create_ttl_body, digest_id, set_acl_body
-from tests.restore.archives import archiving, fails, succeeds, wait_archived, znodes
+from tests.restore.archives import archiving, fails, succeeds, znodes
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL = 1, 2, 4, 5
 SUPER = ("--auth", "digest:super:secret")

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.backup.helpers import wait_archived
 from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
 from tests.lib.client import OK, Client, Refused
 from tests.lib.frames import OPEN, Op, create_body, multi_body, session_password
 from tests.lib.wait import holds_for
-from tests.restore.archives import archiving, fails, succeeds, wait_archived
+from tests.restore.archives import archiving, fails, succeeds
 
 RECONFIG = {"reconfigEnabled": "true"}
 

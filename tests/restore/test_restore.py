@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.backup.helpers import wait_archived
 from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
 from tests.lib.client import OK, Client, Refused
 from tests.lib.commands import zoo_server
 from tests.lib.frames import session_password
-from tests.restore.archives import archiving, dump, fails, files, restore, wait_archived, znodes, znodes_of
+from tests.restore.archives import archiving, dump, fails, files, restore, znodes, znodes_of
 
 
 def random_writes(client, choices, count):

@@ -191,11 +191,12 @@ impl Runner {
         let lag = clock::now().since(status.complete_at.unwrap_or(self.started));
         let lag_max = LAG_MAX.max(3 * interval);
         self.log(status.error.as_ref(), (lag > lag_max).then_some(lag));
+        // Without a snapshot, the archived log restores nothing.
         let span = status.first_snapshot.zip(status.archived);
         self.inspector.publish_backup(BackupStatus {
             lag,
             lag_max,
-            archived_zxid: status.archived.map(|last| last.zxid),
+            archived_zxid: span.map(|(_, last)| last.zxid),
             restorable: span.map(|(first, last)| Span { from: first.time, to: last.time.max(first.time) }),
             snapshot_age: status.newest_snapshot.map(|snapshot| clock::wall().since(snapshot.time)),
             held_bytes: self.exchange.held_bytes.load(Ordering::Relaxed),

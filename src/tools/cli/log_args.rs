@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 /// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
 /// reason for each election.
-pub(super) const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,import=info";
+pub(super) const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,backup=info,import=info";
 
 /// Logging options. Logs go to standard error.
 #[derive(Args, Clone, Debug)]
