@@ -70,5 +70,5 @@ def test_the_store_must_prove_who_it_is(new_proxy, s3, s3_store, server):
 
     # A range of an empty object is an error in S3, but it is damage in the archive.
     name = s3_store.removeprefix("s3:/") + "/1/snapshot/0000000000000000"
-    assert s3.send("PUT", name, headers={"Authorization": "any"})[0] == 200
+    assert s3.send("PUT", name, headers={"Authorization": "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request"})[0] == 200
     assert "0000000000000000 is damaged" in backup("verify", s3_store, code=1, environment=plain)
