@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use zoo_core::ids::Zxid;
+use zoo_core::ids::{Epoch, HistoryId, Zxid};
 use zoo_core::storage::archive::{
     self, ArchiveError, Archiver, Committed, MemoryStore, Mode, Source, Target, Timeline,
 };
@@ -99,12 +99,20 @@ impl World {
         self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some());
         let is_refused =
             |status: &archive::Status| matches!(status.error, Some(ArchiveError::Foreign | ArchiveError::Unproven(_)));
+        let may_be_refused = !self.plan.interventions.is_empty() || self.plan.is_ensemble() && !self.has_origin();
         let verdict = match complete(self) {
             Some(timeline) => self.compare_archive(timeline, last).map_err(|problem| format!("the archive: {problem}")),
-            None if !self.plan.interventions.is_empty() && statuses(self).iter().all(is_refused) => Ok(()),
+            None if may_be_refused && statuses(self).iter().all(is_refused) => Ok(()),
             None => Err(format!("the archive does not reach {last}: {:?}", statuses(self))),
         };
         self.check(verdict);
+    }
+
+    /// Without an origin, an archiver may lack the proof that the archive is its own, and takes a leap of the epoch for a
+    /// restore. "Timelines" in the backup guide says so.
+    fn has_origin(&self) -> bool {
+        let mut threads = self.archive.iter().flat_map(|archive| archive.archivers.values());
+        threads.any(|thread| thread.committed.is_some_and(|committed| committed.origin != HistoryId::UNKNOWN))
     }
 
     fn compare_archive(&mut self, number: u32, last: Zxid) -> Result<(), Box<dyn std::error::Error>> {
@@ -116,7 +124,8 @@ impl World {
         {
             return Err(problem.into());
         }
-        let is_one_history = self.plan.interventions.is_empty() && self.ledger.timeline.forks == 0;
+        let seems_restored = !self.has_origin() && last.epoch().0 >= Epoch::RESTORE_LEAP;
+        let is_one_history = self.plan.interventions.is_empty() && self.ledger.timeline.forks == 0 && !seems_restored;
         if is_one_history && archive::timelines(store)? != [1] {
             return Err("one history has several timelines".into());
         }

@@ -16,10 +16,10 @@
 //! | differ, or cannot be compared | no | An error: the archive is foreign, or may be. |
 
 use super::error::ArchiveError;
-use super::source::{Local, Lookup};
+use super::source::{Committed, Local, Lookup};
 use super::store::Store;
 use super::timeline::{Root, Timeline};
-use crate::ids::{Epoch, Zxid};
+use crate::ids::{Epoch, HistoryId, Zxid};
 
 /// How a server's history compares to a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub(super) fn compare(
     if ours != Lookup::Unknown && theirs != Lookup::Unknown {
         return Ok(if ours == theirs { Comparison::Equal } else { Comparison::Differs });
     }
-    if own.origin.contradicts(tip.origin) || is_restored_since(timeline, local) {
+    if own.origin.contradicts(tip.origin) || is_restored_since(end_of(timeline), own) {
         return Ok(Comparison::Differs);
     }
     let is_later = is_behind && matches!(ours, Lookup::Found(stamp, _) if stamp.time > tip.last.time);
@@ -79,18 +79,22 @@ fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup,
     Ok(found)
 }
 
+const fn end_of(timeline: &Timeline) -> Committed {
+    Committed { zxid: timeline.tip.last.zxid, origin: timeline.tip.origin }
+}
+
 /// Whether a restore lies between the timeline and the server's history. Without an origin, only the epoch shows that.
-fn is_restored_since(timeline: &Timeline, local: &Local<'_>) -> bool {
-    let (tip, own) = (timeline.tip, local.committed);
-    let leap = own.zxid.epoch().0.saturating_sub(tip.last.zxid.epoch().0);
-    own.origin.is_restored() && own.origin != tip.origin || leap >= Epoch::RESTORE_LEAP
+fn is_restored_since(archived: Committed, own: Committed) -> bool {
+    let leap = own.zxid.epoch().0.saturating_sub(archived.zxid.epoch().0);
+    let has_same_origin = own.origin != HistoryId::UNKNOWN && own.origin == archived.origin;
+    !has_same_origin && (own.origin.is_restored() || leap >= Epoch::RESTORE_LEAP)
 }
 
 fn is_related(timeline: &Timeline, local: &Local<'_>, known: Option<u64>) -> bool {
     let origin = local.committed.origin;
     let links = [timeline.start, timeline.tip];
     known == Some(timeline.id())
-        || links.iter().any(|it| it.writer == local.log_id || it.origin.0 != 0 && it.origin == origin)
+        || links.iter().any(|it| it.writer == local.log_id || origin != HistoryId::UNKNOWN && it.origin == origin)
 }
 
 /// Returns the timeline that the server continues, or `None` if it must begin one.
@@ -128,7 +132,7 @@ pub(super) fn choose(
             _ if comparison == Comparison::Unknown && age == 0 => {
                 doubt = Some(ArchiveError::Unproven(timeline.end().zxid))
             }
-            _ => is_restored |= is_restored_since(&timeline, local),
+            _ => is_restored |= is_restored_since(end_of(&timeline), local.committed),
         }
     }
     match doubt {
@@ -136,5 +140,19 @@ pub(super) fn choose(
         Some(error) => Err(error),
         None if has_branched || is_restored || root.timelines.is_empty() => Ok(None),
         None => Err(ArchiveError::Foreign),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seed 4000436: a peer may raise the epoch by more than a restore does.
+    #[test]
+    fn a_leap_of_the_epoch_shows_a_restore_only_without_a_common_origin() {
+        let at = |epoch, origin| Committed { zxid: Zxid::new(Epoch(epoch), 1), origin: HistoryId(origin) };
+        assert!(!is_restored_since(at(1, 3), at(1 + Epoch::RESTORE_LEAP, 3)));
+        assert!(is_restored_since(at(1, 0), at(1 + Epoch::RESTORE_LEAP, 0)));
+        assert!(!is_restored_since(at(1, 0), at(Epoch::RESTORE_LEAP, 0)));
     }
 }
