@@ -110,6 +110,10 @@ def test_a_restored_server_begins_a_new_timeline(start_server, tmp_path):
     wait_archived(server, last)
     assert len(timelines(tmp_path)) == 2 and spans(tmp_path)[-1][1] == last
     backup("verify", tmp_path)
+    server.stop()
+    shutil.rmtree(server.data_folder)
+    (tmp_path / "timeline.2").unlink()
+    assert "timeline.2 is missing" in restore(tmp_path, server, code=1), "the abandoned timeline is no substitute"
 
 
 @contextlib.contextmanager

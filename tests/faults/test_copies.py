@@ -51,6 +51,35 @@ def test_lost_tail_on_the_original_disk(start_server):
     assert code == 3 and "log.marker says that the log was durable" in said
 
 
+def test_damage_in_the_copy_of_a_crashed_server(start_server, new_server):
+    """The transactions after the hole are older than the copy, so no copying has missed the hole"""
+    server = start_server(SMALL)
+    writer = Writer(server)
+    writer.write(20)
+    write_and_wait_for_marker(server, writer)
+    writer.write()
+    server.kill()
+    overwrite(used_segments(server.data_folder)[-1], 5 * BLOCK, bytes(BLOCK))
+    for copy in shutil.copy2, shutil.copy:
+        spare = new_server(SMALL)
+        shutil.copytree(server.data_folder, spare.data_folder, copy_function=copy)
+        code, said = spare.fails_to_start()
+        assert code == 3 and "followed by a valid frame" in said
+
+
+def test_a_purge_leaves_an_open_file_whole(start_server):
+    """A slow copying program keeps reading a file that the server removes"""
+    server = start_server({**SMALL, "snapCount": 4})
+    writer = Writer(server)
+    writer.fill(10)
+    first = used_segments(server.data_folder)[0]
+    with open(first, "rb") as file:
+        before = file.read().rstrip(b"\0")
+        wait_for("the segment is purged", lambda: writer.fill(2) or not any(first.parent.glob(first.name + "*")), 300)
+        file.seek(0)
+        assert file.read(len(before)) == before
+
+
 def test_repair_command(start_server, temp_folder, tmp_path):
     server = start_server({**SMALL, "dataLogDir": temp_folder})
     writer = Writer(server)
@@ -94,9 +123,13 @@ def test_repair_from_an_archive(start_server, tmp_path):
     writer = Writer(server)
     writer.write(5)
     wait_archived(server, writer.client.last_zxid)
-    server.stop()
+    writer.write()
+    server.kill()
     flip_bit_in(used_segments(server.data_folder)[-1], writer.acknowledged[3].encode())
     done = zoo_server("repair", server.config_file, "--from", tmp_path / "archive")
     assert done.returncode == 0 and "the data is whole" in done.stdout, done
     server.start()
     writer.check(server)
+    later = Writer(server)
+    later.write()
+    wait_archived(server, later.client.last_zxid)

@@ -113,3 +113,22 @@ def test_refusals(site):
     assert znodes(client).keys() == then.keys() - {"/app/private/child"}
     succeeds(*command("/app", *point, *SUPER))
     assert contents(znodes(client)) == contents(then)
+
+
+def test_history_names_the_state_before_a_recursive_delete(site, tmp_path):
+    server, client, command = site
+    other = Client(server)
+    for path in "/app", "/app/a", "/app/b", "/apple":
+        assert client.create(path).err == OK
+    # The longest data that `setData` takes. A `create` with it would be too long.
+    assert client.set("/app/a", bytes(0xfffff - 30)).err == OK
+    then, before = znodes(client), client.last_zxid
+    for path in "/app/b", "/app/a", "/app":
+        assert client.delete(path) == OK and other.set("/apple", b"").err == OK
+    wait_archived(server, other.last_zxid)
+    *lines, end = succeeds("backup", "history", tmp_path, "/app").splitlines()
+    assert [line.split()[3] for line in lines] == ["create", "set", "delete"] and "no other change" in end
+    assert "delete /app/b ... /app (3 changes" in lines[-1] and lines[-1].endswith(f"--to-zxid {before:#x}")
+    succeeds(*command("/app", *lines[-1].split()[-2:]))
+    assert contents(znodes(client)) == contents(then)
+    assert succeeds("backup", "history", tmp_path, "/app", "--since", "2999-01-01T00:00:00Z").startswith("no change")

@@ -72,7 +72,7 @@ pub struct FileEntry {
 pub struct FileStat {
     /// The numbers of the device and the inode. No other file gets them while this one is open.
     pub identity: (u64, u64),
-    /// The time of the last write. Values can only be compared for equality.
+    /// The time of the last write, in nanoseconds since 1970.
     pub modified: i64,
     /// Tells the file from a copy of it, also after a reboot.
     pub birth: Birth,
@@ -83,7 +83,7 @@ pub struct FileStat {
 pub struct Birth {
     /// The number of the inode. A file system may give it to a later file.
     pub inode: u64,
-    /// When the inode was created. Values can only be compared for equality.
+    /// When the inode was created, in nanoseconds since 1970.
     pub time: u64,
 }
 
@@ -183,10 +183,15 @@ pub trait Disk: Send {
     }
     /// Describes an open file, which may have lost its name.
     ///
-    /// The defaults of this method, of `stat` and of the next three suit a disk that no other program changes.
+    /// The defaults of this method, of `stat` and of the next four suit a disk that no other program changes.
     fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
         let _ = file;
         Ok(FileStat::default())
+    }
+    /// Whether an open file is also open elsewhere, for example in a program that copies it.
+    fn is_shared(&mut self, file: FileId) -> bool {
+        let _ = file;
+        false
     }
     /// Whether any name may have changed since the last call. It is called for every log write, so it must be cheap.
     fn has_directory_changed(&mut self) -> bool {

@@ -121,7 +121,9 @@ impl Ensemble<'_> {
             (None, Some(voters)) => {
                 format!("the ensemble has a quorum; only {asked} of its {voters} voters were asked")
             }
-            (None, None) => "the ensemble has a quorum; ask the admin ports to learn the number of voters".to_owned(),
+            (None, None) => {
+                "the ensemble has a quorum; ask the admin ports for warnings and the number of voters".to_owned()
+            }
         }
     }
 

@@ -149,6 +149,10 @@ impl<D: Disk> Disk for FaultyDisk<D> {
         self.disk.stat_open(file)
     }
 
+    fn is_shared(&mut self, file: FileId) -> bool {
+        self.disk.is_shared(file)
+    }
+
     fn has_directory_changed(&mut self) -> bool {
         self.disk.has_directory_changed()
     }

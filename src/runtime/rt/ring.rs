@@ -577,6 +577,10 @@ impl Disk for Ring {
         file.metadata().as_ref().map(file_stat).map_err(|error| disk_error("stat", name, 0, error))
     }
 
+    fn is_shared(&mut self, file: FileId) -> bool {
+        folder::is_open_elsewhere(&self.file(file).file)
+    }
+
     fn has_directory_changed(&mut self) -> bool {
         self.folders.iter_mut().any(LockedFolder::has_changed)
     }

@@ -153,6 +153,10 @@ impl Disk for Tmpfs {
         self.disk.stat_open(file)
     }
 
+    fn is_shared(&mut self, file: FileId) -> bool {
+        self.disk.is_shared(file)
+    }
+
     fn has_directory_changed(&mut self) -> bool {
         self.disk.has_directory_changed()
     }

@@ -85,7 +85,8 @@ fn next_steps(quorum: &QuorumConfig) -> String {
          1. Wait until this member has been stopped for {seconds} s. A diverged member need not wait.\n  \
          2. Make sure that the members with the right data are running.\n  \
          3. Start this member{how}. It receives the leader's data.\n  \
-         4. Delete *.discarded* when you no longer need the old data.\n"
+         4. Delete *.discarded* when you no longer need the old data.\n\
+         If you are restoring a backup, start nothing, and run `zoo-server backup restore` now.\n"
     )
 }
 

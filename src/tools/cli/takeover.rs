@@ -53,6 +53,7 @@ pub(super) const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
 pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Failure> {
+    backup::warn_of_stray_files(config);
     let apache = apache_folders(config);
     let Some(comparison) = takeover::compare(options, &apache, false).map_err(|error| failed(error, config))? else {
         return Ok(());

@@ -1,5 +1,6 @@
 //! What the commands that start a new timeline share: `backup restore`, `recover`, and `run` with a staged restore.
 
+use zoo_runtime::rt::ring::OpenError;
 use zoo_runtime::server::node::StartError;
 use zoo_runtime::server::options::Options;
 use zoo_runtime::server::restore::{self, Finished, RestoreError, Source};
@@ -43,6 +44,7 @@ pub(super) fn finish_staged(config: &Config, options: &Options) -> Result<Option
 /// Adds the place and the remedy to an error.
 pub(super) fn failed(error: RestoreError, config: &Config) -> Failure {
     let advice = match error {
+        RestoreError::Open(OpenError::Locked { .. }) => "stop the server first; nothing was changed",
         RestoreError::Open(error) => return advice::start_failed(&StartError::Folder(error), config),
         RestoreError::Storage(error) => return advice::start_failed(&StartError::Storage(error), config),
         RestoreError::Invalid(_) | RestoreError::TooLarge(_) => {

@@ -209,8 +209,9 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
             folder(data_dir).display()
         ),
         format!(
-            "check that dataLogDir is correct and mounted; if the log is permanently lost or you copied a \
-             snapshot here, create the file {} and start again",
+            "check that dataLogDir is correct and mounted; if the log is permanently lost and you have an \
+             archive, see `zoo-server backup restore --help`. To start from a snapshot alone, remove log.marker if it \
+             is left, create the file {} and start again",
             data_dir.join(INITIALIZE).display()
         ),
     )

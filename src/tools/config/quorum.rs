@@ -275,7 +275,10 @@ pub(super) fn read(
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
     if is_alone && observers > 0 {
-        return invalid("observers without a quorum of participants", "add participants as server.N lines");
+        return invalid(
+            "observers without a quorum of participants",
+            "add participants as server.N lines, or set standaloneEnabled=false",
+        );
     }
     let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
     let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));

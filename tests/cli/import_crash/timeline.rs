@@ -1,7 +1,10 @@
 //! Tests of the commands that start a new timeline: power cuts, and backups that are put into `version-2`.
 
 use std::fs;
+use std::io::Write;
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use zoo_core::ids::{Epoch, Zxid};
 
 use super::after_each_cut;
@@ -112,6 +115,25 @@ fn a_backup_in_version_2_is_used_or_refused() {
             assert_eq!(state, if choice == "zoo-1" { own } else { restored });
         }
     }
+}
+
+#[test]
+fn a_backup_may_have_any_name_and_be_compressed() {
+    let Apache { files, state } = backup();
+    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
+    packed.write_all(&files["snapshot.0"]).expect("written");
+    for (name, bytes) in
+        [("snapshot.0.gz", packed.finish().expect("written")), ("snapshot.1", files["snapshot.0"].clone())]
+    {
+        let restored = Site::member("log").put(&Apache { files: [(name.to_owned(), bytes)].into(), state }).start();
+        assert_eq!((restored.digest, restored.zxid.epoch().0), (state.digest, Epoch::RESTORE_LEAP), "{name}");
+    }
+}
+
+#[test]
+fn no_backup_is_taken_of_data_that_apache_has_continued() {
+    let site = Site::standalone("data");
+    site.put(&Apache::through(6)).ok("run").put(&Apache::through(8)).refuses("backup create --to archive", "lacks");
 }
 
 #[test]

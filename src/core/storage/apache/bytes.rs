@@ -26,7 +26,10 @@ pub(super) fn plain_name(name: &str) -> &str {
 }
 
 /// Calls `read` with the decompressed content of a file.
-pub(super) fn with_file<T>(
+///
+/// # Errors
+/// If the file cannot be opened, or `read` fails.
+pub fn with_file<T>(
     disk: &mut dyn Disk,
     name: &str,
     read: impl FnOnce(&mut dyn Read) -> Result<T, StorageError>,

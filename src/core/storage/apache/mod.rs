@@ -36,6 +36,7 @@ mod snap_file;
 mod txn_log;
 mod write;
 
+pub use bytes::with_file;
 pub use read::{Limits, Pushed, SnapError, SnapReader, Summand, Totals};
 pub use snap_file::{Snapshot, read_snapshot, skim_snapshot};
 pub use txn_log::{LogRecord, Next, TxnLog};

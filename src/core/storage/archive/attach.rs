@@ -90,11 +90,11 @@ fn is_restored_since(archived: Committed, own: Committed) -> bool {
     !has_same_origin && (own.origin.is_restored() || leap >= Epoch::RESTORE_LEAP)
 }
 
-fn is_related(timeline: &Timeline, local: &Local<'_>, known: Option<u64>) -> bool {
+fn is_related(timeline: &Timeline, local: &mut Local<'_>, known: Option<u64>) -> bool {
     let origin = local.committed.origin;
     let links = [timeline.start, timeline.tip];
     known == Some(timeline.id())
-        || links.iter().any(|it| it.writer == local.log_id || origin != HistoryId::UNKNOWN && it.origin == origin)
+        || links.iter().any(|it| origin != HistoryId::UNKNOWN && it.origin == origin || local.has_written(it.writer))
 }
 
 /// Returns the timeline that the server continues, or `None` if it must begin one.

@@ -80,18 +80,21 @@ impl ArchiveError {
     /// What the operator can do.
     pub const fn advice(&self) -> &'static str {
         match self {
-            Self::Store(_) => "check that the store can be reached and has space, and that this user may use it",
+            Self::Store(_) => {
+                "check the address, that the store can be reached and has space, and that this user may use it"
+            }
             Self::Source(_) => "check the data folder with `zoo-server log verify` and `zoo-server snapshot verify`",
             Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",
             Self::Damaged { .. } | Self::Missing { .. } => {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
-                 restored. For a whole backup, run `zoo-server backup create --new-timeline`"
+                 restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
             }
             Self::OutOfReach(_) => "`zoo-server backup list` shows what can be restored",
             Self::Ambiguous(..) => "choose one with --timeline; `zoo-server backup list` shows them",
             Self::Foreign | Self::Unproven(_) => {
-                "give each ensemble a store of its own. If this is the right store, run \
-                 `zoo-server backup create --new-timeline` once"
+                "if this server has lost its data, stop all members and run `zoo-server backup restore`. Otherwise give \
+                 each ensemble a store of its own. To make the present data the newest backup in this store, run \
+                 `zoo-server backup create ZOO_CFG --new-timeline` once"
             }
             Self::Unconditional => "use a store that supports them, or a directory",
         }

@@ -7,6 +7,7 @@ use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::scan::Record;
 use crate::storage::log::{LogIndex, Position};
+use crate::storage::salvage;
 use crate::storage::snapshot::{SnapshotReader, snapshot_name, snapshot_zxid};
 use crate::time::WallTime;
 use crate::wire::trust::Trust;
@@ -102,6 +103,11 @@ impl<'a> Local<'a> {
             }
         };
         Ok(Self { log, snapshots, committed, index, log_id, reach, hint })
+    }
+
+    /// Whether this server has written the log with this id. A repair gives its log a new one.
+    pub(super) fn has_written(&mut self, log_id: u64) -> bool {
+        log_id == self.log_id || salvage::former_log_id(self.log) == Some(log_id)
     }
 
     /// Passes the committed records after `after` to `take`, until that returns `false`. The log must reach `after`.

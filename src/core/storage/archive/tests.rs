@@ -102,7 +102,8 @@ impl Server {
         self.archiver.hurry();
         let mut result = Ok(());
         for _ in 0..10_000 {
-            result = result.and(self.step(store));
+            let stepped = self.step(store);
+            result = result.and(stepped);
             if self.archiver.due() > Instant(0) {
                 return result;
             }

@@ -11,6 +11,7 @@ use super::format::{
 };
 use super::store::Store;
 use crate::ids::Zxid;
+use crate::time::WallTime;
 
 /// The top level of a store.
 pub(super) struct Root {
@@ -45,18 +46,30 @@ impl Root {
     }
 
     /// Like `read`, but also fails if the store is empty.
-    pub(super) fn existing(store: &dyn Store) -> Result<Self, ArchiveError> {
+    fn existing(store: &dyn Store) -> Result<Self, ArchiveError> {
         let root = Self::read(store)?;
-        if root.has_marker { Ok(root) } else { Err(ArchiveError::NoArchive(format!("it has no {MARKER_NAME}"))) }
+        if root.has_marker {
+            Ok(root)
+        } else {
+            Err(ArchiveError::NoArchive(format!("it does not exist, or has no {MARKER_NAME}")))
+        }
     }
 }
 
-/// The numbers of an archive's timelines, oldest first.
+/// The numbers of an archive's timelines, oldest first. They include a timeline that has lost its first link.
 ///
 /// # Errors
 /// If the store fails or holds no archive.
 pub fn timelines(store: &dyn Store) -> Result<Vec<u32>, ArchiveError> {
-    Ok(Root::existing(store)?.timelines)
+    let Root { timelines: mut numbers, folders, .. } = Root::existing(store)?;
+    for folder in folders {
+        let is_used = |part| Ok::<_, ArchiveError>(!store.list(&format!("{folder}/{part}"))?.is_empty());
+        if !numbers.contains(&folder) && (is_used("log")? || is_used("snapshot")?) {
+            numbers.push(folder);
+        }
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// Reads an object that must exist.
@@ -204,6 +217,15 @@ impl Timeline {
             }
         }
         Ok(low)
+    }
+
+    /// The zxid of the newest snapshot at or before `time`, or zero.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub fn snapshot_at(&self, store: &dyn Store, time: WallTime) -> Result<Zxid, ArchiveError> {
+        let count = self.count_snapshots(store, |manifest| manifest.stamp.time <= time)?;
+        Ok(self.snapshots[..count].last().copied().unwrap_or_default())
     }
 
     /// The zxid before the oldest record. Retention moves it on from the start of the timeline.

@@ -7,7 +7,7 @@ use super::error::ArchiveError;
 use super::format::{Kind, log_name, manifest_name, start_name};
 use super::snapshot;
 use super::store::Store;
-use super::timeline::{Root, Timeline};
+use super::timeline::{Timeline, timelines};
 use crate::ids::Zxid;
 use crate::storage::recovery::{self, Applied};
 
@@ -37,14 +37,7 @@ pub fn verify(
     options: &recovery::Options,
     progress: &mut dyn FnMut(&Verified),
 ) -> Result<Verified, ArchiveError> {
-    let root = Root::existing(store)?;
-    let mut found = Verified::default();
-    let mut numbers = BTreeSet::from_iter(root.timelines.iter().copied());
-    for folder in root.folders {
-        if !numbers.contains(&folder) && !store.list(&format!("{folder}/log"))?.is_empty() {
-            numbers.insert(folder);
-        }
-    }
+    let (numbers, mut found) = (timelines(store)?, Verified::default());
     for &number in &numbers {
         let Some(timeline) = found.unless_damaged(Timeline::read(store, number))? else { continue };
         let snapshots = &timeline.snapshots;

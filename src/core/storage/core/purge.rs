@@ -230,7 +230,8 @@ impl LogCore {
         };
         let piece = self.purge.written.next_multiple_of(PIECE_LEN).clamp(PIECE_LEN, PIECE_LEN_MAX);
         self.purge.written = self.purge.written.saturating_sub(piece.min(len));
-        if len <= piece {
+        // A reader would get zeros for the freed pieces. It frees the whole file when it closes it.
+        if len <= piece || self.purge.freeing.is_none() && disk.is_shared(file) {
             disk.close(file);
             self.purge.freeing = None;
             self.submit_names(disk, NameOperation::Remove(name), Background::PurgeRemove)?;

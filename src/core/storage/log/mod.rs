@@ -10,6 +10,7 @@
 
 pub mod batch;
 pub mod format;
+mod hot_copy;
 pub mod index;
 pub mod marker;
 pub mod replay;

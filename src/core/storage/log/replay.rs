@@ -6,6 +6,7 @@ use super::format::{
     FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
     segment_name,
 };
+use super::hot_copy::explains_hole;
 use super::index::{LogIndex, SegmentInfo};
 use super::scan::{FrameCheck, Record, Records, check_frame, check_frame_within};
 use super::tail::{LastSegment, LogRepairs, LogTail, ReplayEnd, classify_tail};
@@ -328,7 +329,8 @@ impl Replay<'_> {
             Some(_) => Ok(()),
             None => classify_tail(disk, &piece.name, info, at, rest).map(|tail| self.last = LastSegment::Used(tail)),
         };
-        if self.index.is_hot_copy && stop == Stop::Unwritten && matches!(ended, Err(StorageError::Damaged { .. })) {
+        let is_hole = stop == Stop::Unwritten && matches!(ended, Err(StorageError::Damaged { .. }));
+        if is_hole && self.index.is_hot_copy && explains_hole(disk, &piece.name, info.header.log_id, at)? {
             // The server has overtaken the program that copied its files.
             (self.last, self.next) = (LastSegment::PartlyCopied, self.index.segments.len());
             self.at = if has_no_frame { self.at } else { at };

@@ -69,6 +69,11 @@ pub fn saved_epochs(disk: &mut dyn Disk) -> Result<Option<Epochs>, StorageError>
     }
 }
 
+/// The id of the log that was set aside in this folder, as long as its files are kept.
+pub fn former_log_id(disk: &mut dyn Disk) -> Option<u64> {
+    Remains::read(disk, SUFFIX).ok()?.log_id
+}
+
 /// Reads the copy of the epochs in the file `name`.
 pub(super) fn copied_epochs(disk: &mut dyn Disk, name: &str) -> Option<Epochs> {
     epochs::decode(&read_range(disk, name, 0, BLOCK_LEN).ok()?)

@@ -319,15 +319,15 @@ impl Learner {
                 Err(reason) => self.abandon_with(reason),
             }
         } else {
-            self.handle(now, packet);
+            self.handle(packet);
         }
     }
 
-    fn handle(&mut self, now: Instant, packet: QuorumPacket) {
+    fn handle(&mut self, packet: QuorumPacket) {
         let result = match self.phase {
             LearnerPhase::AwaitLeaderInfo => self.leader_info(&packet),
             LearnerPhase::AwaitPlan => self.sync_plan(&packet),
-            LearnerPhase::Synchronizing | LearnerPhase::AwaitUpToDate => self.sync_packet(now, packet),
+            LearnerPhase::Synchronizing | LearnerPhase::AwaitUpToDate => self.sync_packet(packet),
             LearnerPhase::Following => self.follow_packet(packet),
             _ => Err(AbandonReason::protocol(format!("unexpected packet {:?}", packet.kind))),
         };
@@ -348,7 +348,7 @@ impl Learner {
                 return;
             };
             self.waiting_bytes -= packet.encoded_len();
-            self.handle(now, packet);
+            self.handle(packet);
         }
     }
 
@@ -424,10 +424,10 @@ impl Learner {
     }
 
     /// Tells the learner that the log is durable up to `through`.
-    pub fn durable(&mut self, now: Instant, through: Zxid) {
+    pub fn durable(&mut self, through: Zxid) {
         self.durable = self.durable.max(through);
         match self.phase {
-            LearnerPhase::SavingHistory => self.history_may_be_durable(now),
+            LearnerPhase::SavingHistory => self.history_may_be_durable(),
             LearnerPhase::Following => self.acknowledge(),
             _ => {}
         }
@@ -454,7 +454,7 @@ impl Learner {
     pub fn configuration_saved(&mut self, now: Instant) {
         if std::mem::take(&mut self.awaits_configuration) && self.phase == LearnerPhase::SavingHistory {
             self.last_received = now;
-            self.history_may_be_durable(now);
+            self.history_may_be_durable();
         }
     }
 

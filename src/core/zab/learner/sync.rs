@@ -127,7 +127,7 @@ impl Learner {
     }
 
     /// Handles one of the packets that follow DIFF, TRUNC or SNAP. The last such packet is UPTODATE.
-    pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), AbandonReason> {
+    pub(super) fn sync_packet(&mut self, packet: QuorumPacket) -> Result<(), AbandonReason> {
         let is_before_new_leader = self.phase == LearnerPhase::Synchronizing;
         match packet.kind {
             PacketType::PROPOSAL => self.sync_proposal(packet.zxid, packet.data),
@@ -153,7 +153,7 @@ impl Learner {
                     self.act(LearnerAction::ConfigurationSeen { text, is_awaited: true });
                 }
                 self.phase = LearnerPhase::SavingHistory;
-                self.history_may_be_durable(now);
+                self.history_may_be_durable();
                 Ok(())
             }
             PacketType::UPTODATE if !is_before_new_leader => {
@@ -293,17 +293,14 @@ impl Learner {
 
     /// Continues the synchronization if the history is now durable, and otherwise does nothing. The order matters: the
     /// learner first makes its history durable, then saves currentEpoch, and only then acknowledges NEWLEADER.
-    pub(super) fn history_may_be_durable(&mut self, now: Instant) {
+    pub(super) fn history_may_be_durable(&mut self) {
         if self.durable < self.appended || self.awaits_configuration {
             return;
         }
         self.phase = LearnerPhase::SavingCurrent;
-        if self.adopt_lineage(self.leaders_lineage.clone()) || self.current < self.epoch {
-            self.act(LearnerAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
-        } else {
-            // This server has followed this leader before, so currentEpoch is already saved.
-            self.current_is_saved(now);
-        }
+        // `self.current` may have come from the log, so it does not show that the epoch is saved.
+        self.adopt_lineage(self.leaders_lineage.clone());
+        self.act(LearnerAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
     }
 
     pub(super) fn current_is_saved(&mut self, now: Instant) {

@@ -249,9 +249,9 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
         [append(zxid(4, 8)), commits(8), append(zxid(4, 9)), commits(9)],
         "appended records are not durable yet"
     );
-    learner.durable(NOW, zxid(4, 8));
+    learner.durable(zxid(4, 8));
     assert_eq!(actions(&mut learner), [], "only one of two records is durable");
-    learner.durable(NOW, zxid(4, 9));
+    learner.durable(zxid(4, 9));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [ack(START)]);
@@ -265,7 +265,7 @@ fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_
     // The learner has not asked to save currentEpoch yet, so it must ignore this `epochs_saved` call.
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), []);
-    learner.durable(NOW, zxid(4, 8));
+    learner.durable(zxid(4, 8));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
     learner.epochs_saved(NOW, EPOCH, Epoch(4));
     assert_eq!(actions(&mut learner), [], "the saved currentEpoch is still the old one");
@@ -277,13 +277,13 @@ fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_
 fn zk4685_no_proposal_is_acknowledged_before_new_leader() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), proposal(zxid(5, 1)), new_leader()]);
-    learner.durable(NOW, zxid(4, 8));
+    learner.durable(zxid(4, 8));
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT, ack(START)]);
     // The ACK of UPTODATE, like that of NEWLEADER, is sent before any ACK of a proposal.
     let serving = LearnerAction::Serving { epoch: EPOCH };
     assert_eq!(feed(&mut learner, [up_to_date()]), [ack(START), append(zxid(5, 1)), serving]);
-    learner.durable(NOW, zxid(5, 1));
+    learner.durable(zxid(5, 1));
     assert_eq!(actions(&mut learner), [ack(zxid(5, 1))], "records of the history are not acknowledged one by one");
 }
 
@@ -303,7 +303,7 @@ fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_da
         [ack(START), append(zxid(5, 2)), append(zxid(5, 3)), LearnerAction::Serving { epoch: EPOCH }]
     );
     assert_eq!(feed(&mut learner, [commit(zxid(5, 2))]), [LearnerAction::Commit(zxid(5, 2))]);
-    learner.durable(NOW, zxid(5, 3));
+    learner.durable(zxid(5, 3));
     assert_eq!(actions(&mut learner), [ack(zxid(5, 1)), ack(zxid(5, 2)), ack(zxid(5, 3))]);
 }
 
@@ -320,7 +320,7 @@ fn commits_before_up_to_date_are_logged_at_once_and_acknowledged_after_it() {
         let data = long_record(zxid(5, counter), WAITING_BYTES_MAX / 4);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, counter), data));
         assert_eq!(feed(&mut learner, [commit(zxid(5, counter))]).len(), 2, "appended and committed");
-        learner.durable(NOW, zxid(5, counter));
+        learner.durable(zxid(5, counter));
         assert_eq!(actions(&mut learner), [], "Apache's leader expects these ACKs after UPTODATE");
     }
     let reported = feed(&mut learner, [up_to_date()]);
@@ -334,7 +334,7 @@ fn packets_are_queued_during_disk_writes() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert_eq!(feed(&mut learner, [proposal(zxid(5, 1)), commit(zxid(5, 1)), proposal(zxid(5, 2))]), []);
-    learner.durable(NOW, zxid(4, 8));
+    learner.durable(zxid(4, 8));
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     let logged = [append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))];
     assert_eq!(actions(&mut learner), [&[SAVE_CURRENT, ack(START)][..], &logged].concat());
@@ -418,7 +418,7 @@ fn zk5094_a_truncation_is_durable_before_anything_follows() {
     learner.truncated(NOW, zxid(4, 5));
     let expected = [LearnerAction::Commit(zxid(4, 5)), append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))];
     assert_eq!(actions(&mut learner), expected);
-    learner.durable(NOW, zxid(5, 1));
+    learner.durable(zxid(5, 1));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
@@ -491,7 +491,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_later_records_and_only_if_comple
     assert_eq!(feed(&mut learner, more), []);
     learner.snapshot_installed(NOW, zxid(4, 20));
     assert_eq!(actions(&mut learner), [append(zxid(4, 21)), LearnerAction::Commit(zxid(4, 21))]);
-    learner.durable(NOW, zxid(4, 21));
+    learner.durable(zxid(4, 21));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
@@ -603,7 +603,7 @@ fn an_observer_logs_informs_and_acknowledges_no_proposal() {
         [proposal(zxid(5, 1)), proposal(zxid(5, 2)), with_record(PacketType::INFORM, zxid(5, 1)), new_leader()],
     );
     assert_eq!(caused, [append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))]);
-    learner.durable(NOW, zxid(5, 1));
+    learner.durable(zxid(5, 1));
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT, ack(START)]);
     let serving = LearnerAction::Serving { epoch: EPOCH };
@@ -611,7 +611,7 @@ fn an_observer_logs_informs_and_acknowledges_no_proposal() {
     let caused =
         feed(&mut learner, [with_record(PacketType::INFORM, zxid(5, 2)), proposal(zxid(5, 3)), commit(zxid(5, 3))]);
     assert_eq!(caused, [append(zxid(5, 2)), LearnerAction::Commit(zxid(5, 2))]);
-    learner.durable(NOW, zxid(5, 2));
+    learner.durable(zxid(5, 2));
     assert_eq!(actions(&mut learner), []);
 }
 

@@ -477,7 +477,7 @@ impl Cluster {
         }
         match (&mut node.role, durable) {
             (Role::Leading(leader, _), Some(through)) => leader.durable(through),
-            (Role::Learning(learner, ..), Some(through)) => learner.durable(now, through),
+            (Role::Learning(learner, ..), Some(through)) => learner.durable(through),
             (Role::Draining, _) if node.queue.is_empty() => node.role = Role::Looking,
             _ => {}
         }
@@ -712,12 +712,12 @@ impl Cluster {
     }
 
     fn queue_for_disk(&mut self, id: ServerId, op: DiskOp) {
-        let (now, fault, overtakes) = (self.now, self.fault, self.random.index(4));
+        let (fault, overtakes) = (self.fault, self.random.index(4));
         let node = self.node(id);
         if let (DiskOp::Append(txn), Fault::AckBeforeSync) = (&op, fault) {
             match &mut node.role {
                 Role::Leading(leader, _) => leader.durable(txn.0),
-                Role::Learning(learner, ..) => learner.durable(now, txn.0),
+                Role::Learning(learner, ..) => learner.durable(txn.0),
                 _ => {}
             }
         }

@@ -127,7 +127,7 @@ fn the_figures_read_as_sentences() {
     assert_eq!(health.scrub.unwrap().to_string(), "last pass 20 s ago; repaired files: 22; damaged files: 23");
     assert_eq!(
         BackupStatus::default().aged(Duration::from_secs(7300)).to_string(),
-        "lag 2 h 1 min; nothing to restore"
+        "lag 2 h 1 min; the restorable span is not known yet"
     );
     assert_eq!(ScrubStatus::default().to_string(), "no complete pass yet");
 }

@@ -100,7 +100,7 @@ impl Warning {
             Self::BackupLate => (
                 "backup_late",
                 "the archive lacks recent writes",
-                "Check that the server can write to zoo.backup.store. Its log gives the error.",
+                "Check that the server can write to zoo.backup.store. Its log gives the error and the remedy.",
             ),
             Self::DataDamaged => (
                 "data_damaged",

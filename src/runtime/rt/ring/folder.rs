@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -235,6 +236,23 @@ impl Drop for LockedFolder {
     fn drop(&mut self) {
         let _ = self.lock.unlock();
     }
+}
+
+/// Linux grants a write lease only to the sole opener of a file. The answer is `false` where leases are not allowed.
+pub(super) fn is_open_elsewhere(file: &File) -> bool {
+    /// `F_SETSIG`, which the crate `libc` lacks.
+    const SET_SIGNAL: libc::c_int = 10;
+    // SAFETY: the descriptor is open, and these commands take an integer and touch no memory.
+    let control = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // An open during the lease sends a signal. The default one would end the process, and this one is ignored.
+    if !control(SET_SIGNAL, libc::SIGURG) {
+        return false;
+    }
+    if control(libc::F_SETLEASE, libc::F_WRLCK) {
+        control(libc::F_SETLEASE, libc::F_UNLCK);
+        return false;
+    }
+    io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock
 }
 
 pub(in crate::rt) fn file_stat(metadata: &Metadata) -> FileStat {

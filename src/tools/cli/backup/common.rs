@@ -37,7 +37,7 @@ pub(in crate::cli) struct TargetArgs {
 }
 
 /// The zone is required. A guess could restore a state that is hours off.
-fn parse_time(text: &str) -> Result<WallTime, String> {
+pub(super) fn parse_time(text: &str) -> Result<WallTime, String> {
     let offset_minutes = |zone: &str| {
         let (hours, minutes) = zone[1..].split_once(':')?;
         let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
@@ -121,7 +121,10 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
         (None, Target::Time(time)) if time > clock::wall() => {
             "that is the newest; the target is in the future".to_owned()
         }
-        (None, _) => "no later one can be read".to_owned(),
+        (None, Target::Time(_)) => {
+            "that is the newest. If it is too early, wait for one zoo.backup.interval, and try again".to_owned()
+        }
+        (None, _) => "the archive has no later one".to_owned(),
     };
     print_line(&format!("timeline {}: the last transaction is {}; {next}\n", loaded.timeline, stamp_text(loaded.last)));
     Ok(loaded)

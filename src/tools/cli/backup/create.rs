@@ -26,8 +26,9 @@ use crate::cli::args::ConfigArgs;
 use crate::cli::client_tls::TlsArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_line;
-use crate::cli::takeover::configured;
+use crate::cli::takeover::{check_own_is_newest, configured};
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::config::{APACHE_FOLDER, FOLDER};
 use crate::store::Location;
 
 /// The command gives up after this many rounds in a row that write nothing.
@@ -63,10 +64,17 @@ pub(in crate::cli) struct CreateArgs {
 
 pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
-    let Some(store) = args.to.clone().or_else(|| config.backup.map(|backup| backup.store)) else {
+    let Some(store) = args.to.clone().or_else(|| config.backup.as_ref().map(|backup| backup.store.clone())) else {
         let advice = "name it with --to, or set zoo.backup.store";
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
+    if !is_running(&options) {
+        check_own_is_newest(&config, &options, |config, _| {
+            let problem = format!("Apache's server has written transactions to {APACHE_FOLDER} that {FOLDER} lacks");
+            let advice = "back up Apache's files, or stop it and run `zoo-server import ZOO_CFG` first";
+            Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
+        })?;
+    }
     let (committed, end) = find_committed(args, &options)?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
     let status = write(&store, mode, &options, committed).map_err(|error| failure(&store, &error))?;
@@ -113,11 +121,15 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
     Ok((committed, if shown.is_some() { committed.zxid } else { end }))
 }
 
+/// The port alone would not show whose files these are.
+fn is_running(options: &Options) -> bool {
+    let lock = File::open(options.log_folder.join(LOCK_FILE));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 /// The last zxid that the server has shown to clients. `None` if it is stopped, or does not serve.
 fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Failure> {
-    // The port alone would not show whose files these are.
-    let lock = File::open(options.log_folder.join(LOCK_FILE));
-    if !lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))) {
+    if !is_running(options) {
         return Ok(None);
     }
     let address = options.listen.or(options.secure_listen).expect("a server has a client port");

@@ -3,6 +3,7 @@
 pub(super) mod common;
 mod create;
 mod extract;
+mod history;
 mod inspect;
 mod restore;
 
@@ -21,6 +22,8 @@ pub(super) enum BackupCommand {
     List(inspect::InspectArgs),
     /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
     Verify(inspect::InspectArgs),
+    /// Show when a subtree was changed, and the zxid to go back to.
+    History(history::HistoryArgs),
     /// Write the state at some time into the empty data folder of a stopped server.
     Restore(restore::RestoreArgs),
     /// Bring a subtree back into a running ensemble, as ordinary writes.
@@ -32,6 +35,7 @@ pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List(args) => inspect::list(args),
         BackupCommand::Verify(args) => inspect::verify(args),
+        BackupCommand::History(args) => history::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Restore(args) => restore::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Extract(args) => extract::run(args).map(|()| ExitCode::SUCCESS),
     }

@@ -1,11 +1,14 @@
 //! Backups that an operator puts into `version-2`, as with Apache's server. None of them is ignored in silence.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::origin::{self, FolderSummary};
+use zoo_core::storage::apache::{folder, with_file};
+use zoo_core::storage::snapshot::snapshot_zxid;
 use zoo_core::storage::timeline::{FileSummary, fingerprint};
+use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::server::options::Options;
 use zoo_runtime::server::restore::{self, Finished, RestoreError, Staging, StoppedFolder};
 use zoo_runtime::server::takeover::{self, Comparison};
@@ -13,6 +16,9 @@ use zoo_runtime::server::takeover::{self, Comparison};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_DATA, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
+
+/// The length of `snapshot.` and 16 digits.
+const OWN_NAME_LEN: usize = 25;
 
 /// The refusal to choose between a backup and newer data.
 pub(super) fn needs_choice(config: &Config, comparison: &Comparison) -> Failure {
@@ -27,22 +33,31 @@ pub(super) fn needs_choice(config: &Config, comparison: &Comparison) -> Failure 
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.join(APACHE_FOLDER).display()), Some(&advice))
 }
 
-/// The file `snapshot.0`, if it is a backup and nothing in the folder continues it. Apache's own file of that name holds
-/// an empty tree. An import would take the name for the zxid, and so give out old zxids again.
-pub(super) fn lone_file(config: &Config, apache: &FolderSummary) -> Option<PathBuf> {
-    let path = config.storage.data_dir.join(APACHE_FOLDER).join("snapshot.0");
-    let summary = || FileSummary::read(&mut File::open(&path).ok()?).ok();
-    (apache.log_end.is_none() && apache.snapshot == Zxid::ZERO && summary()?.zxid > Zxid::ZERO).then_some(path)
+/// The name of the newest snapshot, if it is a backup: no log continues it, and it has later transactions than its name
+/// says. An import would take the name for the zxid, and so give out old zxids again.
+///
+/// A member of Apache's can leave such a file, but also has its epochs. Its own `snapshot.0` holds an empty tree.
+pub(super) fn lone_file(config: &Config, apache: &FolderSummary) -> Option<String> {
+    if apache.log_end.is_some() || apache.snapshot > Zxid::ZERO && apache.current.is_some() {
+        return None;
+    }
+    let mut folder = apache_folder(config);
+    let (named, name) = folder::snapshots(&mut folder).ok()?.pop()?;
+    (with_file(&mut folder, &name, |file| FileSummary::read(file)).ok()?.zxid > named).then_some(name)
+}
+
+fn apache_folder(config: &Config) -> ReadOnlyFolder {
+    ReadOnlyFolder::new(&config.storage.data_dir.join(APACHE_FOLDER))
 }
 
 /// Restores `file` like the admin command `restore`. The file stays as it is.
-pub(super) fn restore(config: &Config, options: &Options, apache: FolderSummary, file: &Path) -> Result<(), Failure> {
-    tracing::info!(target: "import", file = %file.display(), "restoring the backup in {APACHE_FOLDER}");
+pub(super) fn restore(config: &Config, options: &Options, apache: FolderSummary, file: &str) -> Result<(), Failure> {
+    tracing::info!(target: "import", file, "restoring the backup in {APACHE_FOLDER}");
     let stage = || -> Result<Zxid, RestoreError> {
         let (_lock, old) = StoppedFolder::open(options)?;
         let current = fingerprint(old.tree.view());
         drop(old);
-        restore::stage(&Staging::of(options), current, &mut File::open(file)?)
+        with_file(&mut apache_folder(config), file, |file| Ok(restore::stage(&Staging::of(options), current, file)))?
     };
     stage().map_err(|error| timeline::failed(error, config))?;
     if let Some(Finished::Rejected(error)) = timeline::finish_staged(config, options)? {
@@ -55,7 +70,8 @@ pub(super) fn restore(config: &Config, options: &Options, apache: FolderSummary,
 /// time shows that. A copy of the whole `dataDir` can look the same, so this is no reason to refuse the start.
 pub(super) fn warn_if_copied_again(config: &Config) {
     let data_dir = &config.storage.data_dir;
-    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
+    // tar and rsync keep the time of the last change, but not that of the creation.
+    let modified = |path: &Path| fs::metadata(path).ok().and_then(|it| it.modified().ok().max(it.created().ok()));
     let Some(noted) = modified(&config::folder(data_dir).join(origin::NAME)) else { return };
     let entries = fs::read_dir(data_dir.join(APACHE_FOLDER)).into_iter().flatten().flatten();
     let mut snapshots = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("snapshot."));
@@ -65,6 +81,27 @@ pub(super) fn warn_if_copied_again(config: &Config) {
             file = %newer.path().display(),
             "ignoring a snapshot in {APACHE_FOLDER} that was copied there after the import, because {FOLDER} has newer \
              data. To go back to it, stop the server and run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`"
+        );
+    }
+}
+
+/// Warns of snapshots that no server reads: those with a wrong name in Apache's folder, and Apache's in ours.
+pub(super) fn warn_of_stray_files(config: &Config) {
+    let data_dir = &config.storage.data_dir;
+    let snapshots = |folder: &Path| {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|it| it.starts_with("snapshot."))
+    };
+    let known = folder::snapshots(&mut apache_folder(config)).unwrap_or_default();
+    let (apache, own) = (data_dir.join(APACHE_FOLDER), config::folder(data_dir));
+    let misnamed = snapshots(&apache).filter(|name| known.iter().all(|(_, other)| other != name));
+    // Our own names may have a further suffix.
+    let misplaced = snapshots(&own).filter(|name| name.get(..OWN_NAME_LEN).and_then(snapshot_zxid).is_none());
+    for file in misnamed.map(|name| apache.join(name)).chain(misplaced.map(|name| own.join(name))) {
+        tracing::warn!(
+            target: "import",
+            file = %file.display(),
+            "ignoring this file. To restore a backup, put it into {APACHE_FOLDER} as snapshot.0, with nothing beside it"
         );
     }
 }

@@ -296,7 +296,7 @@ impl Following {
         while let Some((_, created_at, count)) = self.unacknowledged.pop_front_if(|(last, ..)| *last <= through) {
             cx.common.meter_mut().record_remote(Milestone::Acknowledged, now.wall, created_at, count);
         }
-        self.zab.durable(now.instant, through);
+        self.zab.durable(through);
         self.complete_if_durable(cx);
     }
 

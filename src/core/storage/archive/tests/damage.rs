@@ -104,7 +104,8 @@ fn forge(store: &MemoryStore, change: impl Fn(&mut Link, &mut Zxid, &mut Vec<u8>
 #[test]
 fn objects_with_right_checksums_are_checked_too() {
     let (whole, _) = small_archive(1);
-    let changes: [(&str, &dyn Fn(&mut Link, &mut Zxid, &mut Vec<u8>)); 5] = [
+    type Change<'a> = &'a dyn Fn(&mut Link, &mut Zxid, &mut Vec<u8>);
+    let changes: [(&str, Change<'_>); 5] = [
         ("does not continue", &|link, _, _| link.previous = 1),
         ("out of order", &|link, zxid, _| *zxid = link.last.zxid),
         ("do not match its header", &|link, _, _| link.last.zxid = Zxid::MAX),

@@ -13,7 +13,8 @@ fn day(server: &mut Server, store: &dyn Store) -> Result<(), ArchiveError> {
     if server.archiver.take_snapshot_request() {
         server.snapshot();
     }
-    result.and(server.try_round(store))
+    let round = server.try_round(store);
+    result.and(round)
 }
 
 fn keeping(days: usize, store: &dyn Store) -> Server {

@@ -89,7 +89,7 @@ fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
         }
         let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::NEWLEADER, START, text.clone())]);
         assert!(caused.contains(&LearnerAction::ConfigurationSeen { text: text.clone(), is_awaited: true }));
-        learner.durable(NOW, zxid(5, 2));
+        learner.durable(zxid(5, 2));
         learner.configuration_saved(NOW);
         learner.epochs_saved(NOW, EPOCH, EPOCH);
         actions(&mut learner);

@@ -84,7 +84,7 @@ impl Writer<'_> {
     fn make(&self, change: &Change<'_>) -> Result<(), Error> {
         let mut tries = 1;
         loop {
-            match self.try_once(change) {
+            match self.try_once(change, tries) {
                 Err(error) if error.code() == Some(ErrorCode::CONNECTION_LOSS) && tries < TRIES_MAX => tries += 1,
                 // The answer to an earlier try may be lost, or another client may have written the same.
                 Err(error) if matches!(error.code(), Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION)) => {
@@ -95,9 +95,15 @@ impl Writer<'_> {
         }
     }
 
-    fn try_once(&self, &Change { znode, action }: &Change<'_>) -> Result<(), Error> {
+    fn try_once(&self, &Change { znode, action }: &Change<'_>, tries: usize) -> Result<(), Error> {
         let (path, acl) = (znode.path(), &self.archived.acl(znode.acl_id()).list);
         match action {
+            // A server closes the connection if a request is too long. Data that fits into a `setData` may not fit
+            // beside an ACL.
+            Action::Create if tries > 2 && znode.data().is_some_and(|data| data.len() > BATCH_BYTES_MAX) => {
+                self.client.create_nullable(path, None, mode_of(znode), acl)?;
+                self.client.set(path, znode.data().unwrap_or_default(), Some(0)).map(drop)
+            }
             Action::Create => self.client.create_nullable(path, znode.data(), mode_of(znode), acl).map(drop),
             Action::SetData { version } => {
                 self.client.set(path, znode.data().unwrap_or_default(), Some(version)).map(drop)

@@ -85,6 +85,9 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
         builder = builder.auth(scheme, credentials);
     }
     let client = builder.connect().map_err(|error| failed(&error, args))?;
+    if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
+        return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&args.into), Some("create it first")));
+    }
     // Without extended types, a TTL znode would look like an ephemeral.
     let owners = OwnerOptions { extended_types: true, emulate_353: false };
     let options = tree::Options { hash_seed: process::random(), digest_enabled: true, owners };
@@ -111,7 +114,9 @@ fn check_exists(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
     let (problem, advice) = match archived.znode(&args.path) {
         Some(znode) if !znode.is_ephemeral() => return Ok(()),
         Some(_) => ("is ephemeral", "only its client can create it again"),
-        None => ("does not exist", "check the path, and choose a time before the deletion with --to-time"),
+        None => {
+            ("does not exist", "check the path, and find a target before the deletion with `zoo-server backup history`")
+        }
     };
     let problem = format!("{} {problem} at {}; nothing was changed", args.path, archived.zxid());
     Err(Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice)))
@@ -123,8 +128,7 @@ fn advice_for(error: &Error) -> &'static str {
             "give the super user's credentials with --auth, and run the command again"
         }
         Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION | ErrorCode::NO_NODE) => {
-            "another client has changed the subtree meanwhile, or the chroot does not exist; check with --dry-run, and \
-             run the command again"
+            "another client has changed the subtree meanwhile; check with --dry-run, and run the command again"
         }
         _ => "remove the cause, and run the command again; it continues where it has stopped",
     }
