@@ -104,7 +104,7 @@ def test_refusals(site):
     then, point = znodes(client), mark(server, client)
     delete_all(client, "/app")
     mark(server, client)
-    fails(1, "--to-time", *command("/app"))
+    fails(1, "backup history", *command("/app"))
     fails(2, "must start with /", *command("app"))
     fails(2, "belong to the servers", *command("/zookeeper/quota"))
     assert zoo_server(*command("/app", *point, into=server.address + "/none")).returncode == 1
