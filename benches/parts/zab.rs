@@ -221,7 +221,7 @@ impl Ensemble {
             }
         }
         if own.logged > before {
-            own.machine.durable(NOW, own.logged);
+            own.machine.durable(own.logged);
             while let Some(LearnerAction::Send(packet)) = own.machine.poll() {
                 send(buffer, traffic, &packet, &mut own.from_follower);
             }

@@ -233,7 +233,8 @@ impl World {
     /// server was about to truncate or replace the log.
     fn remove_log(&mut self, server: usize) -> bool {
         let disk_state = &self.ledger.disk_states[server];
-        if disk_state.truncating.is_some() || disk_state.installing.is_some() || self.servers[server].rot.is_rotten() {
+        let is_corrupted = self.servers[server].rot.is_rotten() || self.needs_repair(server);
+        if disk_state.truncating.is_some() || disk_state.installing.is_some() || is_corrupted {
             return false;
         }
         self.replace_log(server, BTreeMap::new());

@@ -155,7 +155,7 @@ impl World {
     }
 
     /// Whether a server has set files aside, and has not joined a leader since.
-    fn needs_repair(&self, server: usize) -> bool {
+    pub fn needs_repair(&self, server: usize) -> bool {
         let saved = salvage::saved_epochs(&mut self.servers[server].device.clone());
         saved.ok().flatten().is_some_and(|saved| saved.has_damaged_files() && saved.current == Epoch(0))
     }
