@@ -117,7 +117,7 @@ pub(super) fn choose(
             compared => compared?,
         };
         let is_related = is_related(&timeline, local, memory.timeline);
-        if comparison == Comparison::Later && is_related && !memory.is_current {
+        if comparison == Comparison::Later && !memory.is_current {
             return Err(ArchiveError::Unproven(timeline.end().zxid));
         }
         let continues =

@@ -573,12 +573,16 @@ fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() 
     }
 }
 
+/// Seed 4006795: a member without a saved epoch took an edited member list for one of a first start.
 #[test]
-fn a_learner_that_rejoins_its_leader_does_not_save_its_epochs_again() {
-    let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, EPOCH, zxid(5, 3));
+fn a_learner_saves_its_current_epoch_even_if_its_log_has_reached_it() {
+    let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(0), zxid(5, 3));
     learner.connected(NOW);
     feed(&mut learner, [leader_info(START), packet(PacketType::DIFF, zxid(5, 3))]);
-    assert_eq!(feed(&mut learner, [new_leader()]), [ack(START)]);
+    assert_eq!(
+        feed(&mut learner, [new_leader()]),
+        [LearnerAction::SaveEpochs { accepted: None, current: Some(EPOCH) }]
+    );
 }
 
 #[test]

@@ -72,6 +72,18 @@ fn a_copy_from_before_the_archive_is_told_from_a_member_that_lags() {
     copy.assert_restores_newest(&store);
 }
 
+/// Seed 6004488.
+#[test]
+fn a_lagging_member_without_an_origin_does_not_call_the_archive_foreign() {
+    let (store, mut writer) = (MemoryStore::default(), Server { origin: HistoryId::UNKNOWN, ..Server::member(1) });
+    writer.outrun_log();
+    writer.round(&store);
+    let mut lagging = Server::over(SimDisk::new(1), 2, writer.now().0 + 3_600_000);
+    lagging.archiver = archiver(FOREVER, false, 2);
+    lagging.write(3);
+    assert_eq!(lagging.try_round(&store), Ok(()));
+}
+
 #[test]
 fn two_living_histories_keep_a_timeline_each() {
     // Either one may be the first to continue the timeline that they share, and either may be the faster one.

@@ -32,8 +32,8 @@ impl Rules {
                 self.try_pass_discovery(state, leader);
             }
         } else if until > Stage::Answered && self.is_in_turn(state, learner, leader) {
-            let current = Self::receive_history(state, learner, leader, relation, until);
-            self.acknowledge_history(state, learner, leader, current, until);
+            Self::receive_history(state, learner, leader, relation, until);
+            self.acknowledge_history(state, learner, leader, until);
             if until > Stage::Synchronized && state.leader(leader).phase == Phase::Established {
                 self.follow(state, learner, leader, until);
             }
@@ -133,8 +133,8 @@ impl Rules {
         }
     }
 
-    /// Returns the current epoch that the learner had before its log changed.
-    fn receive_history(state: &mut State, learner: usize, leader: usize, relation: Relation, until: Stage) -> Epoch {
+    /// Handles DIFF, TRUNC or SNAP, and the records that follow.
+    fn receive_history(state: &mut State, learner: usize, leader: usize, relation: Relation, until: Stage) {
         let Transfer { log, last, is_snapshot, records } = Self::transfer(state, learner, leader, relation);
         let leaders = state.members[leader].data.ancestry;
         let lineage = state.leader(leader).lineage.clone();
@@ -143,7 +143,6 @@ impl Rules {
         if shared < data.position().current {
             data.current = shared;
         }
-        let current = shared.min(data.position().current);
         (data.lineage, data.ancestry) = (lineage, data.ancestry.intersection(leaders));
         for dropped in data.log.iter().filter(|record| !log.contains(record)) {
             let is_known = dropped.zxid() <= data.shown || dropped.term.epoch() < data.last.epoch();
@@ -165,11 +164,10 @@ impl Rules {
         }
         member.data.ancestry = member.data.ancestry.union(leaders.up_to(member.data.last.epoch()));
         member.data.derive_trust();
-        current
     }
 
     /// Handles NEWLEADER.
-    fn acknowledge_history(&self, state: &mut State, learner: usize, leader: usize, current: Epoch, until: Stage) {
+    fn acknowledge_history(&self, state: &mut State, learner: usize, leader: usize, until: Stage) {
         let (files, ancestry) = (state.members[leader].files, state.members[leader].data.ancestry);
         let (epoch, phase) = (state.leader(leader).term.epoch(), state.leader(leader).phase);
         let member = &mut state.members[learner];
@@ -177,7 +175,7 @@ impl Rules {
             let is_new = files == Files::New || files == Files::Proposed && phase != Phase::Established;
             member.files = if is_new { Files::Proposed } else { Files::Old };
         }
-        if until >= Stage::Current && current < epoch {
+        if until >= Stage::Current {
             let data = &mut member.data;
             (data.current, data.ancestry) = (epoch, ancestry);
             data.become_complete();
