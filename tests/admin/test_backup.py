@@ -212,24 +212,42 @@ def test_session_key_and_descriptors(start_admin):
     assert len(set(counts)) == 1, counts
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("size", [1_000_000, 2000])
-def test_backup_of_a_full_server(start_admin, size):
-    """Its memory holds one such tree, but not two"""
-    server, small = (start_admin(KEYS, launch=limit("AS", bytes_max)) for bytes_max in (GIB, GIB * 5 // 8))
+def fill_memory(server, size):
     client, count = connect(server), 0
     while all(answer.err == 0 for answer in client.ask_all(Op.CREATE, [
             create_body(f"/{count}-{number}", bytes(size), OPEN, 0) for number in range(1_000_000 // size)])):
         count += 1
+
+
+@pytest.mark.full
+@pytest.mark.cgroups
+@pytest.mark.parametrize("size", [1_000_000, 2000])
+def test_backup_of_a_full_server(cgroup, start_admin, size):
+    """Its memory holds one such tree, but not two"""
+    group = cgroup(GIB)
+    server, small = start_admin(KEYS, launch=group), start_admin(KEYS, launch=limit("AS", GIB * 5 // 8))
+    fill_memory(server, size)
     (body, zxid), znodes = snapshot(server), metric(server, "znode_count")
     assert len(body) > GIB // 4
     fill(small, "/old")
     response = restore(small, body)
     assert response.status == 500 and "too large" in response.json()["error"] and "/old" in tree(small), response
-    for target in server, start_admin(KEYS, launch=limit("AS", GIB)):
-        restored(target, body, zxid)
-        assert metric(target, "znode_count") == znodes
+    restored(server, body, zxid)
+    assert metric(server, "znode_count") == znodes
+    server.kill()
+    empty = start_admin(KEYS, launch=group)
+    restored(empty, body, zxid)
+    assert metric(empty, "znode_count") == znodes
     print(f"restore: a server with 1 GiB has restored its backup of {len(body) >> 20} MiB")
+
+
+@pytest.mark.full
+def test_backup_of_a_server_with_a_full_address_space(start_admin):
+    """The allocator keeps address space after a tree is freed, so the target is an empty server"""
+    server, empty = (start_admin(KEYS, launch=limit("AS", GIB)) for _ in range(2))
+    fill_memory(server, 2000)
+    restored(empty, *snapshot(server))
+    assert metric(empty, "znode_count") == metric(server, "znode_count")
 
 
 def start_upload(server, body):

@@ -47,8 +47,9 @@ def test_flipped_bits(start_server, seed, segments, snapshots):
         known = server.log_length()
     # The first pass to end may have begun before the damage.
     wait_for("a whole pass", lambda: server.log(known).count(PASS) >= 2)
-    found = PASS.join(server.log(known).split(PASS)[:2]).count(FOUND)
+    # The log suppresses repeated messages, so it cannot count.
     figures = server.mntr()
+    found = int(figures["zk_scrub_repairs"]) + int(figures["zk_scrub_unrepaired"])
     print(f"FIGURE {found} of {len(victims)} flipped bits found in one pass, {figures['zk_scrub_repairs']} repaired")
     assert (found, figures["zk_scrub_repairs"], figures["zk_scrub_unrepaired"]) == (len(victims), str(len(victims)), "0")
     assert figures["zk_lost_data_files_count"] == "0" and "zk_scrub_age_s" in figures

@@ -46,7 +46,12 @@ impl Rules {
         let Some(best) = group.iter().map(data).max_by_key(|data| data.position()) else { return false };
         let is_of_timeline = |member: usize| {
             let mut committed = data(member).log.iter().filter(|record| state.ledger.committed().contains(record));
-            best.ancestry.includes(data(member).ancestry.intersection(state.ledger.established()))
+            // Each restore of a file has the same record here, but begins a timeline of its own. Only a member that
+            // has met no leader of the earlier one belongs to the later one, too.
+            let (own, bests) = (&data(member).lineage, best.lineage.origin());
+            !own.origin().repeats(bests)
+                && (own.is_newly_restored() || !bests.repeats(own.origin()))
+                && best.ancestry.includes(data(member).ancestry.intersection(state.ledger.established()))
                 && committed.all(|record| best.log.contains(record))
         };
         let is_complete = |member: &usize| Self::trust_after_seeing(state, *member, up) <= Trust::Empty;
