@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::replica::event::{DialId, Event, LinkId};
 
+use crate::archive::Archive;
 use crate::client::{Client, ClientAction, ClientContext, Link};
 use crate::clock::Clock;
 use crate::double::Double;
@@ -124,8 +125,8 @@ pub enum Mend {
     EmptyDisk {
         server: usize,
     },
-    /// Restarts a stopped server, possibly after corrupting one of its files.
-    Rot {
+    /// The operator repairs a server that has set damaged files aside, unless it has caught up.
+    Repair {
         server: usize,
     },
     /// A server goes down for the given time.
@@ -200,6 +201,9 @@ pub struct Stats {
     pub disk_failures: u64,
     pub snapshots: u64,
     pub wiped: u64,
+    /// The times that a member has set damaged files aside, and that the operator has repaired one.
+    pub damaged: u64,
+    pub repaired: u64,
     /// Logs that were replaced by an older copy.
     pub restored: u64,
     /// Losses after which most voters lacked their history.
@@ -244,6 +248,9 @@ pub struct Stats {
     /// check hit the step limit.
     pub linear: u64,
     pub undecided: u64,
+    /// The gaps in the archive's last timeline, and the number of timelines before that one.
+    pub archive_gaps: u64,
+    pub archive_timelines: u64,
     /// Virtual microseconds.
     pub simulated: u64,
 }
@@ -256,6 +263,8 @@ impl Stats {
         self.disk_failures += other.disk_failures;
         self.snapshots += other.snapshots;
         self.wiped += other.wiped;
+        self.damaged += other.damaged;
+        self.repaired += other.repaired;
         self.restored += other.restored;
         self.most_wiped += other.most_wiped;
         self.stops += other.stops;
@@ -281,6 +290,8 @@ impl Stats {
         self.slowdowns += other.slowdowns;
         self.linear += other.linear;
         self.undecided += other.undecided;
+        self.archive_gaps += other.archive_gaps;
+        self.archive_timelines += other.archive_timelines;
         self.simulated += other.simulated;
     }
 }
@@ -310,6 +321,7 @@ pub struct World {
     pub leaders: BTreeMap<Epoch, (usize, Life)>,
     /// The operator's backups. Each has one volume per server.
     pub backups: Vec<Vec<Volume>>,
+    pub archive: Option<Archive>,
 }
 
 /// The maximum number of events at one instant of simulated time. More events than this mean that some timer is always
@@ -347,6 +359,7 @@ impl World {
             is_faulty: true,
             leaders: BTreeMap::new(),
             backups: Vec::new(),
+            archive: Archive::of(plan.seed),
             cuts: Random::new(plan.seed ^ 0xc075),
             random,
             plan,

@@ -280,6 +280,8 @@ pub struct Condition {
     pub synced_voters: Option<u64>,
     /// Whether the log cannot grow.
     pub is_disk_full: bool,
+    /// Whether the log has also used up the space that it had allocated, so that writes are refused.
+    pub is_log_exhausted: bool,
     /// Whether writes that add data are refused for lack of memory.
     pub is_memory_low: bool,
 }
@@ -367,6 +369,8 @@ pub struct HistoryReport {
     pub is_newly_restored: bool,
     /// Whether the tree's digest has differed from a leader's, and no snapshot has replaced the tree yet.
     pub has_wrong_tree: bool,
+    /// Whether the member has set damaged files aside, and no leader has replaced their records yet.
+    pub has_damaged_files: bool,
 }
 
 /// Counts what this server, as leader, has done for its learners.

@@ -10,17 +10,23 @@
 //! | [`snapshot`] | file format of an exact copy of one version of the tree |
 //! | [`image`] | encoding of snapshot records |
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
+//! | [`salvage`] | after a failed recovery: sets the damaged files aside, or repairs them from another copy |
+//! | [`damaged`] | the names under which damaged files are kept |
 //! | [`epochs`] | accepted and current epoch of an ensemble member |
 //! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
 //! | [`retention`] | which old snapshots and segments may be purged |
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
+//! | [`archive`] | backups: snapshots and committed transactions in a directory or an object store |
+//! | [`timeline`] | validates a state and installs it as a new timeline, for restores and `recover` |
 //! | [`dump`] | file inspection for operator tools |
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
 pub mod apache;
+pub mod archive;
 mod blocking;
 pub mod core;
+pub mod damaged;
 pub mod disk;
 pub mod dump;
 pub mod durable_tree;
@@ -31,8 +37,10 @@ pub mod log;
 mod placement;
 pub mod recovery;
 pub mod retention;
+pub mod salvage;
 pub mod sim_disk;
 pub mod snapshot;
+pub mod timeline;
 mod unrepaired;
 
 pub use core::{LogCore, Options};

@@ -89,7 +89,8 @@ use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
-use self::folder::{LockedFolder, drop_cache, file_len, file_stat, free_bytes, is_same, reserve, write_in_place};
+pub(super) use self::folder::file_stat;
+use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, is_same, reserve, write_in_place};
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
@@ -574,6 +575,10 @@ impl Disk for Ring {
     fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
         let OpenFile { file, name, .. } = self.file(file);
         file.metadata().as_ref().map(file_stat).map_err(|error| disk_error("stat", name, 0, error))
+    }
+
+    fn is_shared(&mut self, file: FileId) -> bool {
+        folder::is_open_elsewhere(&self.file(file).file)
     }
 
     fn has_directory_changed(&mut self) -> bool {

@@ -5,13 +5,15 @@ use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{EnsembleReport, HistoryReport, ServingState};
 use zoo_core::wire::trust::Trust;
 
+use crate::admin::diagnosis::Wait::{Decision, Election};
 use crate::admin::diagnosis::{Diagnosis, Explanation};
 
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
     and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the operating guide.";
 
-const RESTORE_OR_UNDO: &str = "Restore the same file on every other member, and start those that are down. If the \
-    others already serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
+const RESTORE_OR_UNDO: &str = "Restore the same file or archive on every other member, and start those that are down. \
+    After `zoo-server recover --accept`, run the printed command with --join there instead. If the others already \
+    serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
 
 const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot, and start the voters that are down. Then keep \
     the files `*.replaced` in zoo-1, and report a bug.";
@@ -27,8 +29,12 @@ const START_OR_INITIALIZE: &str = "Start the voters that are down, because one o
     write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
     lose acknowledged writes.";
 
+const START_OR_REPAIR: &str = "Start the voters that are down. If no leader is elected although they run, the damaged \
+    files may have the only copy of a write. Then stop this member, and run `zoo-server repair ZOO_CFG --from COPY`.";
+
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
-    votes may not count. Then check the network between the election and quorum ports, and compare the member lists.";
+    votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
+    If a quorum is lost for good, see `zoo-server recover --help`.";
 
 /// The diagnosis of the member that has made this report.
 pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {
@@ -36,11 +42,6 @@ pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {
         ServingState::Looking | ServingState::ReadOnly => of_waiting(&report.history, report.leader),
         _ => Diagnosis { trust: report.history.trust, ..Diagnosis::default() },
     }
-}
-
-/// Whether a member only waits for votes or for a synchronization, which need no decision from the operator.
-pub fn is_ordinary_election(explanation: &Explanation) -> bool {
-    [START_VOTERS, AWAIT_LEADER].contains(&explanation.remedy.as_str())
 }
 
 fn of_waiting(history: &HistoryReport, leader: Option<ServerId>) -> Diagnosis {
@@ -55,33 +56,46 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
     let declined = history.declined.map(|id| servers(&[id]));
     // An earlier refusal says nothing about the leader that the member is joining now.
     let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
-    let (cause, remedy) = match (history.trust, elected, &declined) {
+    let (cause, wait, remedy) = match (history.trust, elected, &declined) {
         (Trust::Diverged, ..) => {
-            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), DISCARD_OR_KEEP)
+            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), Decision, DISCARD_OR_KEEP)
         }
+        _ if history.has_damaged_files => (
+            "has set damaged files aside, and needs a leader that has their writes".to_owned(),
+            Decision,
+            START_OR_REPAIR,
+        ),
         _ if history.has_wrong_tree => {
-            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), AWAIT_SNAPSHOT)
+            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
         }
-        (Trust::Complete, Some(name), _) => (format!("has elected {name}, and is synchronizing"), AWAIT_LEADER),
-        (Trust::Empty, Some(name), _) => (format!("has no data yet, and is synchronizing with {name}"), AWAIT_LEADER),
+        (Trust::Complete, Some(name), _) => {
+            (format!("has elected {name}, and is synchronizing"), Election, AWAIT_LEADER)
+        }
+        (Trust::Empty, Some(name), _) => {
+            (format!("has no data yet, and is synchronizing with {name}"), Election, AWAIT_LEADER)
+        }
         (Trust::Recovering, Some(name), _) => {
-            (format!("may lack writes, and is synchronizing with {name}"), AWAIT_LEADER)
+            (format!("may lack writes, and is synchronizing with {name}"), Election, AWAIT_LEADER)
         }
-        _ if history.is_newly_restored => {
-            ("was restored from a snapshot, and has met no leader with the same data".to_owned(), RESTORE_OR_UNDO)
+        _ if history.is_newly_restored => (
+            "was restored from a snapshot, and has met no leader with the same data".to_owned(),
+            Decision,
+            RESTORE_OR_UNDO,
+        ),
+        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), Decision, CHOOSE_A_SIDE),
+        (Trust::Empty, None, None) => {
+            ("has no data, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
         }
-        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), CHOOSE_A_SIDE),
-        (Trust::Empty, None, None) => ("has no data, so its vote does not count yet".to_owned(), START_OR_INITIALIZE),
         (Trust::Recovering, None, None) => {
-            ("may have lost writes, so its vote does not count yet".to_owned(), START_OR_INITIALIZE)
+            ("may have lost writes, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
         }
-        (Trust::Complete, None, None) => ("has no leader".to_owned(), START_VOTERS),
+        (Trust::Complete, None, None) => ("has no leader".to_owned(), Election, START_VOTERS),
     };
     let reason = match waits_for {
         [] => format!("the member {cause}"),
         voters => format!("the member {cause}; it waits for {}", servers(voters)),
     };
-    Explanation { reason, remedy: remedy.to_owned() }
+    Explanation { wait, reason, remedy: remedy.to_owned() }
 }
 
 /// Names servers in a sentence: "server 2", or "servers 2, 3 and 5".
@@ -108,7 +122,9 @@ mod tests {
         let declined = |trust| HistoryReport { declined: two, ..history(trust, &[]) };
         let restored = |trust| HistoryReport { is_newly_restored: true, ..declined(trust) };
         let wrong_tree = HistoryReport { has_wrong_tree: true, ..history(Complete, &[]) };
+        let damaged = HistoryReport { has_damaged_files: true, ..history(Recovering, &[]) };
         for (history, leader, reason, remedy) in [
+            (damaged, two, "has set damaged files aside", START_OR_REPAIR),
             (history(Complete, &[2, 3, 5]), None, "has no leader; it waits for servers 2, 3 and 5", START_VOTERS),
             (history(Empty, &[2, 3]), None, "no data, so its vote does not count yet; it waits", START_OR_INITIALIZE),
             (history(Recovering, &[3]), None, "count yet; it waits for server 3", START_OR_INITIALIZE),
@@ -127,6 +143,7 @@ mod tests {
                 explanation.reason.contains(reason) && explanation.remedy == remedy,
                 "{history:?}: {explanation:?}"
             );
+            assert_eq!(explanation.wait == Election, [START_VOTERS, AWAIT_LEADER].contains(&remedy), "{history:?}");
         }
         assert_eq!(of_waiting(&history(Diverged, &[2]), None).waits_for, []);
     }

@@ -10,11 +10,11 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 pub use self::console::ClientPort;
-use zoo_core::ids::Zxid;
 
 use super::listings::TooLarge;
 use super::shard::{SharedState, StatusReports, ToShardInbox};
 use crate::admin::FourLetterCommand;
+use crate::admin::backup::BackupStatus;
 use crate::admin::health::{Health, State};
 use crate::admin::metrics::Metrics;
 use crate::rt::clock;
@@ -57,18 +57,8 @@ impl Inspector {
 
     /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
     pub fn health(&self) -> Health {
-        let shared = &self.shared;
-        // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
-        // between the two steps would count as inactivity. A healthy server could then look unresponsive.
-        let now = clock::now();
-        let health = shared.health_monitor.health(shared.lease.until(), now);
-        let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
-        Health {
-            state: if is_stopping { State::Stopping } else { health.state },
-            zxid: Some(Zxid(shared.newest.load(Ordering::Relaxed))),
-            connections: Some(shared.connections()),
-            ..health
-        }
+        let health = self.shared.health();
+        if self.shards[0].is_closed() { Health { state: State::Stopping, ..health } } else { health }
     }
 
     /// Collects the data for `command`, even if it is not in the whitelist of four-letter commands. Works in every
@@ -93,6 +83,12 @@ impl Inspector {
     /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
     pub fn include_metrics(&self, metrics: Arc<Mutex<Metrics>>) {
         self.shared.http_metrics.get_or_init(|| metrics);
+    }
+
+    /// Publishes the state of the archive for the probes, `mntr`, the metrics and the console. Call this at startup, and
+    /// after every attempt to archive. Between two calls, the lag and the ages grow by themselves.
+    pub fn publish_backup(&self, status: BackupStatus) {
+        self.shared.health_monitor.publish_backup(status, clock::now());
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.

@@ -4,21 +4,26 @@
 //! completes or a command arrives. The log core makes all decisions.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
+use zoo_core::ids::Zxid;
 use zoo_core::quorum::Membership;
 use zoo_core::storage::StorageError;
-use zoo_core::storage::core::{Command, FileEvent, LogCore, Report};
+use zoo_core::storage::core::{Command, FileEvent, LogCore, Report, ScrubEvent};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
 
+use crate::admin::scrub::ScrubStatus;
 use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
+use super::archiver::Exchange;
 use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
+use super::space_monitor::SpaceMonitor;
 
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_BATCH_MAX: usize = 64;
@@ -46,10 +51,15 @@ pub(super) fn run(
     config_store: Option<&dyn ConfigStore>,
     mut inbox: Receiver<LogCommand>,
     mut reporter: Reporter<'_>,
-    activity: &DiskActivity,
 ) -> Ended {
+    let activity = reporter.activity;
+    if let Some(interval) = core.options().scrub_interval {
+        activity.publish_scrub(ScrubStatus { interval, ..ScrubStatus::default() }, clock::now());
+    }
     let mut commands = Vec::with_capacity(INBOX_BATCH_MAX);
     let mut completions = Vec::new();
+    // The hold must be in place before the first purge.
+    reporter.meet_archiver(&mut core);
     loop {
         // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
         // wakes it. The call fails only if the replica is gone.
@@ -58,7 +68,9 @@ pub(super) fn run(
             match command {
                 LogCommand::Core(Command::Tick) => {
                     tick(&mut core);
+                    reporter.meet_archiver(&mut core);
                     reporter.has_log_file.iter_mut().for_each(HasLogFile::on_tick);
+                    reporter.space.on_tick(activity, clock::now());
                 }
                 LogCommand::Core(command) => core.handle(command),
                 LogCommand::Configure { committed, last_seen } => {
@@ -79,6 +91,7 @@ pub(super) fn run(
                 Ok(core) => core,
                 Err(error) => return failed(error),
             };
+            reporter.meet_archiver(&mut core);
             forwarded = reporter.forward(&mut core);
         }
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
@@ -138,7 +151,10 @@ fn save_configurations(
 pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
+    pub(super) space: SpaceMonitor,
     pub(super) has_log_file: Option<HasLogFile>,
+    pub(super) archiver: Option<Arc<Exchange>>,
+    pub(super) activity: &'a DiskActivity,
 }
 
 /// A report that the log thread must handle itself.
@@ -155,6 +171,10 @@ impl Reporter<'_> {
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Log(message));
     }
 
+    fn meet_archiver(&self, core: &mut LogCore) {
+        self.archiver.iter().for_each(|archiver| archiver.meet_log(core));
+    }
+
     /// Forwards the core's reports.
     fn forward(&mut self, core: &mut LogCore) -> ControlFlow<Interruption> {
         while let Some(report) = core.poll_report() {
@@ -164,6 +184,13 @@ impl Reporter<'_> {
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
+                Report::Scrub(ref event) => {
+                    self.count_scrub_event(event);
+                    continue;
+                }
+                // Only a leader that has every committed write sends a snapshot or records. So the damaged files may go.
+                Report::InstallFailed { .. } => core.give_up_damaged_files(),
+                Report::Space { full: true, .. } if core.durable() > Zxid::ZERO => core.give_up_damaged_files(),
                 Report::Durable { through, took } => {
                     self.has_log_file.iter_mut().for_each(HasLogFile::on_durable);
                     if let Some(span) = self.slow.written(took, through, clock::now) {
@@ -175,6 +202,20 @@ impl Reporter<'_> {
             self.send(LogMessage::Report(report));
         }
         ControlFlow::Continue(())
+    }
+
+    fn count_scrub_event(&self, event: &ScrubEvent) {
+        let now = clock::now();
+        let Some(mut status) = self.activity.scrub(now) else { return };
+        match event {
+            ScrubEvent::Damaged { .. } => status.unrepaired += 1,
+            ScrubEvent::Repaired { .. } => {
+                (status.repairs, status.unrepaired) = (status.repairs + 1, status.unrepaired.saturating_sub(1));
+            }
+            ScrubEvent::Skipped { .. } => {}
+            ScrubEvent::Finished { .. } => (status.age, status.waited) = (Some(Duration::ZERO), Duration::ZERO),
+        }
+        self.activity.publish_scrub(status, now);
     }
 
     /// Reloads the data from disk after a log truncation. Sends the recovered state to the replica, and returns the
@@ -202,6 +243,7 @@ fn log_report(report: &Report) {
         }
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Files(event) => log_file_event(event),
+        Report::Scrub(event) => log_scrub_event(event),
         Report::Truncated { through } => {
             tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
         }
@@ -229,8 +271,27 @@ fn log_report(report: &Report) {
     }
 }
 
+fn log_scrub_event(event: &ScrubEvent) {
+    match event {
+        ScrubEvent::Damaged { error } => tracing::error!(
+            target: "storage",
+            %error,
+            "the scrub found a damaged file; the data in memory is intact. Do not stop this server until it has \
+             repaired the file, and check the disk"
+        ),
+        ScrubEvent::Repaired { file } => {
+            tracing::warn!(target: "storage", file, "repaired a damaged file; recovery does not depend on it");
+        }
+        ScrubEvent::Skipped { error } => {
+            tracing::warn!(target: "storage", %error, "the scrub cannot open a file, leaving it for the next pass");
+        }
+        ScrubEvent::Finished { bytes } => tracing::info!(target: "storage", bytes, "the scrub has read all data files"),
+    }
+}
+
 fn log_file_event(event: &FileEvent) {
     match event {
+        FileEvent::Lost { files } if files.is_empty() => {}
         FileEvent::Lost { files } => {
             let files: Vec<_> = files.iter().map(|(name, loss)| format!("{name} ({loss})")).collect();
             tracing::error!(

@@ -19,19 +19,22 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
+//! | [`archiver`] | the thread that copies committed transactions and snapshots into the archive |
 //! | [`disk_monitor`] | warnings about a slow or hanging disk |
-//! | `health_monitor` | the progress of the threads, for health checks |
-//! | [`diagnosis`] | why a member waits, and the remedy |
+//! | `space_monitor` | measures the free disk space |
+//! | `health_monitor` | judges the server's health, from what its threads publish |
+//! | `diagnosis` | why a member waits, and the remedy |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
+pub mod archiver;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
-pub mod diagnosis;
+mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;
 mod health_monitor;
@@ -45,9 +48,11 @@ pub mod node;
 pub mod options;
 mod peers;
 mod per_address;
+pub mod repair;
 mod replica_loop;
 pub mod restore;
 mod shard;
+mod space_monitor;
 mod spool;
 mod storage_folder;
 pub mod takeover;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use zoo_core::ids::Zxid;
 
+use super::backup::BackupCommand;
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
 use super::log_args::LogArgs;
@@ -21,6 +22,7 @@ Examples:
   zoo-server shell -server localhost:2181 ls /
   zoo-server status zk1,zk2,zk3             roles and health of an ensemble
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
+  zoo-server backup list s3://bucket/zk     what an archive can restore
   zoo-server log verify data                check the transaction log for damage and gaps
 
 A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves
@@ -59,8 +61,15 @@ pub(super) enum Command {
     Import(ImportArgs),
     /// Write the data in Apache ZooKeeper's format. Stop this server first.
     Export(ExportArgs),
+    /// Back up the data, and restore it as it was at any time.
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Set a stopped member's data aside, so that it takes the leader's data at its next start.
     Discard(DiscardArgs),
+    /// Continue from the surviving members after a quorum is lost for good.
+    Recover(RecoverArgs),
+    /// Fill the gaps in a stopped server's damaged log from an archive or another copy of the log.
+    Repair(RepairArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
     /// Inspect and verify the transaction log.
@@ -86,9 +95,9 @@ Examples:
 
 Exit codes:
   0  healthy
-  1  degraded: clients are served, but a server is down, not ready or has a warning
+  1  degraded: clients can write, but a server is down, not ready or has a warning
   2  invalid command line
-  3  unavailable: there is no quorum, or no server responds";
+  3  unavailable: clients cannot write, or no server responds";
 
 /// Options of `status`.
 #[derive(Args, Clone, Debug)]
@@ -211,7 +220,7 @@ pub(super) struct SnapshotDumpArgs {
     pub(super) data: bool,
 }
 
-fn parse_zxid(text: &str) -> Result<Zxid, String> {
+pub(super) fn parse_zxid(text: &str) -> Result<Zxid, String> {
     let number = match text.strip_prefix("0x") {
         Some(hex) => i64::from_str_radix(hex, 16),
         None => text.parse(),
@@ -299,6 +308,40 @@ pub(super) enum Preferred {
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
+Stop all survivors first. Without --accept and --join, the command changes nothing, and shows how far this member got.
+
+Examples:
+  zoo-server recover zoo.cfg                                        on every survivor; compare the first lines
+  zoo-server recover zoo.cfg --members 2,4 --accept 0x70001f3a0     on the survivor that got furthest
+  zoo-server recover zoo.cfg --members 2,4 --join 0x100700a1b2c3    on the others; --accept prints this command")]
+pub(super) struct RecoverArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+
+    /// Start a new timeline with this member's data, which must end at this zxid.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, group = "action")]
+    pub(super) accept: Option<Zxid>,
+
+    /// Set this member's data aside, and wait for the timeline that begins at this zxid.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, group = "action")]
+    pub(super) join: Option<Zxid>,
+
+    /// The members from now on: the id of a present one, or ID=HOST:PORT:PORT as in a server.N line. Without this
+    /// option the list stays, and empty servers must replace the lost ones.
+    #[arg(long, value_name = "ID,...", requires = "action")]
+    pub(super) members: Option<String>,
+
+    /// Accept data that may lack writes which this member has acknowledged, or that has diverged.
+    #[arg(long, requires = "accept")]
+    pub(super) even_in_doubt: bool,
+
+    /// Confirm that the lost servers cannot start again with their old data. Otherwise the command asks.
+    #[arg(long, requires = "accept")]
+    pub(super) yes: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
 The data goes to version-2 in dataDir and dataLogDir. If there is such a folder, it is kept as version-2.until-ZXID.
 
 Example:
@@ -339,6 +382,27 @@ pub(super) struct ConfigArgs {
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
 }
+
+/// The arguments of `zoo-server repair`.
+#[derive(Args, Clone, Debug)]
+#[command(after_long_help = REPAIR_HELP)]
+pub(super) struct RepairArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+
+    /// Another member's dataLogDir, a copy of this server's, or an archive. Repeat it to try several.
+    #[arg(long, value_name = "FOLDER_OR_ARCHIVE")]
+    pub(super) from: Vec<crate::store::Location>,
+
+    /// Give up the transactions from the first damage that cannot be repaired. Acknowledged writes can be lost.
+    #[arg(long)]
+    pub(super) accept_loss: bool,
+}
+
+const REPAIR_HELP: &str = "\
+The log's checksums prove which transactions belong into a gap, so a wrong copy does no harm. The copy may be damaged in
+other places, and its server may be running. Nothing changes unless the repair succeeds. The old files are kept as
+*.damaged. A member rarely needs this command, because it takes the leader's state by itself.";
 
 impl RunArgs {
     /// The configuration source that the positional arguments select.

@@ -2,6 +2,7 @@
 
 mod advice;
 mod args;
+mod backup;
 mod bench;
 mod client_tls;
 mod configure;
@@ -19,6 +20,8 @@ mod logging;
 mod machine;
 mod notify;
 mod purge;
+mod recover;
+mod repair;
 mod run;
 mod setting;
 pub mod shell;
@@ -27,6 +30,7 @@ mod status;
 mod summary;
 mod supervisor;
 mod takeover;
+mod timeline;
 
 use std::process::ExitCode;
 
@@ -70,7 +74,7 @@ fn parse(fault_injection: FaultInjection) -> Cli {
 }
 
 fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
-    if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_))
+    if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_) | Command::Recover(_))
         && let Err(failure) = fault_injection.read_environment()
     {
         failure.print_error();
@@ -83,7 +87,10 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Backup(command) => takeover::ended(backup::run(&command)),
         Command::Discard(args) => discard::run(&args),
+        Command::Recover(args) => recover::run(&args),
+        Command::Repair(args) => repair::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),

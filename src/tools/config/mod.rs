@@ -12,6 +12,7 @@
 //! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
+//! | `zoo.scrub.interval` | time between two passes that read all data files; 0 turns them off | `7d` |
 //! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
 //! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 50 if pinned to more than 4 cores, else 0 |
 //!
@@ -30,6 +31,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod client;
 mod client_tls;
 mod console;
@@ -62,8 +64,12 @@ mod stores;
 mod tls_builder;
 mod tree;
 
+use zoo_core::quorum::Membership;
+use zoo_runtime::server::options::ConfigStore;
+
 pub use access::AccessConfig;
 pub use audit::AuditConfig;
+pub use backup::BackupConfig;
 pub use client::ClientConfig;
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
 pub use data_dir::{
@@ -102,6 +108,8 @@ pub struct Config {
     pub http: HttpConfig,
     /// The audit log, if it is enabled.
     pub audit: Option<AuditConfig>,
+    /// Continuous archiving, if it is on.
+    pub backup: Option<BackupConfig>,
     /// Features of the data tree.
     pub tree: TreeConfig,
     /// Where and how data is kept.
@@ -132,6 +140,26 @@ pub fn back_up(config: &Config) {
             %error,
             "cannot back up zoo.cfg; a reconfiguration may rewrite it without a backup, unless its folder is read-only"
         );
+    }
+}
+
+/// Saves the `membership` with which a stopped member continues after `recover`. zoo.cfg is first copied to
+/// `zoo.cfg.bak`. With reconfiguration, the list goes where a `reconfig` would save it.
+///
+/// # Errors
+/// If a file cannot be written. The message names it.
+pub fn replace_members(config: &Config, store: &dyn ConfigStore, membership: &Membership) -> Result<(), String> {
+    let quorum = config.quorum.as_ref().expect("only a member has a list of members");
+    let is_same = quorum.ensemble.agrees_with(membership);
+    match &quorum.config_files {
+        _ if is_same && !config.tree.reconfig_enabled => Ok(()),
+        ConfigFiles::Static(file) if !config.tree.reconfig_enabled => {
+            dynamic::back_up(file).and_then(|()| dynamic::list_in_static(file, membership))
+        }
+        _ => {
+            back_up(config);
+            store.save(membership, None)
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use super::role::Role;
 use super::stats::Stats;
 use super::{events, transitions, trust};
 use crate::election::{self, Election};
+use crate::ids::HistoryId;
 use crate::ids::SessionId;
 use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
@@ -349,6 +350,10 @@ impl Member {
         trust::of(&self.options, &self.disk, common.log_end())
     }
 
+    pub(crate) fn origin(&self) -> HistoryId {
+        self.disk.epochs().lineage.origin()
+    }
+
     pub(crate) const fn commits(&self) -> u64 {
         self.stats.commits()
     }
@@ -361,6 +366,7 @@ impl Member {
             declined: self.carryover.declined(),
             is_newly_restored: self.disk.epochs().lineage.is_newly_restored(),
             has_wrong_tree: self.carryover.has_wrong_tree(),
+            has_damaged_files: self.disk.epochs().has_damaged_files(),
         };
         let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {

@@ -1,6 +1,7 @@
 //! Commands, reports and options of the log core.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Took};
@@ -39,6 +40,8 @@ pub struct Options {
     /// Allows shorter segments when disk space is low, within these limits. With `None`, every segment has the length
     /// [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
+    /// The time between two passes of the scrub, or `None` to turn it off. The scrub needs ticks and the time.
+    pub scrub_interval: Option<Duration>,
 }
 
 /// Segment limits for a disk with little free space. See [`Options::with_short_segments`].
@@ -63,6 +66,7 @@ impl Default for Options {
             force_sync: true,
             snapshots_retained: 3,
             short_segments: None,
+            scrub_interval: None,
         }
     }
 }
@@ -140,6 +144,17 @@ impl Options {
     }
 }
 
+/// The files that the archiver still needs. The default holds nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hold {
+    /// The records after this zxid.
+    pub after: Zxid,
+    /// The limit on the segments that stay only for this reason, in bytes. Beyond it, the oldest ones are purged.
+    pub bytes_max: u64,
+    /// The snapshot that is being uploaded.
+    pub snapshot: Option<Zxid>,
+}
+
 /// A request to the log core.
 pub enum Command {
     /// Append the batch. [`Report::Durable`] confirms it. Zxids must increase from batch to batch.
@@ -177,6 +192,8 @@ pub enum Command {
     ///
     /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
     Keep(Option<Zxid>),
+    /// Keep files for the archiver. This replaces the previous hold. A full disk ends it.
+    Hold(Hold),
     /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,
     /// the core also writes the marker, which records how far the log is durable.
     Tick,
@@ -268,6 +285,8 @@ pub enum Report {
     },
     /// Another program has removed or changed files that recovery needs.
     Files(FileEvent),
+    /// News from the scrub. The caller need not act on it.
+    Scrub(ScrubEvent),
     /// A file was overwritten, and only the caller's memory has its data. Nothing is acknowledged until the caller
     /// sends [`Command::EmergencySnapshot`] with a state that is new enough. Every tick repeats this report.
     SnapshotNeeded,
@@ -282,7 +301,7 @@ pub enum Report {
 pub enum FileEvent {
     /// Nothing is acknowledged from now until [`FileEvent::Restored`].
     Lost {
-        /// The name of each file, and what has happened to it.
+        /// The name of each file, and what has happened to it. The scrub reports its own findings instead.
         files: Vec<(String, Loss)>,
     },
     /// The files cannot be restored yet. Every tick tries again, without a further report.
@@ -292,6 +311,31 @@ pub enum FileEvent {
     },
     /// All data is durable again.
     Restored,
+}
+
+/// What the scrub has found or done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScrubEvent {
+    /// A file is damaged. If recovery needs it, [`FileEvent::Lost`] follows.
+    Damaged {
+        /// The file, the offset and the problem.
+        error: StorageError,
+    },
+    /// Nothing depends on a damaged file any more.
+    Repaired {
+        /// Its former name.
+        file: String,
+    },
+    /// A file could not be opened, and is left out this time.
+    Skipped {
+        /// The cause.
+        error: StorageError,
+    },
+    /// A pass is complete.
+    Finished {
+        /// The bytes that it has read.
+        bytes: u64,
+    },
 }
 
 /// What another program has done to a file.

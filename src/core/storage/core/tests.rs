@@ -1,9 +1,11 @@
 //! Tests the log core on a simulated disk, driven as the log thread drives it.
 
 mod background;
+mod hold;
 mod kept;
 mod lost;
 mod retention;
+mod scrub;
 mod short;
 mod write_retry;
 
@@ -26,6 +28,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        scrub_interval: None,
     }
 }
 

@@ -10,11 +10,13 @@
 
 pub mod batch;
 pub mod format;
+mod hot_copy;
 pub mod index;
 pub mod marker;
 pub mod replay;
 pub mod scan;
 pub mod tail;
+pub(super) mod verifier;
 
 pub use batch::{Batch, BatchBuilder};
 pub use format::{Position, segment_name, segment_sequence};

@@ -6,6 +6,7 @@ use super::format::{
     FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
     segment_name,
 };
+use super::hot_copy::explains_hole;
 use super::index::{LogIndex, SegmentInfo};
 use super::scan::{FrameCheck, Record, Records, check_frame, check_frame_within};
 use super::tail::{LastSegment, LogRepairs, LogTail, ReplayEnd, classify_tail};
@@ -48,6 +49,35 @@ impl LogIndex {
         })
     }
 
+    /// Like [`read_between`], but `take` also gets the position at which each piece starts within its segment. A later
+    /// call with that `hint` skips the frames before it. A hint that is in another segment, or after `after`, is ignored.
+    pub(crate) fn read_between(
+        &self,
+        disk: &mut dyn Disk,
+        after: Zxid,
+        through: Zxid,
+        hint: Option<Position>,
+        mut take: impl FnMut(Option<Position>, &mut dyn Iterator<Item = Record<'_>>) -> bool,
+    ) -> Result<(), StorageError> {
+        let mut replay = self.replay(after)?;
+        replay.through = Some(through);
+        let first = self.segments.get(replay.next).map(|segment| segment.header.sequence);
+        let hint = hint.filter(|hint| Some(hint.sequence) == first && hint.zxid <= after);
+        replay.open = hint.map(|at| OpenSegment { at, ahead: Vec::new() });
+        let mut start = hint;
+        while let Some(piece) = replay.next_piece(disk)? {
+            let mut records = piece.records().take_while(|record| record.zxid <= through);
+            if !take(start, &mut records) || replay.is_through(replay.at) {
+                return Ok(());
+            }
+            drop(records);
+            start = replay.open.as_ref().map(|open| open.at);
+            replay.recycle(piece);
+        }
+        let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
+        Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
+    }
+
     /// Reads a segment up to the position `through`. Returns the records of each frame in a separate buffer.
     pub(crate) fn frames(
         &self,
@@ -83,17 +113,7 @@ pub fn read_between(
     through: Zxid,
     mut take: impl FnMut(&mut dyn Iterator<Item = Record<'_>>) -> bool,
 ) -> Result<(), StorageError> {
-    let index = LogIndex::read_back_to(disk, after)?;
-    let mut replay = index.replay(after)?;
-    replay.through = Some(through);
-    while let Some(piece) = replay.next_piece(disk)? {
-        if !take(&mut piece.records().take_while(|record| record.zxid <= through)) || replay.is_through(replay.at) {
-            return Ok(());
-        }
-        replay.recycle(piece);
-    }
-    let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
-    Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
+    LogIndex::read_back_to(disk, after)?.read_between(disk, after, through, None, |_, records| take(records))
 }
 
 /// The error for a log whose oldest records are missing. The log must reach back to the snapshot, or to the first
@@ -148,8 +168,18 @@ struct OpenSegment {
 struct Checked {
     /// The position after the last valid frame.
     at: Position,
-    /// Whether the segment has no further valid frame.
-    is_end: bool,
+    stop: Stop,
+}
+
+/// Why [`Replay::check_frames`] has stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    /// The segment may have further valid frames.
+    Paused,
+    /// The next frame is blank or torn.
+    Unwritten,
+    /// The segment has no further valid frame, for another reason.
+    Ended,
 }
 
 /// The valid records of one segment, or of a piece of it.
@@ -266,7 +296,7 @@ impl Replay<'_> {
         bytes.extend_from_slice(&ahead);
         let mut piece = ReplaySegment { name, frames: Vec::new(), bytes, base: at.offset as usize, from: self.from };
         piece.read_on(disk, PIECE_LEN, read_len)?;
-        let Checked { at, is_end } = self.check_frames(disk, &mut piece, at, read_len)?;
+        let Checked { at, stop } = self.check_frames(disk, &mut piece, at, read_len)?;
         if is_first
             && !piece.frames.is_empty()
             && let Some(frame) = FrameHeader::decode(&piece.bytes)
@@ -285,22 +315,28 @@ impl Replay<'_> {
             return Ok(Some(piece));
         }
         let rest = piece.bytes.get(at.offset as usize - piece.base..).unwrap_or_default();
-        if !is_end {
+        if stop == Stop::Paused {
             self.open = Some(OpenSegment { at, ahead: rest.to_vec() });
             return Ok(Some(piece));
         }
         let has_no_frame = is_first && piece.frames.is_empty();
-        match link {
-            Some(_) if has_no_frame => {
-                return Err(StorageError::damaged(piece.name, at.offset, "segment contains no frame"));
-            }
+        let ended = match link {
+            Some(_) if has_no_frame => Err(StorageError::damaged(&piece.name, at.offset, "segment contains no frame")),
             Some(link) if link != at => {
                 let what = format!("the log ends here at {at:?}, but {} continues {link:?}", self.following_name());
-                return Err(StorageError::damaged(piece.name, at.offset, what));
+                Err(StorageError::damaged(&piece.name, at.offset, what))
             }
-            Some(_) => {}
-            None => self.last = LastSegment::Used(classify_tail(disk, &piece.name, info, at, rest)?),
+            Some(_) => Ok(()),
+            None => classify_tail(disk, &piece.name, info, at, rest).map(|tail| self.last = LastSegment::Used(tail)),
+        };
+        let is_hole = stop == Stop::Unwritten && matches!(ended, Err(StorageError::Damaged { .. }));
+        if is_hole && self.index.is_hot_copy && explains_hole(disk, &piece.name, info.header.log_id, at)? {
+            // The server has overtaken the program that copied its files.
+            (self.last, self.next) = (LastSegment::PartlyCopied, self.index.segments.len());
+            self.at = if has_no_frame { self.at } else { at };
+            return Ok(Some(piece));
         }
+        ended?;
         self.next += 1;
         if has_no_frame {
             // The segment's first write was torn: its header reached the disk, but its first frame did not. So the
@@ -342,7 +378,10 @@ impl Replay<'_> {
                     piece.frames.push((at.offset as usize + FRAME_HEADER_LEN, frame.header.records_len as usize));
                     at = frame.after;
                 }
-                _ if is_newest => return Ok(Checked { at, is_end: true }),
+                FrameCheck::Blank | FrameCheck::Torn { .. } if is_newest || self.index.is_hot_copy => {
+                    return Ok(Checked { at, stop: Stop::Unwritten });
+                }
+                _ if is_newest => return Ok(Checked { at, stop: Stop::Ended }),
                 FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(&piece.name, offset, what)),
                 FrameCheck::Blank | FrameCheck::Torn { .. } => {
                     let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
@@ -350,7 +389,7 @@ impl Replay<'_> {
                 }
             }
         }
-        Ok(Checked { at, is_end: at.offset >= read_len })
+        Ok(Checked { at, stop: if at.offset >= read_len { Stop::Ended } else { Stop::Paused } })
     }
 
     fn following_name(&self) -> String {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -9,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
 use thiserror::Error;
-use zoo_core::storage::disk::{DiskError, FileStat};
+use zoo_core::storage::disk::{Birth, DiskError, FileStat};
 
 use super::disk_error;
 use crate::rt::backend::{BackendError, Choice};
@@ -237,9 +238,28 @@ impl Drop for LockedFolder {
     }
 }
 
-pub(super) fn file_stat(metadata: &Metadata) -> FileStat {
+/// Linux grants a write lease only to the sole opener of a file. The answer is `false` where leases are not allowed.
+pub(super) fn is_open_elsewhere(file: &File) -> bool {
+    /// `F_SETSIG`, which the crate `libc` lacks.
+    const SET_SIGNAL: libc::c_int = 10;
+    // SAFETY: the descriptor is open, and these commands take an integer and touch no memory.
+    let control = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // An open during the lease sends a signal. The default one would end the process, and this one is ignored.
+    if !control(SET_SIGNAL, libc::SIGURG) {
+        return false;
+    }
+    if control(libc::F_SETLEASE, libc::F_WRLCK) {
+        control(libc::F_SETLEASE, libc::F_UNLCK);
+        return false;
+    }
+    io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock
+}
+
+pub(in crate::rt) fn file_stat(metadata: &Metadata) -> FileStat {
     let modified = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
-    FileStat { identity: (metadata.dev(), metadata.ino()), modified }
+    let created = metadata.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let birth = Birth { inode: metadata.ino(), time: created.map_or(0, |time| time.as_nanos() as u64) };
+    FileStat { identity: (metadata.dev(), metadata.ino()), modified, birth }
 }
 
 /// The length of a file. Unlike `stat`, this does not read the modification time, which would make the next write

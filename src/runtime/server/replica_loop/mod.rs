@@ -20,6 +20,7 @@ use zoo_core::time::Instant;
 
 use self::stopwatch::Stopwatch;
 use super::acceptor::ClientAddresses;
+use super::archiver::Exchange;
 use super::audit::{self, Recorder};
 use super::disk_monitor::{DiskActivity, HangDetector};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
@@ -57,6 +58,7 @@ pub(super) struct Wiring {
     pub(super) is_monitored: bool,
     /// The queue of the audit log, if it is enabled.
     pub(super) audit: Option<Arc<audit::Queue>>,
+    pub(super) archiver: Option<Arc<Exchange>>,
 }
 
 /// Extra options, listeners and channels for the replica's event loop. Only an ensemble member needs them.
@@ -99,6 +101,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
         if event_loop.stop_at.is_some_and(|stop_at| event_loop.replica.is_drained() || now.instant >= stop_at) {
+            event_loop.meet_archiver();
             event_loop.replica.prepare_to_stop(now);
             event_loop.output.perform(&mut event_loop.replica).await;
             break LogCommand::Core(Command::Close);
@@ -115,6 +118,7 @@ struct EventLoop {
     replica: Replica,
     output: Output,
     disk_activity: Arc<DiskActivity>,
+    archiver: Option<Arc<Exchange>>,
     hangs: HangDetector,
     memory: Memory,
     run_budget: RunBudget,
@@ -167,6 +171,7 @@ impl EventLoop {
             replica,
             output,
             disk_activity: wiring.disk_activity,
+            archiver: wiring.archiver,
             hangs: HangDetector::new(wiring.sync_warning),
             memory: wiring.memory,
             run_budget: RunBudget::default(),
@@ -241,7 +246,7 @@ impl EventLoop {
             ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
             ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {
                 if self.hangs.note_slow(span) {
-                    self.output.stopwatch.count_slow_operation();
+                    self.count_stall(now.instant);
                 }
             }
             ToReplicaInbox::Stop => self.stop_at = Some(now.instant + self.drain_timeout),
@@ -278,13 +283,18 @@ impl EventLoop {
         }
         self.next_log_tick = now.instant + self.log_tick;
         if self.hangs.check(&self.disk_activity, now.instant) {
-            self.output.stopwatch.count_slow_operation();
+            self.count_stall(now.instant);
         }
         // The log core needs ticks so that it can check for free space while the disk is full. But ticks must never
         // fill the log thread's inbox, so send one only if the inbox is empty.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
         }
+    }
+
+    fn count_stall(&mut self, now: Instant) {
+        self.output.stopwatch.count_slow_operation();
+        self.disk_activity.note_stall(now);
     }
 
     /// Publishes the replica's condition for health checks: at once if its role has changed, and otherwise
@@ -295,7 +305,12 @@ impl EventLoop {
             && self.output.shared.health_monitor.try_publish(self.replica.condition(), now)
         {
             self.published = (serving_state, now + self.tick / 2);
+            self.meet_archiver();
         }
+    }
+
+    fn meet_archiver(&mut self) {
+        self.archiver.iter().for_each(|archiver| archiver.meet_replica(&mut self.replica));
     }
 
     /// Lets the replica start its next batch, and performs the actions of this turn.

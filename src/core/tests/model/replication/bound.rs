@@ -48,6 +48,10 @@ pub(super) enum Step {
     Wipe(usize),
     /// A member loses the last record of its log.
     LoseRecord(usize),
+    /// A member finds its files damaged, and sets them aside.
+    Damage(usize),
+    /// The operator repairs a member's damaged files.
+    Repair(usize),
     /// The operator copies a member's data to the spare volume.
     Copy(usize),
     /// The operator replaces a member's data with that of the spare volume.
@@ -55,6 +59,12 @@ pub(super) enum Step {
     Discard(usize),
     /// The operator writes the new voters into a member's files.
     Edit(usize),
+    /// The admin command `restore`. After a wipe, it is also `backup restore`.
+    Install(usize),
+    /// `recover --accept`.
+    Recover(usize),
+    /// `recover --join`.
+    Rejoin(usize),
 }
 
 /// How often each kind of step can still be taken. The others have no limit.
@@ -66,10 +76,16 @@ pub(super) struct Budget {
     pub(super) crashes: u8,
     pub(super) wipes: u8,
     pub(super) lost_records: u8,
+    pub(super) damages: u8,
+    pub(super) repairs: u8,
     pub(super) copies: u8,
     pub(super) restores: u8,
     pub(super) discards: u8,
     pub(super) edits: u8,
+    pub(super) installs: u8,
+    /// At most one.
+    pub(super) recoveries: u8,
+    pub(super) rejoins: u8,
 }
 
 impl Budget {
@@ -82,10 +98,15 @@ impl Budget {
             Step::Crash(_) | Step::ProposeUnlogged(_) => &mut self.crashes,
             Step::Wipe(_) => &mut self.wipes,
             Step::LoseRecord(_) => &mut self.lost_records,
+            Step::Damage(_) => &mut self.damages,
+            Step::Repair(_) => &mut self.repairs,
             Step::Copy(_) => &mut self.copies,
             Step::Restore(_) => &mut self.restores,
             Step::Discard(_) => &mut self.discards,
             Step::Edit(_) => &mut self.edits,
+            Step::Install(_) => &mut self.installs,
+            Step::Recover(_) => &mut self.recoveries,
+            Step::Rejoin(_) => &mut self.rejoins,
         })
     }
 }
@@ -101,6 +122,8 @@ pub(super) enum Flaw {
     JoinsByZxid,
     /// A recovering member becomes complete when it wins an election.
     TrustsVotes,
+    /// A member with damaged files counts like one that has lost its records.
+    ForgetsDamage,
     /// Members suffice only if the complete ones are a quorum, or if all voters answer.
     WaitsForAllVoters,
     /// The voters of a proposed configuration must always suffice by themselves.
@@ -109,6 +132,8 @@ pub(super) enum Flaw {
     NeverStepsDown,
     /// After a restart, a member knows only the configurations in its files.
     ReadsOnlyFiles,
+    /// `recover --join` leaves a member empty, like `discard`.
+    JoinsAsEmpty,
 }
 
 /// An ensemble, and the limits of its exploration.

@@ -22,6 +22,7 @@ use super::bound::{Stage, Step};
 use super::rules::Rules;
 use super::server::{Folder, Hang, Server};
 use super::state::{Phase, State};
+use super::timeline::Beginning;
 use super::voters::{Set, server_id};
 
 /// The version of the first configuration. With version 0, the first leader would change it.
@@ -123,6 +124,17 @@ impl Ensemble {
                 folder.truncate(folder.records.iter().rev().nth(1).map_or(Zxid::ZERO, |(zxid, _)| *zxid));
                 folder.epochs = folder.epochs.clone().after_loss(folder.last);
             }
+            Step::Damage(member) => {
+                let folder = &mut self.stop(state, member).folder;
+                let old = Box::new(std::mem::take(folder));
+                (folder.epochs, folder.damaged) = (old.epochs.clone().after_damage(old.last), Some(old));
+            }
+            Step::Repair(member) => {
+                let folder = &mut self.stop(state, member).folder;
+                let accepted = folder.epochs.accepted;
+                *folder = *folder.damaged.take().expect("the member has damaged files");
+                folder.epochs.accepted = accepted;
+            }
             Step::Copy(member) => {
                 let mut folder = self.servers[member].folder.clone();
                 // A leader would save this at its shutdown.
@@ -131,6 +143,14 @@ impl Ensemble {
             }
             Step::Restore(member) => self.stop(state, member).folder = self.volume.clone().expect("there is a volume"),
             Step::Edit(member) => self.stop(state, member).files = (first_version(&rules.new.membership), None),
+            Step::Install(member) | Step::Recover(member) => {
+                let Beginning { origin, record } = Beginning::of(state, step);
+                self.stop(state, member).folder.restore(origin, record.zxid());
+            }
+            Step::Rejoin(member) => {
+                let epochs = Rules::joining(state, member).expect("a survivor was chosen");
+                self.stop(state, member).folder = Folder { epochs, ..Folder::default() };
+            }
         }
         Ok(())
     }

@@ -45,6 +45,9 @@ pub(super) const DISCARDED: Example = ("every member is complete again after a d
     state.budget.discards == 0 && state.members.iter().all(|member| member.data.trust == Trust::Complete)
 });
 
+pub(super) const ALL_DAMAGED: Example =
+    ("every member has damaged files", |_, state| state.members.iter().all(|member| member.data.damaged.is_some()));
+
 pub(super) const EQUAL_ZXIDS: Example = ("two records have the same zxid", |_, state| {
     records(state).any(|one| records(state).any(|other| one != other && one.zxid() == other.zxid()))
 });
@@ -57,4 +60,17 @@ pub(super) const LATE_ACTIVATION: Example = ("a later leader activates the confi
 pub(super) const EDITED_LEADER: Example = ("the new voter leads with an edited list", |model, state| {
     let is_new = |member: &usize| !model.rules.old.all.contains(*member);
     model.rules.new.all.iter().filter(is_new).any(|member| state.phase(member) == Some(Phase::Established))
+});
+
+pub(super) const RESTORED_ENSEMBLE: Example =
+    ("every member follows a leader of a restored timeline", |model, state| {
+        let is_restored = |leader: &usize| state.members[*leader].data.lineage.origin().is_restored();
+        let leaders = state.select(|member| member.leader.as_ref().is_some_and(|it| it.phase == Phase::Established));
+        leaders.iter().filter(is_restored).any(|leader| state.supporters(leader) == model.rules.everybody())
+    });
+
+pub(super) const RESTORED_MINORITY: Example = ("a restored member declines an established leader", |model, state| {
+    let restored = state.select(|member| member.data.lineage.is_newly_restored());
+    let declines = |member| model.rules.everybody().iter().any(|leader| model.rules.declines(state, member, leader));
+    restored.iter().any(declines)
 });

@@ -6,8 +6,8 @@ use zoo_core::random::Random;
 use super::bound::{Bound, Budget, Stage, Step};
 use super::checker::{Example, Replication};
 use super::examples::{
-    DISCARDED, DIVERGED, DOUBTFUL_QUORUM, EDITED_LEADER, EQUAL_ZXIDS, INFORMED_OBSERVER, LATE_ACTIVATION,
-    LOST_PROPOSAL, SECOND_TIMELINE, TWO_LEADERS,
+    ALL_DAMAGED, DISCARDED, DIVERGED, DOUBTFUL_QUORUM, EDITED_LEADER, EQUAL_ZXIDS, INFORMED_OBSERVER, LATE_ACTIVATION,
+    LOST_PROPOSAL, RESTORED_ENSEMBLE, RESTORED_MINORITY, SECOND_TIMELINE, TWO_LEADERS,
 };
 use super::replay::replay;
 use super::rules::Rules;
@@ -92,6 +92,20 @@ fn a_wipe_and_a_lost_record() {
 
 #[test]
 #[ignore = "long; tests/run full runs it"]
+fn damage_on_any_members_and_a_repair() {
+    let budget = budget(1, |it| (it.damages, it.repairs) = (3, 1));
+    explore(Bound { budget, ..three_voters(2, &[]) }, &[ALL_DAMAGED, DOUBTFUL_QUORUM]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn damage_and_a_wipe() {
+    let (prefix, budget) = ([election(&ALL), write(&[0, 1])].concat(), budget(0, |it| (it.damages, it.wipes) = (1, 1)));
+    explore(Bound { prefix, budget, ..three_voters(3, &[]) }, &[DOUBTFUL_QUORUM]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
 fn a_copy_from_an_earlier_epoch() {
     let bound = three_voters(3, &[vec![Step::Copy(0)], election(&ALL), write(&ALL)]);
     let budget = budget(1, |it| (it.restores, it.discards) = (2, 1));
@@ -110,6 +124,29 @@ fn a_copy_from_any_moment() {
 fn a_foreign_volume() {
     let budget = budget(1, |it| (it.restores, it.discards) = (3, 1));
     explore(with_foreign_volume(Bound { budget, ..three_voters(2, &[]) }), &[EQUAL_ZXIDS, DIVERGED, DISCARDED]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn a_backup_on_any_members() {
+    let budget = budget(0, |it| it.installs = 3);
+    explore(Bound { budget, ..three_voters(3, &[]) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY, DIVERGED]);
+}
+
+/// The members have been restored before, and have written since. Member 0 has then lost its disk.
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn the_same_backup_again() {
+    let before = [ALL.map(Step::Install).to_vec(), election(&ALL), write(&ALL), vec![Step::Wipe(0)]];
+    let budget = budget(0, |it| it.installs = 3);
+    explore(Bound { budget, ..three_voters(4, &before) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY]);
+}
+
+#[test]
+#[ignore = "long; tests/run full runs it"]
+fn a_recovery_while_the_old_members_run() {
+    let budget = budget(0, |it| (it.recoveries, it.rejoins) = (1, 2));
+    explore(Bound { budget, ..three_voters(3, &[]) }, &[RESTORED_ENSEMBLE, RESTORED_MINORITY]);
 }
 
 #[test]
@@ -175,10 +212,15 @@ fn replay_walks(count: u64) {
     for bound in [
         Bound { prefix: Vec::new(), budget: budget(3, |it| it.wipes = 1), ..three_voters(6, &[]) },
         Bound { budget: operator, ..three_voters(6, &[]) },
+        Bound { budget: budget(3, |it| (it.damages, it.repairs, it.wipes) = (3, 2, 1)), ..three_voters(6, &[]) },
         with_foreign_volume(Bound {
             budget: budget(2, |it| (it.restores, it.discards) = (2, 1)),
             ..three_voters(4, &[])
         }),
+        Bound {
+            budget: budget(2, |it| (it.installs, it.recoveries, it.rejoins, it.wipes) = (2, 1, 2, 1)),
+            ..three_voters(6, &[])
+        },
         Bound { observers: Set::of(&[3]), budget: operator, ..three_voters(4, &[]) },
         Bound { budget: budget(2, |it| (it.reconfigurations, it.wipes) = (1, 1)), ..before_reconfiguration(4, &FOUR) },
         Bound { budget: budget(2, |it| it.edits = 4), ..before_reconfiguration(4, &FOUR) },

@@ -32,8 +32,8 @@ impl Rules {
                 self.try_pass_discovery(state, leader);
             }
         } else if until > Stage::Answered && self.is_in_turn(state, learner, leader) {
-            let current = Self::receive_history(state, learner, leader, relation, until);
-            self.acknowledge_history(state, learner, leader, current, until);
+            Self::receive_history(state, learner, leader, relation, until);
+            self.acknowledge_history(state, learner, leader, until);
             if until > Stage::Synchronized && state.leader(leader).phase == Phase::Established {
                 self.follow(state, learner, leader, until);
             }
@@ -58,7 +58,7 @@ impl Rules {
 
     pub(super) fn diverge(&self, state: &mut State, learner: usize) {
         state.members[learner].leader = None;
-        if !self.has(Flaw::ForgetsRefusal) {
+        if !self.has(Flaw::ForgetsRefusal) && !state.members[learner].data.lineage.is_newly_restored() {
             state.members[learner].data.trust = Trust::Diverged;
         }
     }
@@ -77,6 +77,7 @@ impl Rules {
         let (relation, epoch) = (self.relation(state, learner, leader), state.leader(leader).term.epoch());
         let (leaders, files) = (state.members[leader].data.position(), state.members[leader].files);
         let seen = Self::lineage_of(state, leader).leaders_position();
+        let has_vote = self.voters(files).contains(learner) && self.reaches_damage(state, leader, learner);
         let data = &mut state.members[learner].data;
         let is_refused = match relation {
             Relation::Outdated | Relation::Diverged => true,
@@ -86,7 +87,7 @@ impl Rules {
         if is_refused || epoch < data.accepted {
             return None;
         }
-        let is_counted = epoch > data.accepted && data.trust != Trust::Diverged && self.voters(files).contains(learner);
+        let is_counted = epoch > data.accepted && data.trust != Trust::Diverged && has_vote;
         let answer = Link::Answered {
             is_complete: data.trust_after_seeing(leaders) <= Trust::Empty,
             is_ahead: data.position() > leaders,
@@ -132,8 +133,8 @@ impl Rules {
         }
     }
 
-    /// Returns the current epoch that the learner had before its log changed.
-    fn receive_history(state: &mut State, learner: usize, leader: usize, relation: Relation, until: Stage) -> Epoch {
+    /// Handles DIFF, TRUNC or SNAP, and the records that follow.
+    fn receive_history(state: &mut State, learner: usize, leader: usize, relation: Relation, until: Stage) {
         let Transfer { log, last, is_snapshot, records } = Self::transfer(state, learner, leader, relation);
         let leaders = state.members[leader].data.ancestry;
         let lineage = state.leader(leader).lineage.clone();
@@ -142,7 +143,6 @@ impl Rules {
         if shared < data.position().current {
             data.current = shared;
         }
-        let current = shared.min(data.position().current);
         (data.lineage, data.ancestry) = (lineage, data.ancestry.intersection(leaders));
         for dropped in data.log.iter().filter(|record| !log.contains(record)) {
             let is_known = dropped.zxid() <= data.shown || dropped.term.epoch() < data.last.epoch();
@@ -164,11 +164,10 @@ impl Rules {
         }
         member.data.ancestry = member.data.ancestry.union(leaders.up_to(member.data.last.epoch()));
         member.data.derive_trust();
-        current
     }
 
     /// Handles NEWLEADER.
-    fn acknowledge_history(&self, state: &mut State, learner: usize, leader: usize, current: Epoch, until: Stage) {
+    fn acknowledge_history(&self, state: &mut State, learner: usize, leader: usize, until: Stage) {
         let (files, ancestry) = (state.members[leader].files, state.members[leader].data.ancestry);
         let (epoch, phase) = (state.leader(leader).term.epoch(), state.leader(leader).phase);
         let member = &mut state.members[learner];
@@ -176,10 +175,10 @@ impl Rules {
             let is_new = files == Files::New || files == Files::Proposed && phase != Phase::Established;
             member.files = if is_new { Files::Proposed } else { Files::Old };
         }
-        if until >= Stage::Current && current < epoch {
+        if until >= Stage::Current {
             let data = &mut member.data;
             (data.current, data.ancestry) = (epoch, ancestry);
-            data.trust = Trust::Complete;
+            data.become_complete();
         }
         if until >= Stage::Synchronized && phase == Phase::Synchronization && self.voters(files).contains(learner) {
             state.leader_mut(leader).links[learner] = Link::Synchronized;
@@ -193,7 +192,7 @@ impl Rules {
         state.ledger.check(state.members[learner].data.log[..] == history[..committed], Violation::DifferentRecords);
         Self::learn_commits(state, learner, leader);
         let member = &mut state.members[learner];
-        member.data.trust = Trust::Complete;
+        member.data.become_complete();
         if self.observers.contains(learner) {
             return;
         }

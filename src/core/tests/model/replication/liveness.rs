@@ -23,12 +23,16 @@ impl Rules {
             && (!groups().any(|group| is_promised(group, all)) || elects(all))
     }
 
-    /// L2: if there is a leader in the end, every member of its configuration follows it or has diverged.
+    /// L2: if there is a leader in the end, every member of its configuration follows it or has diverged. A member
+    /// that has just been restored waits for the others instead.
     pub(super) fn gathers_members(&self, state: &State) -> bool {
         let mut state = state.clone();
         let Some(leader) = self.recover(&mut state, self.everybody()) else { return true };
         let members = self.voters(state.members[leader].files) | self.observers;
         let has_joined = |member: usize| match state.members[member].data.trust {
+            Trust::Complete if state.members[member].data.lineage.is_newly_restored() => {
+                self.declines(&state, member, leader)
+            }
             Trust::Complete => state.supporters(leader).contains(member),
             Trust::Diverged => state.ledger.may_fork(),
             Trust::Empty | Trust::Recovering => false,
@@ -42,7 +46,12 @@ impl Rules {
         let Some(best) = group.iter().map(data).max_by_key(|data| data.position()) else { return false };
         let is_of_timeline = |member: usize| {
             let mut committed = data(member).log.iter().filter(|record| state.ledger.committed().contains(record));
-            best.ancestry.includes(data(member).ancestry.intersection(state.ledger.established()))
+            // Each restore of a file has the same record here, but begins a timeline of its own. Only a member that
+            // has met no leader of the earlier one belongs to the later one, too.
+            let (own, bests) = (&data(member).lineage, best.lineage.origin());
+            !own.origin().repeats(bests)
+                && (own.is_newly_restored() || !bests.repeats(own.origin()))
+                && best.ancestry.includes(data(member).ancestry.intersection(state.ledger.established()))
                 && committed.all(|record| best.log.contains(record))
         };
         let is_complete = |member: &usize| Self::trust_after_seeing(state, *member, up) <= Trust::Empty;
@@ -54,6 +63,7 @@ impl Rules {
             && files()
                 .all(|files| is_outdated(files) || self.suffice_with(None, state, files, current, group, complete))
             && group.iter().all(|member| data(member).trust != Trust::Diverged)
+            && group.iter().all(|member| data(member).damaged_through() <= best.position().end())
             && (!state.ledger.may_fork() || group.iter().all(is_of_timeline))
     }
 

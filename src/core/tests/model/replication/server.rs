@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use zoo_core::ids::{Epoch, ServerId, SessionId, Zxid};
+use zoo_core::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::quorum::Membership;
 use zoo_core::replica::batch::ReplyKind;
@@ -33,12 +33,24 @@ pub(super) struct Folder {
     pub(super) records: Records,
     /// The zxid of the last record, or the start of a later epoch if a snapshot has named that.
     pub(super) last: Zxid,
+    /// The folder as it was before its last damage.
+    pub(super) damaged: Option<Box<Self>>,
 }
 
 impl Folder {
     pub(super) fn truncate(&mut self, to: Zxid) {
         self.records.retain(|(zxid, _)| *zxid <= to);
         self.last = self.records.last().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+    }
+
+    /// Replaces the data with the state at `zxid`. One record stands for that state, and tells it from others.
+    pub(super) fn restore(&mut self, origin: HistoryId, zxid: Zxid) {
+        let time = WallTime(origin.first_zxid(Epoch(0)).0);
+        let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time, op: OpCode::ERROR };
+        let mut record = Vec::new();
+        TxnRecord { header, txn: Txn::Error { err: ErrorCode::NO_NODE }, digest: None }.encode(&mut record);
+        let epochs = self.epochs.after_restore(origin, zxid);
+        *self = Self { epochs, records: vec![(zxid, record.into())], last: zxid, damaged: None };
     }
 
     fn tree(&self) -> Tree {
@@ -117,7 +129,7 @@ impl Server {
     /// Stops the process in an orderly way, if there is one, and starts another.
     pub(super) fn restart(&mut self, seed: u64) {
         self.stop();
-        let Folder { epochs, records, last } = self.folder.clone();
+        let Folder { epochs, records, last, .. } = self.folder.clone();
         let sessions = Sessions::new(2000, first_id(self.id, self.now.wall));
         let auth = pipeline::auth::Options { skip_acl: true, ..Default::default() };
         let options = pipeline::Options { reconfig_enabled: true, auth, ..Default::default() };
@@ -250,7 +262,7 @@ impl Server {
                 assert_eq!(source.info().digest, self.folder.tree().view().digest(), "the snapshot at {zxid}");
                 events.extend([Event::Log(Report::Installed { zxid }), unlimited_space()]);
             }
-            Command::Keep(_) | Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
     }

@@ -39,6 +39,8 @@ pub(super) struct Data {
     pub(super) trust: Trust,
     /// The terms that this history really descends from. Only the checks read it, so that they need not trust `lineage`.
     pub(super) ancestry: Terms,
+    /// The data that the member has set aside because it is damaged, until the member is complete again.
+    pub(super) damaged: Option<Box<Self>>,
 }
 
 impl Data {
@@ -48,6 +50,14 @@ impl Data {
 
     pub(super) fn position(&self) -> StateSummary {
         StateSummary { current: self.current.max(self.last.epoch()), last: self.last }
+    }
+
+    pub(super) fn damaged_through(&self) -> Zxid {
+        self.damaged.as_ref().map_or(Zxid::ZERO, |damaged| damaged.position().end())
+    }
+
+    pub(super) fn become_complete(&mut self) {
+        (self.trust, self.damaged) = (Trust::Complete, None);
     }
 
     pub(super) fn append(&mut self, record: Record) {
@@ -135,6 +145,8 @@ pub(super) struct State {
     pub(super) volume: Option<Data>,
     /// The zxid of the one reconfiguration, once it is proposed.
     pub(super) reconfiguration: Option<Zxid>,
+    /// The zxid that `recover --accept` has printed.
+    pub(super) recovered: Option<Zxid>,
     pub(super) budget: Budget,
     pub(super) ledger: Ledger,
     /// The terms that any candidate has drawn.
@@ -195,6 +207,6 @@ impl Hash for State {
             hashes[index] = FixedState::default().hash_one((class, data, files, own, links.fold(0, u64::wrapping_add)));
         }
         hashes.sort_unstable();
-        (hashes, &self.volume, self.reconfiguration, self.budget, &self.ledger).hash(hasher);
+        (hashes, &self.volume, self.reconfiguration, self.recovered, self.budget, &self.ledger).hash(hasher);
     }
 }

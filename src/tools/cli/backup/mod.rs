@@ -1,0 +1,42 @@
+//! `zoo-server backup`: writes, inspects and restores an archive.
+
+pub(super) mod common;
+mod create;
+mod extract;
+mod history;
+mod inspect;
+mod restore;
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use super::failure::Failure;
+
+/// Subcommands of `backup`.
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum BackupCommand {
+    /// Write one full backup now. The server may be running.
+    Create(create::CreateArgs),
+    /// Show an archive's timelines, its gaps, and what can be restored.
+    List(inspect::InspectArgs),
+    /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
+    Verify(inspect::InspectArgs),
+    /// Show when a subtree was changed, and the zxid to go back to.
+    History(history::HistoryArgs),
+    /// Write the state at some time into the empty data folder of a stopped server.
+    Restore(restore::RestoreArgs),
+    /// Bring a subtree back into a running ensemble, as ordinary writes.
+    Extract(Box<extract::ExtractArgs>),
+}
+
+pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
+    match command {
+        BackupCommand::Create(args) => create::run(args),
+        BackupCommand::List(args) => inspect::list(args),
+        BackupCommand::Verify(args) => inspect::verify(args),
+        BackupCommand::History(args) => history::run(args).map(|()| ExitCode::SUCCESS),
+        BackupCommand::Restore(args) => restore::run(args).map(|()| ExitCode::SUCCESS),
+        BackupCommand::Extract(args) => extract::run(args).map(|()| ExitCode::SUCCESS),
+    }
+}
