@@ -4,8 +4,10 @@ import contextlib
 import json
 import os
 import random
+import re
 import signal
 import statistics
+from pathlib import Path
 
 import pytest
 
@@ -87,12 +89,19 @@ def test_cost_of_the_scrub(start_server, tmp_path):
         assert done.returncode == 0, done
         return json.loads((tmp_path / "run.json").read_text())["latency_us"]["p99"]
 
-    runs = {interval: [] for interval in servers}
+    def bytes_read(server):
+        return int(re.search(r"^read_bytes: (\d+)", Path(f"/proc/{server.pid}/io").read_text(), re.M).group(1))
+
+    runs, read = ({interval: [] for interval in servers} for _ in range(2))
     for _ in range(15):
         for interval, other in (("0", "1ms"), ("1ms", "0")):
             # An idle server would scrub at its higher rate, on the same disk.
             with paused(servers[other]):
+                before = bytes_read(servers[interval])
                 runs[interval].append(p99(servers[interval]))
+                read[interval].append(bytes_read(servers[interval]) - before)
     without, during = (statistics.median(each) for each in runs.values())
     print(f"FIGURE p99 of {during:.0f} us with the scrub and {without:.0f} us without: {during / without:.2f} x")
-    assert PASS in servers["1ms"].log() and during <= 1.05 * without
+    # A pass takes longer than this test, because the scrub reads 2 MiB/s while clients write.
+    assert statistics.median(read["1ms"]) >= statistics.median(read["0"]) + 5 * 2**20, "the scrub has been reading"
+    assert during <= 1.05 * without
