@@ -34,6 +34,7 @@ pub mod archiver;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
+pub mod connection_throttle;
 mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;

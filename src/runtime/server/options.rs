@@ -16,6 +16,7 @@ use zoo_core::time::Instant;
 use zoo_core::tree;
 
 use super::audit;
+use super::connection_throttle::ConnectionThrottle;
 use crate::admin;
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
@@ -111,6 +112,9 @@ impl Options {
                 queued_bytes_max: queued_bytes_max(cores.shards.len()),
                 buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
                 watch_visits_max: WATCH_VISITS_MAX,
+                multi_read: pipeline::read::MultiReadLimits::DEFAULT,
+                throttled_op_wait: None,
+                connection_throttle: None,
                 hash_seed,
                 auth: pipeline.auth.clone(),
                 enforced_schemes: BTreeSet::new(),
@@ -314,6 +318,12 @@ pub struct ShardOptions {
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
     /// the rest in slices. Must be at least 1.
     pub watch_visits_max: usize,
+    /// The limits of a `multiRead`.
+    pub multi_read: pipeline::read::MultiReadLimits,
+    /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
+    pub throttled_op_wait: Option<Duration>,
+    /// Limits the rate of connect requests (`connection_throttle_tokens`).
+    pub connection_throttle: Option<Arc<ConnectionThrottle>>,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,
     /// Authentication and access control.

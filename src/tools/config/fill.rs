@@ -11,6 +11,7 @@ use zoo_core::zab::HistoryOptions;
 use zoo_core::{pipeline, replica, storage, tree};
 use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
 use zoo_runtime::server;
+use zoo_runtime::server::connection_throttle::ConnectionThrottle;
 
 use super::data_dir::has_log_file;
 use super::dynamic::DynamicFiles;
@@ -240,6 +241,10 @@ impl Config {
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
             buffered_bytes_max: server::options::buffered_bytes_max(self.cores.shards.len()),
             watch_visits_max: server::options::WATCH_VISITS_MAX,
+            multi_read: self.client.throttling.multi_read,
+            throttled_op_wait: self.client.throttling.op_wait,
+            connection_throttle: (self.client.throttling.connections)
+                .map(|options| Arc::new(ConnectionThrottle::new(options, start.now, start.random[2]))),
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),

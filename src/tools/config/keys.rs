@@ -22,6 +22,9 @@ pub(super) fn effect(key: &str) -> Effect {
     if APPLIED.contains(&key) {
         return Effect::Applied;
     }
+    if explanation(key).is_some() {
+        return Effect::None(NoticeKind::ApacheOnly);
+    }
     for (kind, keys) in [
         (NoticeKind::Unprotected, UNPROTECTED),
         (NoticeKind::NotBuilt, NOT_BUILT),
@@ -47,7 +50,14 @@ pub(super) fn effect(key: &str) -> Effect {
 
 /// All known keys, except wildcard patterns.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().copied().filter(|key| !key.ends_with('*'))
+    let lists =
+        [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().chain(EXPLAINED.iter().map(|(keys, _)| *keys));
+    lists.flatten().copied().filter(|key| !key.ends_with('*'))
+}
+
+/// Why this server needs no `key`, if the operator may wonder.
+pub(super) fn explanation(key: &str) -> Option<&'static str> {
+    EXPLAINED.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, why)| *why)
 }
 
 /// Keys that `load` reads. A test checks that it reads exactly these.
@@ -87,6 +97,17 @@ pub(super) const APPLIED: &[&str] = &[
     "cnxTimeout",
     "commitLogCount",
     "connectToLearnerMasterLimit",
+    "connection_throttle_decrease_ratio",
+    "connection_throttle_drop_decrease",
+    "connection_throttle_drop_increase",
+    "connection_throttle_fill_count",
+    "connection_throttle_fill_time",
+    "connection_throttle_freeze_time",
+    "connection_throttle_global_session_weight",
+    "connection_throttle_local_session_weight",
+    "connection_throttle_renew_session_weight",
+    "connection_throttle_tokens",
+    "connection_throttle_weight_enabled",
     "dataDir",
     "dataLogDir",
     "datadir.autocreate",
@@ -125,6 +146,8 @@ pub(super) const APPLIED: &[&str] = &[
     "metricsProvider.httpPort",
     "minSessionTimeout",
     "multiAddress.enabled",
+    "multiRead.maxOps",
+    "multiRead.maxResponseBytes",
     "netty.server.outstandingHandshake.limit",
     "nio.sessionlessCnxnTimeout",
     "oraclePath",
@@ -174,6 +197,7 @@ pub(super) const APPLIED: &[&str] = &[
     "sslQuorum",
     "standaloneEnabled",
     "syncLimit",
+    "throttled_op_wait_time",
     "tickTime",
     "txnLogSizeLimitInKb",
     "version",
@@ -211,34 +235,17 @@ const NOT_BUILT: &[&str] = &[
     "client.secure",
     "clientCnxnSocket",
     "clientTcpKeepAlive",
-    "connectionDecreaseRatio",
-    "connectionDropDecrease",
-    "connectionDropIncrease",
-    "connectionFreezeTime",
-    "connectionMaxTokens",
-    "connectionTokenFillCount",
-    "connectionTokenFillTime",
-    "connection_throttle_*",
     "controllerPort",
     "kerberos.*",
     "kinit",
-    "largeRequestMaxBytes",
-    "largeRequestThreshold",
-    "leader.maxConcurrentDiffSyncs",
-    "leader.maxConcurrentSnapSyncs",
     "metricsProvider.httpsPort",
     "metricsProvider.ssl.*",
     "multiAddress.reachabilityCheckEnabled",
     "multiAddress.reachabilityCheckTimeoutMs",
     "observer.*",
-    "observerMaster.*",
     "observerMasterPort",
     "portUnification",
     "quorum.auth.*",
-    "request_stale_connection_check",
-    "request_stale_latency_check",
-    "request_throttle_*",
-    "request_throttler.shutdownTimeout",
     "requireKerberosConfig",
     "sasl.*",
     "security.auth_to_local",
@@ -248,7 +255,56 @@ const NOT_BUILT: &[&str] = &[
     "ssl.*",
     "sslQuorumReloadCertFiles",
     "syncEnabled",
-    "throttled_op_wait_time",
+];
+
+/// Keys that are safe to ignore, each group with the reason.
+const EXPLAINED: &[(&[&str], &str)] = &[
+    (
+        &[
+            "globalOutstandingLimit",
+            "request_throttle_max_requests",
+            "request_throttle_stall_time",
+            "request_throttler.shutdownTimeout",
+        ],
+        "the server stops reading from a connection with 4096 pending requests, and from all writers at 256 MiB or an \
+         eighth of the memory",
+    ),
+    (
+        &["request_stale_connection_check", "request_stale_latency_check", "request_throttle_drop_stale"],
+        "the server has no queue of stale requests; to reject requests that have waited, set throttled_op_wait_time",
+    ),
+    (
+        &["largeRequestMaxBytes", "largeRequestThreshold"],
+        "incomplete requests and unsent responses always share a limit of an eighth of the memory",
+    ),
+    (
+        &["leader.maxConcurrentDiffSyncs", "leader.maxConcurrentSnapSyncs"],
+        "the leader limits its concurrent transfers itself, and lets further learners wait",
+    ),
+    (&["observerMaster.sizeLimit"], "an observer master relays the leader's stream, and keeps no transactions for it"),
+    (
+        &[
+            "connectionDecreaseRatio",
+            "connectionDropDecrease",
+            "connectionDropIncrease",
+            "connectionFreezeTime",
+            "connectionMaxTokens",
+            "connectionTokenFillCount",
+            "connectionTokenFillTime",
+        ],
+        "as in Apache's server, although its guide lists the key; use the keys connection_throttle_*",
+    ),
+    (
+        &[
+            "requestStaleConnectionCheck",
+            "requestStaleLatencyCheck",
+            "requestThrottleDropStale",
+            "requestThrottleLimit",
+            "requestThrottleStallTime",
+        ],
+        "as in Apache's server, although its guide lists the key; to reject requests that have waited, set \
+         throttled_op_wait_time",
+    ),
 ];
 
 const APACHE_ONLY: &[&str] = &[
@@ -260,7 +316,6 @@ const APACHE_ONLY: &[&str] = &[
     "flushDelay",
     "follower.*",
     "forward_learner_requests_to_commit_processor_disabled",
-    "globalOutstandingLimit",
     "intBufferStartingSizeBytes",
     "jmx.*",
     "jute.maxbuffer.extrasize",
@@ -359,6 +414,7 @@ mod tests {
     #[test]
     fn each_key_appears_in_only_one_list() {
         let mut all: Vec<_> = [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().collect();
+        all.extend(EXPLAINED.iter().flat_map(|(keys, _)| *keys));
         all.sort();
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }

@@ -61,6 +61,7 @@ mod settings;
 mod spelling;
 mod storage;
 mod stores;
+mod throttling;
 mod tls_builder;
 mod tree;
 

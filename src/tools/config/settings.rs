@@ -95,7 +95,7 @@ impl Settings {
 
     /// Parses a number with Java's radix prefixes, like `Integer.getInteger` and `Long.getLong`. Falls back to
     /// `default` if the value is missing, invalid or outside `min..=max`.
-    fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
+    pub(super) fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
         let Some(setting) = self.text(key) else { return default };
         match decode(&setting.value).filter(|number| (min..=max).contains(number)) {
             Some(number) => number,
@@ -141,7 +141,7 @@ impl Settings {
             let text = match kind {
                 NoticeKind::Unknown => spelling::nearest(key)
                     .map_or_else(String::new, |meant| format!("ignored, unknown key; did you mean {meant}?")),
-                _ => String::new(),
+                _ => keys::explanation(key).map_or_else(String::new, |why| format!("ignored, {why}")),
             };
             let (key, place) = (setting.key.clone(), Some(setting.place.clone()));
             notices.push(Notice { kind, key, place, text });

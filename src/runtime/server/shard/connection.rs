@@ -203,6 +203,8 @@ pub(super) struct Connection {
     memory: Rc<MemoryUsage>,
     /// The arrival time of the request that is held back until the lease is renewed. `None` if no request is held back.
     pub(super) awaits_lease_since: Option<Instant>,
+    /// The end of the last pause that the server's load did not cause. `throttled_op_wait_time` ignores the time before.
+    pub(super) excused_until: Instant,
     /// Whether reading from this connection is paused because a shard-wide limit has been reached.
     pub(super) waits_for_space: bool,
     /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
@@ -276,6 +278,7 @@ impl Connection {
             waiting_reads: 0,
             memory,
             awaits_lease_since: None,
+            excused_until: now,
             waits_for_space: false,
             is_suspended: false,
             waits_with_long_read: false,

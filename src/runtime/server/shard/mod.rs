@@ -47,6 +47,7 @@ pub(super) mod slots;
 mod stats;
 mod status_reports;
 mod summary;
+mod throttling;
 mod tls_connection;
 mod tls_output;
 mod tls_scheduler;
@@ -143,6 +144,8 @@ pub(super) enum ToShardInbox {
     Text(u32, Bytes),
     /// A query of the HTTP interfaces, and the channel for its result.
     Inspect(FourLetterCommand, oneshot::Sender<StatusReports>),
+    /// Close this percentage of the client connections, and report their number.
+    ShedConnections(u8, oneshot::Sender<u64>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
@@ -373,6 +376,9 @@ impl Shard {
                 ToShardInbox::LeaseRenewed => self.on_lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.reply_to_waiters(ticket, text),
                 ToShardInbox::Inspect(command, reply) => self.state.borrow_mut().inspect(self, command, reply),
+                ToShardInbox::ShedConnections(percent, reply) => {
+                    _ = reply.send(self.state.borrow_mut().close_some(percent))
+                }
             }
         }
         self.inbox.borrow_mut().messages = messages;

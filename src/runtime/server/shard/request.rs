@@ -29,6 +29,7 @@ use super::input_buffer::InputBuffer;
 use super::prefetch::prefetch;
 use super::response_scheduler::{OVERRUN_MAX, ResponseScheduler, cycle_cost, large_len};
 use super::serve::Flow;
+use super::throttling::is_throttled;
 use super::{Shard, State};
 
 /// The shard checks the clock again after at most this many requests. Checking the clock costs about a tenth as much as
@@ -38,6 +39,9 @@ const UNTIMED_MAX: u32 = 16;
 /// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
 /// name, so it can be very long.
 const SCHEME_LOGGED_MAX: usize = 32;
+
+/// A list may be this long, however little memory the server has.
+const LIST_BYTES_MIN: usize = 16 << 20;
 
 /// Size of a frame's length prefix.
 const LEN: usize = 4;
@@ -198,10 +202,10 @@ fn pace_read(
     None
 }
 
-/// The size limit for a list of children or ephemerals. All shards may build one at the same time, so the limit is a
+/// The size limit for a list of children or ephemerals, and for a `multiRead`. All shards may build one at the same time, so the limit is a
 /// shard's share of the memory for unsent responses.
 fn list_bytes_max(options: &ShardOptions) -> usize {
-    options.buffered_bytes_max.clamp(read::MULTI_READ_BYTES_MAX, OUT_MAX_BYTES)
+    options.buffered_bytes_max.clamp(LIST_BYTES_MIN, OUT_MAX_BYTES)
 }
 
 /// The opcode of a frame; `None` if the header is malformed.
@@ -295,6 +299,10 @@ impl State {
             self.count_sent(slot);
             return Flow::Close;
         }
+        if options.throttled_op_wait.is_some_and(|limit| is_throttled(connection, header.op, now, limit)) {
+            self.answer_throttled(slot, header.xid);
+            return Flow::Read;
+        }
         if header.op == OpCode::PING && connection.queue().is_empty() {
             let start = connection.out.len();
             put_header_reply(&mut connection.out, Xid::PING, self.version.zxid(), ErrorCode::OK);
@@ -338,6 +346,7 @@ impl State {
             session: connection.session,
             identities: &connection.identities,
             list_bytes_max: list_bytes_max(options),
+            multi_read: options.multi_read,
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         let start = out.len();
@@ -397,6 +406,7 @@ impl State {
                 session: connection.session,
                 identities: &connection.identities,
                 list_bytes_max: list_bytes_max(options),
+                multi_read: options.multi_read,
             };
             read::send_missed_events(&self.version, &options.auth, &mut self.watches, &requester, &mut connection.out);
             Self::mark_dirty(connection, &mut self.dirty);

@@ -182,21 +182,27 @@ impl Shard {
     /// client's pings. They also prevent a deadlock with a client that sends all its requests before it reads a
     /// response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_tls: bool, input: &mut InputBuffer) {
-        if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
+        let is_overloaded = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|connection| {
             connection.set_read_ahead(input.len());
-        }
+            connection.waits_for_disk()
+        });
         self.wait_while(slot, |own| own.is_paused() && !own.reads_ahead()).await;
         let resumed = async {
             self.wait_while(slot, Connection::is_paused).await;
             None
         };
         let read = async { Some(self.read_some(slot, stream, is_tls, input.tail()).await) };
-        match resumed.or(read).await {
+        let read = resumed.or(read).await;
+        let is_excused = !is_overloaded || read.is_some();
+        match read {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.record_input(slot, len),
             // The stream has ended or the read has failed. Ignore that for now, so that the requests already received
             // are answered first. The next read will report the same result again.
             Some(_) => self.wait_while(slot, Connection::is_paused).await,
+        }
+        if is_excused && let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
+            connection.excused_until = clock::now();
         }
     }
 

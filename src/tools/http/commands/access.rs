@@ -42,7 +42,11 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
 ) -> reply::Result<AdminRecorder> {
     let commands = &context.options.commands;
-    let access = if command == Command::Restore { commands.restore } else { commands.snapshot };
+    let access = match command {
+        Command::Restore => commands.restore,
+        Command::ShedConnections => Access::RootAcl,
+        _ => commands.snapshot,
+    };
     let options = commands.auth.clone();
     let identities = identities(context, headers, peer);
     let presented = identities.as_deref().unwrap_or_default();

@@ -7,6 +7,7 @@
 //! | `access` | rejects cross-site requests, and authorizes `snapshot` and `restore` |
 //! | `rate_limit` | the interval between two snapshots or restores |
 //! | `snapshot`, `restore` | send and replace the whole tree |
+//! | `shed` | closes client connections |
 //! | `reply` | the HTTP responses |
 //! | `state` | what the commands remember between requests |
 
@@ -16,6 +17,7 @@ mod queries;
 mod rate_limit;
 mod reply;
 mod restore;
+mod shed;
 mod snapshot;
 pub(super) mod state;
 
@@ -69,6 +71,8 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
             refusal => refusal,
         };
         transfer(context, peer, command, request).await.map_err(adjust)
+    } else if command == Command::ShedConnections {
+        shed::run(context, peer, request).await
     } else if request.method() == Method::POST {
         Ok(method_not_allowed("GET, HEAD"))
     } else {
