@@ -16,13 +16,13 @@ MB = 1_000_000
 KINDS = ["zoo", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.full])]
 
 
-def read_times(client, times, path="/big"):
+def read_times(client, times, path="/b"):
     return client.ask(Op.MULTI_READ, multi_body([(Op.GET_DATA, path_watch(path, False))] * times))
 
 
 def test_cve_2026_100302_a_multi_read_needs_little_memory(server):
     client = Client(server)
-    assert client.create("/big", bytes(MB)).err == OK
+    assert client.create("/b", bytes(MB)).err == OK
     before = server.memory("VmHWM")
     assert read_times(client, 60_000)[1:] == (BAD_ARGUMENTS, b"")
     assert server.memory("VmHWM") - before < 24
@@ -34,7 +34,7 @@ def test_cve_2026_100302_a_multi_read_needs_little_memory(server):
 
 def test_the_limits_of_multi_read_can_be_changed(start_server):
     client = Client(start_server({"multiRead.maxOps": 0, "multiRead.maxResponseBytes": MB}))
-    assert client.create("/big", bytes(MB // 4)).err == OK
+    assert client.create("/b", bytes(MB // 4)).err == OK
     assert [read_times(client, times).err for times in (3, 4)] == [OK, BAD_ARGUMENTS]
     assert read_times(client, 5000, "/").err == OK
 
@@ -43,7 +43,7 @@ def test_the_limits_of_multi_read_can_be_changed(start_server):
 def test_cve_2026_100302_memory_limits_a_multi_read_without_other_limits(start_server, cgroup):
     server = start_server({"multiRead.maxOps": 0, "multiRead.maxResponseBytes": 0, "preAllocSize": 64}, launch=cgroup(200 << 20))
     client = Client(server)
-    assert client.create("/big", bytes(MB)).err == OK
+    assert client.create("/b", bytes(MB)).err == OK
     assert [read_times(client, times).err for times in (60_000, 40, 10)] == [BAD_ARGUMENTS, BAD_ARGUMENTS, OK]
     server.check_healthy()
 
@@ -70,8 +70,8 @@ def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_se
 def test_a_client_that_reads_slowly_is_not_throttled(start_server):
     server = start_server({"throttled_op_wait_time": 1000})
     client = Client(server)
-    assert client.create("/big", bytes(MB)).err == OK
-    client.send(b"".join(client.encode(Op.GET_DATA, path_watch("/big", False)) for _ in range(40)))
+    assert client.create("/b", bytes(MB)).err == OK
+    client.send(b"".join(client.encode(Op.GET_DATA, path_watch("/b", False)) for _ in range(40)))
     holds_for("some requests wait", lambda: int(server.mntr()["zk_response_bytes"]) < 40 * MB, 1.5, every=0.5)
     assert {client.take().err for _ in range(40)} == {OK}
 
