@@ -210,6 +210,8 @@ pub struct PeerOptions {
     /// Whether to listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured
     /// ones.
     pub listen_on_all: bool,
+    /// The port on which every follower accepts observers (`observerMasterPort`).
+    pub observer_master_port: Option<u16>,
     /// Whether a member may have several addresses (`multiAddress.enabled`). This requires all servers to support the
     /// feature.
     pub multi_address: bool,
@@ -240,6 +242,7 @@ impl PeerOptions {
             membership,
             last_seen: None,
             listen_on_all: false,
+            observer_master_port: None,
             multi_address: false,
             bind_tries_max: 3,
             name_tries_max: 3,

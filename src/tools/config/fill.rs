@@ -310,6 +310,7 @@ impl QuorumConfig {
                 notification_min_ms: u64::from(self.tuning.notification_min_ms),
                 notification_max_ms: u64::from(self.tuning.notification_max_ms),
                 read_only_mode: config.session.read_only_mode,
+                has_observer_masters: self.tuning.observer_master_port.is_some(),
                 local_sessions: self.local_sessions,
                 local_session_upgrading: self.local_sessions_upgrading,
                 // Keep far more transactions in memory than Apache's default of 500. A learner that was away for a
@@ -326,6 +327,7 @@ impl QuorumConfig {
                 own: Some(self.own.clone()),
                 last_seen: self.last_seen.clone().map(Arc::new),
                 listen_on_all: self.listen_on_all,
+                observer_master_port: self.tuning.observer_master_port,
                 multi_address: self.multi_address,
                 bind_tries_max: self.tuning.bind_tries_max,
                 name_tries_max: self.tuning.name_tries_max,

@@ -150,6 +150,7 @@ pub(super) const APPLIED: &[&str] = &[
     "multiRead.maxResponseBytes",
     "netty.server.outstandingHandshake.limit",
     "nio.sessionlessCnxnTimeout",
+    "observerMasterPort",
     "oraclePath",
     "peerType",
     "preAllocSize",
@@ -242,8 +243,7 @@ const NOT_BUILT: &[&str] = &[
     "metricsProvider.ssl.*",
     "multiAddress.reachabilityCheckEnabled",
     "multiAddress.reachabilityCheckTimeoutMs",
-    "observer.*",
-    "observerMasterPort",
+    "observer.syncEnabled",
     "portUnification",
     "quorum.auth.*",
     "requireKerberosConfig",
@@ -280,6 +280,10 @@ const EXPLAINED: &[(&[&str], &str)] = &[
     (
         &["leader.maxConcurrentDiffSyncs", "leader.maxConcurrentSnapSyncs"],
         "the leader limits its concurrent transfers itself, and lets further learners wait",
+    ),
+    (
+        &["observer.election.DelayMs", "observer.reconnectDelayMs"],
+        "an observer rejoins at once, and backs off after failures",
     ),
     (&["observerMaster.sizeLimit"], "an observer master relays the leader's stream, and keeps no transactions for it"),
     (

@@ -56,10 +56,13 @@ pub struct QuorumConfig {
 }
 
 impl QuorumConfig {
-    /// The quorum and election ports of this server that other machines may reach.
+    /// The quorum, election and observer master ports of this server that other machines may reach.
     pub fn exposed_ports(&self) -> Vec<u16> {
         let addresses = self.own.addresses.iter().flat_map(|address| [&address.quorum, &address.election]);
-        addresses.filter(|address| self.listen_on_all || !address.is_loopback()).map(|address| address.port).collect()
+        let exposed = addresses.filter(|address| self.listen_on_all || !address.is_loopback());
+        let mut ports: Vec<_> = exposed.map(|address| address.port).collect();
+        ports.extend(self.tuning.observer_master_port.filter(|_| !ports.is_empty() && self.own.is_participant()));
+        ports
     }
 }
 
@@ -85,6 +88,8 @@ pub struct QuorumTuning {
     pub leader_serves: bool,
     /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
+    /// `observerMasterPort`: the port on which followers accept observers.
+    pub observer_master_port: Option<u16>,
 }
 
 impl QuorumTuning {
@@ -105,10 +110,19 @@ impl QuorumTuning {
             notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
             leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
             history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
+            observer_master_port: read_observer_master_port(settings)?,
         };
         tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
         Ok(tuning)
     }
+}
+
+/// As in Apache, a number below 1 means that the key is not set.
+fn read_observer_master_port(settings: &mut Settings) -> Result<Option<u16>, ConfigError> {
+    const ADVICE: &str = "use a port from 1 to 65535, the same on all members";
+    let number = settings.int("observerMasterPort", ADVICE)?.filter(|&number| number > 0);
+    let Some((number, setting)) = number.zip(settings.text("observerMasterPort")) else { return Ok(None) };
+    u16::try_from(number).map(Some).map_err(|_| setting.refuse(format!("{number} is not a port"), ADVICE))
 }
 
 /// Keys that apply only to an ensemble. A standalone server reports them as ignored.
@@ -125,6 +139,7 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "leaderServes",
     "localSessionsEnabled",
     "localSessionsUpgradingEnabled",
+    "observerMasterPort",
     "oraclePath",
     "quorumCnxnTimeoutMs",
     "quorumListenOnAllIPs",

@@ -11,7 +11,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_lite::future::or;
 use zoo_core::replica::event::LinkId;
@@ -23,16 +22,10 @@ use super::budget::{self, Queue};
 use super::events::{Events, Signal};
 use super::outbox::{Outbox, SendQueue};
 use super::view::PeerView;
-use crate::rt::executor::{sleep, spawn_local};
+use crate::rt::executor::spawn_local;
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::server::learner_stream::Start;
-
-/// Maximum number of connections to the quorum port that may wait to be accepted.
-const BACKLOG: u32 = 128;
-
-/// Delay between two attempts to open the port, and after a failed accept.
-const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) struct Links {
     options: Rc<PeerOptions>,
@@ -96,42 +89,15 @@ impl Links {
         }
     }
 
-    /// Opens the quorum port, retrying until that succeeds. Then accepts learner connections until this future is
-    /// dropped.
+    /// Accepts learners until this future is dropped.
     async fn accept(self: Rc<Self>, bind: Bind) {
-        let mut is_logged = false;
-        let listener = loop {
-            match bind.listen(&self.resolver, BACKLOG).await {
-                Ok(listener) => break listener,
-                Err(error) if is_logged => tracing::debug!(
-                    target: "ensemble",
-                    %error, "still cannot open the quorum port, retrying"
-                ),
-                Err(error) => {
-                    tracing::error!(
-                        target: "ensemble",
-                        %error, "cannot open the quorum port, retrying; followers cannot connect"
-                    );
-                    is_logged = true;
-                }
-            }
-            sleep(RETRY).await;
+        let accepted = async |stream| {
+            self.opened(Rc::new(stream));
+            // Wait until the replica has seen this link. The replica can then close excess links before the next
+            // connection is accepted.
+            self.events.drained().await;
         };
-        tracing::debug!(target: "ensemble", address = %listener.local_addr(), "the quorum port is open");
-        loop {
-            match listener.accept().await {
-                Ok(accepted) => {
-                    self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Wait until the replica has seen this link. The replica can then close excess links before this
-                    // loop accepts another connection.
-                    self.events.drained().await;
-                }
-                Err(error) => {
-                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection, retrying");
-                    sleep(RETRY).await;
-                }
-            }
-        }
+        bind.accept_learners(&self.resolver, "quorum", accepted).await;
     }
 
     fn opened(self: &Rc<Self>, stream: Rc<Stream>) {

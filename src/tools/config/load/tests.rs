@@ -323,8 +323,8 @@ fn ignored_keys_are_reported_once() {
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
             "ignored, this server does not provide this protection: fips-mode",
-            "ignored, not supported yet: metricsProvider.httpsPort, observerMasterPort",
-            "ignored on a standalone server: commitLogCount, leaderServes, sslQuorum",
+            "ignored, not supported yet: metricsProvider.httpsPort",
+            "ignored on a standalone server: commitLogCount, leaderServes, observerMasterPort, sslQuorum",
             "ignored, does not apply to this server: flushDelay",
             "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",
             "ignored, unknown key: noSuchKey",
