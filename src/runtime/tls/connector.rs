@@ -20,9 +20,10 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedSt
 
 use super::acceptor::{Protocol, limited_provider};
 use super::certificate::Certificate;
+use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
-use super::trust::Trust;
+use super::trust::{Trust, Trusted};
 
 /// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +37,7 @@ pub enum HostNames {
 /// The TLS configuration of a client. `zoo_server::client::TlsBuilder` builds one. Cheap to clone.
 #[derive(Clone)]
 pub struct Connector {
-    config: Arc<ClientConfig>,
+    config: Current<Arc<ClientConfig>>,
     names: HostNames,
 }
 
@@ -55,12 +56,13 @@ impl Connector {
     #[doc(hidden)]
     pub fn new(
         keys: Option<Keys>,
-        trusted: Vec<CertificateDer<'static>>,
+        trusted: impl Into<Trusted>,
         names: HostNames,
         protocols: &[Protocol],
         suites: Option<&[String]>,
     ) -> Result<Self, TlsError> {
-        if trusted.is_empty() {
+        let trusted = trusted.into();
+        if trusted.certificates.is_empty() {
             return Err(TlsError::NoServerTrusted);
         }
         let provider = limited_provider(ring::default_provider(), suites)?;
@@ -75,11 +77,17 @@ impl Connector {
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config), names })
+        Ok(Self { config: Current::new(Arc::new(config)), names })
+    }
+
+    /// Makes this connector and its clones use the keys and the trust store of `newer`.
+    #[doc(hidden)]
+    pub fn replace(&self, newer: &Self) {
+        self.config.set(newer.config());
     }
 
     pub(super) fn config(&self) -> Arc<ClientConfig> {
-        self.config.clone()
+        self.config.get()
     }
 
     /// The name that the server's certificate must have.
@@ -114,6 +122,13 @@ impl ServerCertVerifier for Servers {
             let algorithms = ring::default_provider().signature_verification_algorithms;
             let parsed = ParsedCertificate::try_from(end_entity)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, self.trust.roots(), intermediates, now, algorithms.all)?;
+        }
+        if let Some(with_lists) = self.trust.revocation_check(end_entity, intermediates)? {
+            // rustls checks the name last, and by other rules than Java.
+            match with_lists.servers.verify_server_cert(end_entity, intermediates, name, &[], now) {
+                Ok(_) | Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {}
+                Err(error) => return Err(error),
+            }
         }
         if self.names == HostNames::Checked {
             check_name(end_entity, name)?;

@@ -8,6 +8,8 @@
 //! | [`keys`] | loads private keys and restores the parts that Java omits |
 //! | [`session`] | encrypts and decrypts one connection |
 //! | [`trust`] | verifies certificates by Java's rules |
+//! | [`revocation`] | keeps revocation lists, and asks for missing ones |
+//! | `current` | lets a reload replace the keys |
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
 //! | [`der`] | helps to read DER, the encoding of certificates and keys |
 //!
@@ -16,9 +18,11 @@
 pub mod acceptor;
 pub mod certificate;
 pub mod connector;
+mod current;
 pub mod der;
 mod error;
 pub mod keys;
+pub mod revocation;
 pub mod session;
 pub mod trust;
 

@@ -21,6 +21,7 @@ mod machine;
 mod notify;
 mod purge;
 mod recover;
+mod refresh;
 mod repair;
 mod run;
 mod setting;

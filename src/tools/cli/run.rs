@@ -22,7 +22,7 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, takeover, timeline};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, refresh, takeover, timeline};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 
@@ -105,6 +105,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
+    refresh::start(&config.tls_ports)?;
     let storage = &config.storage;
     config::record_member_list(&config);
     let mut options = server_options(&config)?;
@@ -156,6 +157,7 @@ fn restart(
     if config.tree.reconfig_enabled {
         // Reload the configuration, because a reconfiguration may have changed the members since startup.
         *config = configuration(args)?;
+        refresh::start(&config.tls_ports)?;
     }
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
     let result = match timeline::finish_staged(config, &options)? {
@@ -266,6 +268,8 @@ fn serve(
     notifier: &Notifier,
 ) -> Result<ExitCode, Failure> {
     let Started { mut server, audit, http, banner, mut config, staging } = started;
+    // HTTP keeps the keys of the first configuration, so they must stay fresh after a restore has replaced it.
+    let _first_ports = config.tls_ports.clone();
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());

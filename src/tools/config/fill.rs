@@ -123,6 +123,7 @@ impl Config {
             admin,
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
             exports_process: self.http.exports_process,
+            tls_ports: self.tls_ports.iter().map(|port| (port.name, port.acceptor.clone())).collect(),
             command_path: self.http.command_path.clone(),
             console: http::console::Options {
                 policy: self.http.console.clone(),

@@ -5,15 +5,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use zoo_runtime::tls::{ClientAuth, Protocol};
+use zoo_runtime::tls::ClientAuth;
 
 use super::console;
 use super::disclosure::Disclosure;
 use super::error::ConfigError;
 use super::listen::{self, Listen};
 use super::notices::NoticeKind;
-use super::security::{self, StoreSettings};
 use super::settings::Settings;
+use super::tls;
 use crate::http::console::Policy;
 use crate::http::options::{Access, Transport};
 
@@ -112,7 +112,6 @@ impl AdminConfig {
 
 /// As in Apache's server, HTTPS uses the key store and trust store of the quorum, not those of the client port.
 fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
-    let (keys, trust) = (StoreSettings::quorum_keys(settings), StoreSettings::quorum_trust(settings));
     let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();
     let (forced, unified) = (enabled("admin.forceHttps"), enabled("admin.portUnification"));
     let needs_certificate = enabled("admin.needClientAuth");
@@ -120,10 +119,9 @@ fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
         let text = "without admin.forceHttps, clients can still use plain HTTP without a certificate";
         settings.notice(NoticeKind::Different, setting, text);
     }
-    let Some(by) = forced.as_ref().or(unified.as_ref()) else { return Ok(Transport::Plain) };
     let client_auth = if needs_certificate.is_some() { ClientAuth::Need } else { ClientAuth::None };
-    let handshake = security::Handshake { client_auth, protocols: &[Protocol::Tls13, Protocol::Tls12], suites: None };
-    let acceptor = security::acceptor(settings, by, (&keys, &trust), handshake, "admin.needClientAuth=false")?;
+    let by = forced.as_ref().or(unified.as_ref());
+    let Some(acceptor) = tls::admin_port(settings, by, client_auth)? else { return Ok(Transport::Plain) };
     Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Unified(acceptor) })
 }
 

@@ -243,6 +243,7 @@ fn assemble(
         io,
         my_id,
         quorum,
+        tls_ports: settings.tls_ports,
         notices,
     })
 }

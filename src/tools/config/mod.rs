@@ -62,7 +62,9 @@ mod spelling;
 mod storage;
 mod stores;
 mod throttling;
+mod tls;
 mod tls_builder;
+mod tls_port;
 mod tree;
 
 use zoo_core::quorum::Membership;
@@ -92,6 +94,7 @@ pub use security::{SecurityConfig, TlsConfig};
 pub use session::SessionConfig;
 pub use storage::{Autopurge, PurgeWhen, StorageConfig};
 pub use tls_builder::{TlsBuilder, TlsConfigError};
+pub use tls_port::{Refresh, TlsPort};
 pub use tree::TreeConfig;
 
 /// The effective configuration, after defaults, unit conversions and corrections.
@@ -123,6 +126,8 @@ pub struct Config {
     pub my_id: Option<i64>,
     /// The ensemble this server is to be part of; `None` for a single server.
     pub quorum: Option<QuorumConfig>,
+    /// All ports with TLS.
+    pub tls_ports: Vec<TlsPort>,
     /// Warnings for the operator.
     pub notices: Notices,
 }

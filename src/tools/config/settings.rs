@@ -13,6 +13,7 @@ use super::error::{ConfigError, ErrorKind, Location};
 use super::keys::{self, Effect};
 use super::notices::{Notice, NoticeKind};
 use super::spelling;
+use super::tls_port::TlsPort;
 
 /// One value and where it came from.
 #[derive(Clone, Debug)]
@@ -35,6 +36,8 @@ pub(super) struct Settings {
     pub(super) file: Option<Location>,
     by_key: BTreeMap<String, Setting>,
     pub(super) notices: Vec<Notice>,
+    /// The TLS ports that were set up so far.
+    pub(super) tls_ports: Vec<TlsPort>,
     read: BTreeSet<&'static str>,
 }
 
@@ -124,7 +127,10 @@ impl Settings {
 
     pub(super) fn notice(&mut self, kind: NoticeKind, setting: &Setting, text: impl Into<String>) {
         let notice = Notice { kind, key: setting.key.clone(), place: Some(setting.place.clone()), text: text.into() };
-        self.notices.push(notice);
+        // Several ports may read the same setting.
+        if !self.notices.contains(&notice) {
+            self.notices.push(notice);
+        }
     }
 
     /// Adds a notice for each key that has no effect on this server.

@@ -60,7 +60,7 @@ impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
             handshakes: Queue::default(),
-            exporter: Exporter::new(options.exports_process),
+            exporter: Exporter::new(options.exports_process, options.tls_ports.clone()),
             options,
             budget: Budget::default(),
             console: Console::default(),

@@ -19,6 +19,8 @@ pub struct Options {
     pub metrics: Option<SocketAddr>,
     /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
     pub exports_process: bool,
+    /// The name and the keys of each TLS port, for the metric of their expiry.
+    pub tls_ports: Vec<(&'static str, Acceptor)>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.

@@ -192,7 +192,6 @@ fn unusable_tls_settings_are_rejected() {
     for (more, words) in [
         (&[][..], "secureClientPort: TLS needs a private key, and ssl.keyStore.location is not set"),
         (&[keys], "clients are asked for a certificate, and ssl.trustStore.location is not set"),
-        (&[keys, trust, ("ssl.crl", "true")], "ssl.crl: revocation lists are not supported"),
         (&[keys, trust, ("ssl.ocsp", "true")], "ssl.ocsp: OCSP is not supported"),
         (&[keys, trust, ("ssl.clientHostnameVerification", "true")], "client host names is not supported"),
         (&[keys, trust, ("ssl.context.supplier.class", "a.B")], "cannot load the Java class \"a.B\""),
