@@ -25,9 +25,8 @@ def test_cve_2026_100302_a_multi_read_needs_little_memory(server):
     assert client.create("/b", bytes(MB)).err == OK
     before = server.memory("VmHWM")
     assert read_times(client, 60_000)[1:] == (BAD_ARGUMENTS, b"")
-    assert server.memory("VmHWM") - before < 24
     assert read_times(client, 1000)[1:] == (BAD_ARGUMENTS, b"")
-    assert server.memory("VmHWM") - before < 24 + 64
+    assert server.memory("VmHWM") - before < 24
     assert [read_times(client, times, "/").err for times in (1000, 1001)] == [OK, BAD_ARGUMENTS]
     assert len(read_times(client, 20).body) > 20 * MB
 

@@ -196,6 +196,9 @@ impl MultiReadLimits {
 /// A `multiRead` lists no more children once it has listed this many. They take much longer than the same bytes of data.
 const MULTI_READ_CHILDREN_MAX: usize = 256 << 10;
 
+/// A longer `multiRead` adds up its data before it copies any. Copying 64 MiB in vain would delay other clients.
+const UNSIZED_OPS_MAX: usize = 16;
+
 /// The unused capacity that the output may keep after a reply was discarded.
 const SPARE_BYTES_MAX: usize = 8 << 20;
 
@@ -383,10 +386,10 @@ impl<'a> Answer<'a> {
             ops => ops?,
         };
         let limits = self.requester.multi_read;
-        if ops.len() > limits.ops_max as usize {
+        let bytes_max = self.requester.list_bytes_max.min(limits.bytes_max as usize);
+        if ops.len() > limits.ops_max as usize || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
             return Err(ErrorCode::BAD_ARGUMENTS.into());
         }
-        let bytes_max = self.requester.list_bytes_max.min(limits.bytes_max as usize);
         let mut children = 0;
         for op in ops {
             let (number, start) = (op.op(), out.len());
@@ -415,6 +418,13 @@ impl<'a> Answer<'a> {
         }
         MultiHeader::END.encode(out);
         Ok(())
+    }
+
+    /// The bytes of znode data that these operations return.
+    fn data_bytes(&self, ops: &[MultiOp<'_>]) -> usize {
+        let read = |op: &MultiOp<'_>| if let MultiOp::GetData(request) = op { self.find(&request.path) } else { None };
+        let readable = ops.iter().filter_map(read).filter(|znode| self.check_acl(znode, Perms::READ).is_ok());
+        readable.map(|znode| znode.data().map_or(0, <[u8]>::len)).sum()
     }
 
     /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not
