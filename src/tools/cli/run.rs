@@ -22,9 +22,9 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, refresh, takeover, timeline};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, fault, refresh, takeover, timeline};
 use crate::config::{self, Config};
-use crate::http::HttpServer;
+use crate::http::{self, HttpServer};
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
@@ -51,20 +51,20 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 
 /// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
 /// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
-/// Only the archiver starts again instead.
+/// Only the archiver starts again instead, and an HTTP handler fails only its request.
 fn exit_on_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         if executor::is_probing() {
             return;
         }
         let thread = thread::current();
-        if thread.name() == Some(archiver::THREAD_NAME) {
-            return print_error(format_args!("\nthread '{}' {panic}\n{}", archiver::THREAD_NAME, Backtrace::capture()));
+        let name = thread.name().unwrap_or("<unnamed>");
+        if name == archiver::THREAD_NAME || http::survives_panic() {
+            return print_error(format_args!("\nthread '{name}' {panic}\n{}", Backtrace::capture()));
         }
         print_error(format_args!(
-            "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
+            "\nthread '{name}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
              writes are recovered on restart",
-            thread.name().unwrap_or("<unnamed>"),
             Backtrace::capture()
         ));
         logging::flush();
@@ -103,6 +103,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     warn_of_exposed_ports(&config);
     let mut http_options = config.http_options(has_ipv6());
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
+    http_options.has_panic_paths = fault::has_panic_paths();
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     refresh::start(&config.tls_ports)?;

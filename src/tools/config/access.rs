@@ -82,6 +82,9 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
     }
     let schemes = settings.text("enforce.auth.schemes");
     if !settings.flag("enforce.auth.enabled", false) {
+        if let Some(schemes) = schemes {
+            settings.notice(NoticeKind::Unprotected, &schemes, "ignored without enforce.auth.enabled=true");
+        }
         return Ok(BTreeSet::new());
     }
     let enabled = settings.text("enforce.auth.enabled").expect("it was just read as true");

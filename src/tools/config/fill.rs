@@ -127,14 +127,17 @@ impl Config {
             command_path: self.http.command_path.clone(),
             console: http::console::Options {
                 policy: self.http.console.clone(),
-                auth: self.auth_options(),
-                enforced_schemes: self.access.enforced_schemes.clone(),
-                sasl_users: self.security.sasl_users.clone(),
-                client_tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
                 request_bytes_max: self.client.request_len_max as usize,
             },
             idle_timeout: self.http.idle_timeout,
             commands: self.command_options(),
+            clients: http::options::ClientRules {
+                auth: self.auth_options(),
+                enforced_schemes: self.access.enforced_schemes.clone(),
+                sasl_users: self.security.sasl_users.clone(),
+                tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
+            },
+            has_panic_paths: false,
         }
     }
 
@@ -168,9 +171,7 @@ impl Config {
             snapshot: self.http.snapshot,
             restore: self.http.restore,
             interval: self.http.rate_limit_interval,
-            // Always enable the `x509` scheme for admin commands. The admin port verifies client certificates itself,
-            // so it does not need TLS on the client port.
-            auth: pipeline::auth::Options { x509: true, ..self.auth_options() },
+            trusts_forwarded_for: self.http.trusts_forwarded_for,
             audit: None,
             backup_folder: self.storage.data_dir.join(BACKUP_FOLDER),
             client_address: client_address.map(|own| HostPort { host: own.ip().to_string(), port: own.port() }),

@@ -51,6 +51,8 @@ pub struct HttpConfig {
     /// `admin.rateLimiterIntervalInMS`: the minimum time between two `snapshot` commands, and between two `restore`
     /// commands.
     pub rate_limit_interval: Duration,
+    /// `IPAuthenticationProvider.usexforwardedfor`: whether these two commands trust the header `X-Forwarded-For`.
+    pub trusts_forwarded_for: bool,
     /// The configuration as the admin commands show it.
     pub disclosure: Disclosure,
 }
@@ -86,6 +88,7 @@ impl HttpConfig {
             snapshot: access(settings, "admin.snapshot.enabled"),
             restore: access(settings, "admin.restore.enabled"),
             rate_limit_interval: Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0)),
+            trusts_forwarded_for: settings.flag("IPAuthenticationProvider.usexforwardedfor", false),
             disclosure: Disclosure::new(file, settings),
         })
     }

@@ -67,6 +67,7 @@ pub(super) const APPLIED: &[&str] = &[
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.enabled",
     "DigestAuthenticationProvider.superDigest",
+    "IPAuthenticationProvider.usexforwardedfor",
     "SASLAuthenticationProvider.superPassword",
     "X509AuthenticationProvider.superUser",
     "admin.commandURL",
@@ -238,7 +239,7 @@ pub(super) const APPLIED: &[&str] = &[
 
 /// Security settings that this server ignores. Do not list a setting here if ignoring it would let clients bypass a
 /// check that the operator configured. Such a setting must either take effect or cause an error (see `load`).
-const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "fips-mode"];
+const UNPROTECTED: &[&str] = &["fips-mode"];
 
 const NOT_BUILT: &[&str] = &[
     "audit.impl.class",

@@ -53,6 +53,7 @@ mod members;
 mod notices;
 pub mod properties;
 mod properties_file;
+mod protections;
 mod quorum;
 mod secret;
 mod security;

@@ -82,7 +82,7 @@ enum Provider {
 }
 
 pub(super) fn load(settings: &mut Settings, secure_listen: Option<Listen>) -> Result<SecurityConfig, ConfigError> {
-    let providers = providers(settings);
+    let providers = providers(settings)?;
     let tls = tls(settings, secure_listen)?;
     let sasl_users = sasl_users(settings)?;
     let ensemble_names = settings.text("ensembleAuthName");
@@ -113,22 +113,23 @@ fn unprotected(setting: &Setting, problem: impl Into<String>, advice: impl Into<
     ConfigError::new(ErrorKind::Unprotected, problem, advice).key(&setting.key).at(Some(setting.place.clone()))
 }
 
-fn providers(settings: &mut Settings) -> Vec<Provider> {
-    let mut found = Vec::new();
-    let mut unknown = Vec::new();
-    for (_, setting) in settings.iter().filter(|(key, _)| key.starts_with("authProvider.")) {
+/// Fails for an unknown class. It may replace a built-in scheme with a stricter one, which would then not apply.
+fn providers(settings: &Settings) -> Result<Vec<Provider>, ConfigError> {
+    let find = |(_, setting): (&str, &Setting)| {
         let name = setting.value.strip_prefix("org.apache.zookeeper.server.auth.");
-        match PROVIDERS.iter().find(|(known, _)| name == Some(*known)) {
-            Some((_, provider)) => found.push(*provider),
-            None => unknown.push(setting.clone()),
-        }
-    }
-    for setting in unknown {
-        let text =
-            format!("cannot load the Java class \"{}\": no client can authenticate with its scheme", setting.value);
-        settings.notice(NoticeKind::Unprotected, &setting, text);
-    }
-    found
+        PROVIDERS.iter().find(|(known, _)| name == Some(*known)).map(|(_, provider)| *provider).ok_or_else(|| {
+            let problem = format!("cannot load the Java class \"{}\", so its checks would not apply", setting.value);
+            let known: Vec<_> = PROVIDERS.iter().map(|(known, _)| *known).collect();
+            let advice =
+                format!("remove the line, or use a class of org.apache.zookeeper.server.auth: {}", known.join(", "));
+            unprotected(setting, problem, advice)
+        })
+    };
+    settings
+        .iter()
+        .filter(|(key, setting)| key.starts_with("authProvider.") && !setting.value.is_empty())
+        .map(find)
+        .collect()
 }
 
 /// Reads the SASL users from the digest login module in the server's JAAS section.

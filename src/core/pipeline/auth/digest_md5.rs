@@ -132,6 +132,12 @@ impl DigestMd5 {
     }
 }
 
+/// The user whose password `message` tries, before any check. `None` if it is not a response to a challenge.
+pub fn claimed_user(message: &[u8]) -> Option<String> {
+    let user = (message.len() <= MESSAGE_BYTES_MAX).then(|| parse(message).ok()?.remove("username"))??;
+    Some(String::from_utf8_lossy(&user).into_owned())
+}
+
 /// Checks the client's response to a challenge. `nonce` is the nonce that the server sent in that challenge.
 fn check(message: &[u8], nonce: &str, service: &str, host: &str, users: &Users) -> Result<Step, Refused> {
     let directives = parse(message)?;

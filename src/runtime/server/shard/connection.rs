@@ -40,6 +40,7 @@ use zoo_core::wire::op::OpCode;
 use crate::admin::metrics::Counter;
 use crate::rt::socket::Stream;
 use crate::server::back_pressure::BackPressure;
+use crate::server::guesses::Ticket;
 
 use super::deferred::DeferredOutput;
 use super::identities::Identities;
@@ -191,6 +192,8 @@ pub(super) struct Connection {
     pub(super) identities: Identities,
     /// The state of the SASL exchange. `None` until the client begins one.
     pub(super) sasl: Option<Box<DigestMd5>>,
+    /// Set while the next request is a login that waits for its turn.
+    pub(super) login: Option<Box<Ticket>>,
     /// The connection's TLS state, or `None` for a plaintext connection.
     pub(super) tls: Option<Box<TlsOutput>>,
     /// The unanswered requests, in arrival order. See [`Connection::queue`].
@@ -272,6 +275,7 @@ impl Connection {
             has_read_only: false,
             identities,
             sasl: None,
+            login: None,
             tls: None,
             queue: VecDeque::new(),
             queue_bytes: 0,

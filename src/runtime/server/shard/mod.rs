@@ -33,6 +33,7 @@ mod identities;
 mod input_buffer;
 mod lease;
 mod list_query;
+mod logins;
 mod memory_usage;
 mod multi_limiter;
 mod postponed;
@@ -85,6 +86,7 @@ use crate::rt::executor::{detect_wait, sleep, spawn_local};
 use crate::rt::inbox::{Closed, Receiver, Sender};
 use crate::rt::listener::Accepted;
 
+use super::guesses::Guesses;
 use super::health_monitor::HealthMonitor;
 use super::listings::Listings;
 use super::messages::ToReplicaInbox;
@@ -156,6 +158,8 @@ pub(super) struct SharedState {
     pub(super) by_shard: Vec<AtomicU64>,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
+    /// The password attempts on the client ports and the admin port.
+    pub(super) guesses: Arc<Guesses>,
     /// Set by `stmk` and reported by `gtmk`. It has no other effect.
     pub(super) trace_mask: AtomicI64,
     /// Rejected connections.
@@ -770,8 +774,11 @@ impl State {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
             if connection.phase == Phase::Open {
-                if connection.waits_for_disk() || connection.poll_liveness_without_lease(now) {
-                    // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
+                if connection.waits_for_disk()
+                    || connection.poll_liveness_without_lease(now)
+                    || connection.login.is_some()
+                {
+                    // Count the client as alive: its pings stay unread while it waits for the disk, the lease or a login.
                     connection.last_active = now;
                 } else if connection.back_pressure().poll_unread_heartbeat(|| connection.poll_new_data()) {
                     // Back-pressure keeps the shard from reading this socket. New data has arrived on it, so count the

@@ -33,7 +33,7 @@ use super::throttling::is_throttled;
 use super::{Shard, State};
 
 /// The shard checks the clock again after at most this many requests. Checking the clock costs about a tenth as much as
-/// handling a request.
+/// handling a request. It checks after every login, which must hash and sort identities.
 const UNTIMED_MAX: u32 = 16;
 
 /// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
@@ -67,7 +67,7 @@ impl Shard {
             if connection.phase == Phase::New
                 && let Some(command) = FourLetterCommand::parse(*head)
             {
-                let Some(argument) = argument_of(command, &rest[LEN..]) else { break Flow::Read };
+                let Some(argument) = argument_of(&self.options, command, &rest[LEN..]) else { break Flow::Read };
                 consumed += LEN + argument.len();
                 state.handle_four_letter(self, slot, command, argument);
                 continue;
@@ -96,9 +96,10 @@ impl Shard {
             }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
-            // After an authentication request, check whether this connection has used up its time slice. Such a request
-            // is slow, because the server must hash and sort identities.
             let is_auth = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
+            if is_auth && self.delays_login(connection, frame) {
+                break Flow::AwaitLogin;
+            }
             has_long |= is_long;
             untimed += if is_long || is_auth { UNTIMED_MAX } else { 1 };
             if let Some(flow) = pace_read(connection, &mut state.scheduler, &state.version, (slot, frame), is_long) {
@@ -155,9 +156,10 @@ impl Shard {
 }
 
 /// Returns the argument of a four-letter command, or `None` if it has not arrived completely. Only `stmk` takes an
-/// argument. For all other commands, the result is an empty slice.
-fn argument_of(command: FourLetterCommand, rest: &[u8]) -> Option<&[u8]> {
-    rest.get(..if command == FourLetterCommand::Stmk { STMK_ARGUMENT_LEN } else { 0 })
+/// argument. For all other commands the result is empty, and also for a command that the whitelist lacks.
+fn argument_of<'a>(options: &ShardOptions, command: FourLetterCommand, rest: &'a [u8]) -> Option<&'a [u8]> {
+    let has_argument = command == FourLetterCommand::Stmk && options.whitelist.allows(command);
+    rest.get(..if has_argument { STMK_ARGUMENT_LEN } else { 0 })
 }
 
 /// Returns `Pause` or `Close` if the connection's next request must not be handled now, and `None` otherwise.
@@ -284,9 +286,7 @@ impl State {
         if matches!(header.op, OpCode::AUTH | OpCode::SASL) {
             return self.log_in(options, slot, header, body);
         }
-        if !options.enforced_schemes.is_empty()
-            && !connection.identities.iter().any(|id| options.enforced_schemes.contains(id.scheme.as_ref()))
-        {
+        if !auth::is_admitted(&connection.identities, &options.enforced_schemes) {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer,
@@ -396,11 +396,16 @@ impl State {
     /// Handles an `auth` or SASL request, and then sends the missed events that the client may now see.
     #[cold]
     fn log_in(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
+        let (ticket, known) = (connection.login.take(), connection.identities.len());
         let flow = match header.op {
             OpCode::AUTH => self.authenticate(options, slot, header, body),
             _ => self.sasl(options, slot, header, body),
         };
         if let (Flow::Read, Some(connection)) = (flow, self.connections.get_mut(slot)) {
+            if let Some(ticket) = ticket.filter(|_| connection.identities.len() > known) {
+                ticket.succeeded();
+            }
             let requester = read::Requester {
                 watcher: Self::watcher(slot),
                 session: connection.session,

@@ -29,6 +29,8 @@ pub(super) enum Flow {
     Pause,
     /// Wait for the lease to be renewed.
     AwaitLease,
+    /// Wait until the next request may try its password.
+    AwaitLogin,
     /// Let other tasks run before handling the rest of the buffer.
     Yield,
     /// Wait for a later cycle (see `response_scheduler.rs`). The next response may be large, and the shard has reached
@@ -72,6 +74,11 @@ impl Shard {
                 Flow::AwaitLease => {
                     let ((), has_waited) = detect_wait(self.wait_for_lease(slot, arrived, slice_end)).await;
                     slice_end = next_time_slice(slice_end, has_waited, clock::now()).await;
+                    continue;
+                }
+                Flow::AwaitLogin => {
+                    self.wait_for_login(slot, input.len()).await;
+                    slice_end = clock::now() + TIME_SLICE;
                     continue;
                 }
                 Flow::Yield => {

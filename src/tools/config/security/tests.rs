@@ -95,14 +95,13 @@ fn enforced_auth_schemes_must_be_configured() {
 }
 
 #[test]
-fn super_users_and_unknown_auth_providers_are_identified() {
+fn super_users_are_read_and_unknown_auth_providers_are_refused() {
     let config = config(&[
         ("superUser", "a"),
         ("superUser.2", "b"),
         ("letAnySaslUserDoX", "any"),
         ("X509AuthenticationProvider.superUser", "CN=root"),
         ("authProvider.x509", "org.apache.zookeeper.server.auth.X509AuthenticationProvider"),
-        ("authProvider.2", "com.example.Own"),
     ])
     .unwrap();
     let security = &config.security;
@@ -110,9 +109,7 @@ fn super_users_and_unknown_auth_providers_are_identified() {
     assert_eq!(security.any_sasl_user.as_deref(), Some("any"));
     assert_eq!(security.x509_super_user.as_deref(), Some("CN=root"));
     assert!(security.x509_scheme && !security.sasl_scheme);
-    let lines = config.notices.lines();
-    assert!(lines.iter().any(|line| line.contains("com.example.Own") && line.contains("cannot load")), "{lines:?}");
-    assert!(config.notices.is_unprotected());
+    assert!(error(&[("authProvider.2", "com.example.Own")]).contains("cannot load the Java class \"com.example.Own\""));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `queries` | the commands that report the status or reset statistics |
 //! | `observers` | the statistics of observers since their last reset |
-//! | `access` | rejects cross-site requests, and authorizes `snapshot` and `restore` |
+//! | `access` | authorizes `snapshot` and `restore` |
 //! | `rate_limit` | the interval between two snapshots or restores |
 //! | `snapshot`, `restore` | send and replace the whole tree |
 //! | `shed` | closes client connections |
@@ -28,6 +28,7 @@ use hyper::{Method, StatusCode};
 use zoo_runtime::admin::command::{self, Command};
 
 use self::reply::Refusal;
+use super::console::may_be_forged;
 use super::context::Context;
 use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
 
@@ -55,8 +56,10 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
     let Some(command) = Command::parse(name) else {
         return reply::refusal(StatusCode::OK, name, &format!("Unknown command: {name}"));
     };
-    if command.has_effect() && access::is_cross_site(request.headers()) {
-        return reply::refusal(StatusCode::FORBIDDEN, name, "Cross-site requests cannot run this command");
+    if command.has_effect() && may_be_forged(context, request.headers()) {
+        let error = "Cross-site requests cannot run this command. Use curl, or follow the link in the list of commands. \
+                     A browser must use the server's IP address or a name in admin.console.hosts";
+        return reply::refusal(StatusCode::FORBIDDEN, name, error);
     }
     run(context, peer, command, request).await.unwrap_or_else(|refusal| refusal.response(name))
 }
