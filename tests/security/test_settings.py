@@ -41,6 +41,8 @@ def test_misspelled_protections_are_refused(new_server):
         ({"sessionRequireClientSaslAuth": "true"}, "", "write sessionRequireClientSASLAuth"),
         ({"enforce.auth.enabled": "yes"}, "", "write exactly enforce.auth.enabled=true"),
         ({"authProvider.1": "com.example.StrictProvider"}, "", "cannot load the Java class"),
+        ({"metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+          "metricsProvider.httpsPort": 7443}, "", "without TLS"),
         ({}, "-Dzookeeper.sslQuorum=true", "KAFKA_OPTS: sslQuorum: has no effect as a flag"),
     ]:
         code, output = check(new_server, keys, KAFKA_OPTS=flags)

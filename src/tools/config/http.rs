@@ -140,6 +140,12 @@ fn metrics(settings: &mut Settings) -> Result<Option<Listen>, ConfigError> {
     let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort"];
     let provider = settings.text("metricsProvider.className");
     if provider.as_ref().is_some_and(|provider| provider.value == PROMETHEUS_PROVIDER) {
+        if let Some((_, setting)) =
+            settings.iter().find(|(key, own)| *key == "metricsProvider.httpsPort" && own.value != "-1")
+        {
+            let advice = "remove metricsProvider.*, set admin.forceHttps=true, and scrape /metrics on the admin port";
+            return Err(setting.refuse("is not supported, so the metrics would be served without TLS", advice));
+        }
         return listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT).map(Some);
     }
     if let Some(provider) = provider.filter(|provider| !provider.value.starts_with(BUILT_IN_PROVIDERS)) {

@@ -245,14 +245,11 @@ const NOT_BUILT: &[&str] = &[
     "audit.impl.class",
     "client.secure",
     "clientCnxnSocket",
-    "clientTcpKeepAlive",
     "controllerPort",
     "kerberos.*",
     "kinit",
     "metricsProvider.httpsPort",
     "metricsProvider.ssl.*",
-    "multiAddress.reachabilityCheckEnabled",
-    "multiAddress.reachabilityCheckTimeoutMs",
     "observer.syncEnabled",
     "portUnification",
     "quorum.auth.*",
@@ -268,6 +265,28 @@ const NOT_BUILT: &[&str] = &[
 
 /// Keys that are safe to ignore, each group with the reason.
 const EXPLAINED: &[(&[&str], &str)] = &[
+    // An empty reason means that the key is not worth a notice.
+    (&["quorum.cnxn.threads.size", "ssl.quorum.sslProvider", "ssl.sslProvider"], ""),
+    (&["clientTcpKeepAlive"], "the server always closes a silent client's connection soon after its session timeout"),
+    (&["tcpKeepAlive"], "connections on the election port always use TCP keepalive"),
+    (&["enableEagerACLCheck"], "the leader checks the ACL of every write; an earlier check would only save load"),
+    (&["jaasLoginRenew"], "as in Apache's server"),
+    (
+        &["requireClientAuthScheme"],
+        "as in Apache's server, so clients need not authenticate; to require SASL, set sessionRequireClientSASLAuth=true",
+    ),
+    (
+        &["quorum.auth.learner.loginContext", "quorum.auth.server.loginContext"],
+        "as in Apache's server; the key that names the JAAS section ends in saslLoginContext",
+    ),
+    (
+        &["multiAddress.reachabilityCheckEnabled", "multiAddress.reachabilityCheckTimeoutMs"],
+        "the server does not ping a member's addresses, but tries to connect to them",
+    ),
+    (
+        &["netty.server.earlyDropSecureConnectionHandshakes"],
+        "the server limits concurrent TLS handshakes, and health checks over TLS need them during an election",
+    ),
     (
         &[
             "globalOutstandingLimit",
@@ -325,7 +344,6 @@ const APACHE_ONLY: &[&str] = &[
     "bitHashCacheSize",
     "commitProcessor.*",
     "disableAutoWatchReset",
-    "enableEagerACLCheck",
     "flushDelay",
     "follower.*",
     "forward_learner_requests_to_commit_processor_disabled",
@@ -350,12 +368,10 @@ const APACHE_ONLY: &[&str] = &[
     "nio.numWorkerThreads",
     "nio.shutdownTimeout",
     "pathStats.*",
-    "quorum.cnxn.threads.size",
     "request.timeout",
     "serializeLastProcessedZxid.enabled",
     "serverCnxnFactory",
     "snapshotSizeFactor",
-    "tcpKeepAlive",
     "test.*",
     "testingonly.*",
     "watchManagerName",

@@ -141,6 +141,7 @@ impl Settings {
                 Effect::Applied => continue,
                 // Java's syntax allows an empty key. Skip it, because the notice would have no key to show.
                 Effect::None(_) if key.is_empty() => continue,
+                _ if keys::explanation(key) == Some("") => continue,
                 Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,
                 Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
             };

@@ -95,8 +95,7 @@ impl Shard {
                 break Flow::Pause;
             }
             let op = op_of(frame);
-            let is_long = op.is_some_and(read::is_long);
-            let is_auth = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
+            let (is_long, is_auth) = (op.is_some_and(read::is_long), matches!(op, Some(OpCode::AUTH | OpCode::SASL)));
             if is_auth && self.delays_login(connection, frame) {
                 break Flow::AwaitLogin;
             }
