@@ -21,7 +21,8 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 /// The names and URLs of the open HTTP ports.
 pub(super) fn http_urls(http: &HttpServer) -> Vec<(&'static str, String)> {
     let console = http.admin_url().map(|(scheme, address)| ("console", format!("{scheme}://{}/", reachable(address))));
-    let metrics = http.metrics_address().map(|address| ("metrics", format!("http://{}/metrics", reachable(address))));
+    let metrics =
+        http.metrics_url().map(|(scheme, address)| ("metrics", format!("{scheme}://{}/metrics", reachable(address))));
     console.into_iter().chain(metrics).collect()
 }
 
@@ -126,7 +127,8 @@ fn http_ports(config: &Config) -> String {
         },
     );
     let metrics = config.http.metrics.map(|listen| format!("\n  metrics     {listen} (HTTP)")).unwrap_or_default();
-    format!("admin port  {admin}{metrics}")
+    let secure = config.http.secure_metrics.as_ref().map(|(listen, _)| format!("\n  metrics     {listen} (HTTPS)"));
+    format!("admin port  {admin}{metrics}{}", secure.unwrap_or_default())
 }
 
 /// The output of `--check` for a valid configuration.

@@ -122,6 +122,7 @@ impl Config {
         http::options::Options {
             admin,
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
+            secure_metrics: self.http.secure_metrics.clone().map(|(listen, tls)| (address(listen, has_ipv6), tls)),
             exports_process: self.http.exports_process,
             tls_ports: self.tls_ports.iter().map(|port| (port.name, port.acceptor.clone())).collect(),
             command_path: self.http.command_path.clone(),

@@ -19,6 +19,8 @@ pub struct Options {
     pub admin: Option<AdminPort>,
     /// The address of the Prometheus port; `None` if it is disabled.
     pub metrics: Option<SocketAddr>,
+    /// The same with HTTPS.
+    pub secure_metrics: Option<(SocketAddr, Acceptor)>,
     /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
     pub exports_process: bool,
     /// The name and the keys of each TLS port, for the metric of their expiry.

@@ -50,7 +50,7 @@ pub enum StartError {
 pub struct HttpServer {
     context: Arc<Context>,
     admin_url: Option<(&'static str, SocketAddr)>,
-    metrics_address: Option<SocketAddr>,
+    metrics_url: Option<(&'static str, SocketAddr)>,
     /// The HTTP thread and its stop signal. Dropping the sender stops the thread.
     running: Option<(thread::JoinHandle<()>, oneshot::Sender<()>)>,
 }
@@ -74,13 +74,13 @@ impl HttpServer {
             .on_thread_start(|| set_survives_panic(true))
             .build()?;
         let mut vital = JoinSet::new();
-        let (mut admin_url, mut metrics_address) = (None, None);
+        let (mut admin_url, mut metrics_url) = (None, None);
         let context = Arc::new(Context::new(options));
         for (interface, socket, transport) in sockets {
             let scheme = if matches!(transport, Transport::Secure(_)) { "https" } else { "http" };
             match interface {
                 Interface::Admin => admin_url = Some((scheme, socket.local_addr()?)),
-                Interface::Metrics => metrics_address = Some(socket.local_addr()?),
+                Interface::Metrics => metrics_url = Some((scheme, socket.local_addr()?)),
             }
             // Accepted connections inherit these sizes.
             SockRef::from(&socket).set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
@@ -95,7 +95,7 @@ impl HttpServer {
         }
         let (stop, stopped) = oneshot::channel();
         let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, vital, stopped))?;
-        Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))
+        Ok(Some(Self { context, admin_url, metrics_url, running: Some((thread, stop)) }))
     }
 
     /// Connects the HTTP interfaces to a server that has started.
@@ -119,9 +119,9 @@ impl HttpServer {
         self.admin_url
     }
 
-    /// The address of the Prometheus port, if it is open.
-    pub const fn metrics_address(&self) -> Option<SocketAddr> {
-        self.metrics_address
+    /// The same for the Prometheus port. HTTPS is preferred if both are open.
+    pub const fn metrics_url(&self) -> Option<(&'static str, SocketAddr)> {
+        self.metrics_url
     }
 }
 
@@ -149,10 +149,11 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
             ),
         }
     }
-    if let Some(address) = options.metrics {
+    let secure = options.secure_metrics.clone().map(|(address, tls)| (address, Transport::Secure(tls)));
+    for (address, transport) in options.metrics.map(|address| (address, Transport::Plain)).into_iter().chain(secure) {
         let socket = listener::bind_for_tokio(address, BACKLOG);
         let socket = socket.map_err(|error| StartError::Bind(Interface::Metrics, error))?;
-        sockets.push((Interface::Metrics, socket, Transport::Plain));
+        sockets.push((Interface::Metrics, socket, transport));
     }
     Ok(sockets)
 }

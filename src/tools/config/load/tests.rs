@@ -312,7 +312,7 @@ fn out_of_range_values_are_adjusted_as_in_apache() {
 fn ignored_keys_are_reported_once() {
     let config = with(
         "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
-         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
+         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\ncontrollerPort=7000",
     )
     .load()
     .unwrap();
@@ -323,7 +323,7 @@ fn ignored_keys_are_reported_once() {
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
             "ignored, this server does not provide this protection: fips-mode",
-            "ignored, not supported yet: metricsProvider.httpsPort",
+            "ignored, not supported yet: controllerPort",
             "ignored on a standalone server: commitLogCount, leaderServes, observerMasterPort, sslQuorum",
             "ignored, does not apply to this server: flushDelay",
             "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",

@@ -57,6 +57,9 @@ pub(in crate::config) const CLIENT: KeyNames = key_names!("ssl.", "client.certRe
 /// The keys of the ports between servers. As in Apache's server, the admin port uses them too.
 pub(super) const QUORUM: KeyNames = key_names!("ssl.quorum.", "sslQuorumReloadCertFiles");
 
+/// The keys of the HTTPS port for metrics. Only those of the stores, the protocols and the suites exist.
+pub(super) const METRICS: KeyNames = key_names!("metricsProvider.ssl.", "");
+
 /// Fails if the settings request an unsupported check of certificates.
 pub(super) fn refuse_unsupported(settings: &mut Settings, names: &KeyNames) -> Result<(), ConfigError> {
     let mut refused = settings.text(names.ocsp).filter(|_| settings.flag(names.ocsp, false)).map(|setting| {

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use zoo_runtime::tls::{Acceptor, ClientAuth, Connector};
 
 pub(super) use handshake::{CLIENT, protocols, suites};
-use handshake::{KeyNames, QUORUM};
+use handshake::{KeyNames, METRICS, QUORUM};
 use reload::Reloader;
 pub(super) use source::{Port, Source};
 pub(super) use store::StoreSettings;
@@ -45,6 +45,31 @@ pub(super) fn admin_port(
     let port = Port { name: "admin", dials: false, trust_advice: "set a trust store, or admin.needClientAuth=false" };
     let Some(source) = read(settings, &QUORUM, port, by)? else { return Ok(None) };
     Ok(Some(open(settings, Source { client_auth, ..source })?.0))
+}
+
+/// The HTTPS port for metrics. As in Apache's server, it requires a client certificate by default.
+pub(super) fn metrics_port(settings: &mut Settings, by: Option<&Setting>) -> Result<Option<Acceptor>, ConfigError> {
+    let trust_advice = "set a trust store, or metricsProvider.ssl.need.client.auth=false";
+    let (keys, trust) =
+        (StoreSettings::read(settings, METRICS.key_store), StoreSettings::read(settings, METRICS.trust_store));
+    let needs = settings.boolean("metricsProvider.ssl.need.client.auth", true);
+    let wants = settings.boolean("metricsProvider.ssl.want.client.auth", true);
+    let (protocols, suites) = (protocols(settings, &METRICS), suites(settings, &METRICS));
+    let Some(by) = by.cloned() else {
+        if let Some(location) = &keys.location {
+            settings.notice(NoticeKind::Unprotected, location, "ignored without an HTTPS port for metrics");
+        }
+        return Ok(None);
+    };
+    let client_auth = match (needs?, wants?) {
+        (true, _) => ClientAuth::Need,
+        (false, true) if trust.location.is_some() => ClientAuth::Want,
+        (false, _) => ClientAuth::None,
+    };
+    let (port, protocols, suites) = (Port { name: "metrics", dials: false, trust_advice }, protocols?, suites?);
+    let source =
+        Source { port, by, keys, trust, client_auth, protocols, suites, checks_revocation: false, reloads: true };
+    Ok(Some(open(settings, source)?.0))
 }
 
 /// TLS between servers, from `ssl.quorum.*`. The connector does not check host names.
