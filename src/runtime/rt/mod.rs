@@ -15,6 +15,7 @@
 //! | [`listener`], [`socket`] | TCP listeners and connections; an idle connection holds no buffer |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
+//! | [`workers`] | blocking or expensive calls on helper threads |
 //! | [`ring`] | the data folder with O_DIRECT, for the log thread |
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
@@ -61,3 +62,4 @@ pub mod signal;
 pub mod socket;
 pub mod temp_dir;
 pub mod tmpfs;
+pub mod workers;

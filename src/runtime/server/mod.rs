@@ -49,6 +49,7 @@ mod messages;
 mod meters;
 pub mod node;
 pub mod options;
+pub mod peer_tls;
 mod peers;
 mod per_address;
 pub mod repair;

@@ -17,6 +17,7 @@ use zoo_core::tree;
 
 use super::audit;
 use super::connection_throttle::ConnectionThrottle;
+use super::peer_tls::PeerTls;
 use crate::admin;
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
@@ -222,7 +223,7 @@ pub struct PeerOptions {
     pub name_tries_max: u32,
     /// How long it may take to connect to an election port (`cnxTimeout`).
     pub connect_timeout: Duration,
-    /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
+    /// How long a peer may take to prove its identity (`quorumCnxnTimeoutMs`).
     pub handshake_timeout: Duration,
     /// The total time allowed for all attempts to connect to the leader. It comes from `connectToLearnerMasterLimit`,
     /// or from `initLimit` if that setting is 0.
@@ -231,6 +232,8 @@ pub struct PeerOptions {
     pub dial_pause: Duration,
     /// Maximum bytes queued for one learner or for the leader. Beyond it the connection is closed.
     pub link_bytes_max: usize,
+    /// TLS between servers. With `None`, all connections are plaintext.
+    pub tls: Option<PeerTls>,
 }
 
 impl PeerOptions {
@@ -251,6 +254,7 @@ impl PeerOptions {
             dial_budget: Duration::from_secs(20),
             dial_pause: Duration::from_millis(100),
             link_bytes_max: LINK_BYTES_MAX,
+            tls: None,
         }
     }
 }

@@ -110,8 +110,8 @@ fn suite_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// The server's crypto provider.
-fn served_provider() -> CryptoProvider {
+/// The crypto provider for both sides of a connection.
+pub(super) fn served_provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
 }
 

@@ -135,6 +135,14 @@ impl Certificate {
         rfc_2253(&self.subject)
     }
 
+    /// The issuer in Java's format.
+    ///
+    /// # Errors
+    /// If the issuer is malformed.
+    pub fn issuer_text(&self) -> Result<String, DerError> {
+        rfc_2253(&self.issuer)
+    }
+
     /// The common names in the certificate's subject.
     ///
     /// # Errors

@@ -12,6 +12,7 @@
 //! With [`Revocation`], only a self-signed certificate in the trust store is exempt from the revocation check, because no
 //! CA can revoke it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
@@ -43,6 +44,21 @@ impl From<Vec<CertificateDer<'static>>> for Trusted {
     fn from(certificates: Vec<CertificateDer<'static>>) -> Self {
         Self { certificates, revocation: None }
     }
+}
+
+thread_local! {
+    /// The certificate that this thread has last begun to verify. rustls does not hand out one that it has rejected.
+    static PRESENTED: Cell<Option<Certificate>> = const { Cell::new(None) };
+}
+
+/// Runs a step of a handshake. If it fails after the peer has presented a certificate, the error names that certificate.
+pub fn naming_certificate<T>(step: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    PRESENTED.take();
+    step().map_err(|problem| {
+        let Some(found) = PRESENTED.take() else { return problem };
+        let [subject, issuer] = [found.subject_text(), found.issuer_text()].map(Result::unwrap_or_default);
+        format!("{problem}; expected a valid certificate from a trusted CA, found {subject:?}, issued by {issuer:?}")
+    })
 }
 
 /// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
@@ -109,6 +125,7 @@ impl Trust {
     /// Fails if a certificate of either kind is untrusted, or is not valid at `now`.
     pub(super) fn vouches_directly(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let parts = parse(end_entity)?;
+        PRESENTED.set(Some(parts.clone()));
         let is_known = self.certificates.contains(end_entity);
         if !is_known && parts.version == 3 {
             return Ok(false);

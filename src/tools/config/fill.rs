@@ -338,6 +338,7 @@ impl QuorumConfig {
                 handshake_timeout: Duration::from_millis(self.tuning.handshake_timeout_ms),
                 dial_budget: self.zab.ticks(dial_ticks),
                 dial_pause: Duration::from_millis(u64::from(self.tuning.dial_pause_ms)),
+                tls: self.tls.clone(),
                 ..defaults.peers
             },
             config_store: Some(Arc::new(DynamicFiles::new(

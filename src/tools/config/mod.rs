@@ -55,6 +55,7 @@ pub mod properties;
 mod properties_file;
 mod protections;
 mod quorum;
+mod quorum_tls;
 mod secret;
 mod security;
 mod session;

@@ -4,16 +4,18 @@ use std::path::{Path, PathBuf};
 
 use zoo_core::quorum::{HostPort, Member, Membership, PeerType};
 use zoo_core::zab;
+use zoo_runtime::server::peer_tls::PeerTls;
 
 use super::dynamic::{self, ConfigFiles};
 use super::ensemble::{self, MemberLine};
 use super::error::{ConfigError, ErrorKind};
 use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
+use super::quorum_tls;
 use super::settings::{Setting, Settings};
 
 /// Additional settings of an ensemble member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct QuorumConfig {
     /// All members.
     pub ensemble: Membership,
@@ -53,6 +55,8 @@ pub struct QuorumConfig {
     pub tuning: QuorumTuning,
     /// `db.autocreate`: whether a server with an empty data folder starts with an empty tree and may vote.
     pub db_autocreate: bool,
+    /// TLS between servers, if `sslQuorum` or `portUnification` is set.
+    pub tls: Option<PeerTls>,
 }
 
 impl QuorumConfig {
@@ -141,6 +145,7 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "localSessionsUpgradingEnabled",
     "observerMasterPort",
     "oraclePath",
+    "portUnification",
     "quorumCnxnTimeoutMs",
     "quorumListenOnAllIPs",
     "sslQuorum",
@@ -157,7 +162,6 @@ struct QuorumKeys {
     local_sessions_upgrading: bool,
     oracle: Option<Setting>,
     listen_on_all: bool,
-    ssl_quorum: bool,
     tuning: QuorumTuning,
     db_autocreate: bool,
 }
@@ -199,7 +203,6 @@ impl QuorumKeys {
             local_sessions_upgrading,
             oracle,
             listen_on_all: settings.boolean("quorumListenOnAllIPs", false)?,
-            ssl_quorum: settings.boolean("sslQuorum", false)?,
             tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(zab.sync_limit))?,
             db_autocreate: settings.flag("db.autocreate", true),
         })
@@ -235,7 +238,7 @@ impl QuorumKeys {
                 "add its line on all servers, or correct the file myid in dataDir",
             );
         };
-        check_unprotected_quorum(settings, self.ssl_quorum)?;
+        check_unprotected_quorum(settings)?;
         if let Some(setting) = &self.oracle {
             let problem = "is not supported, and without it two servers are no more available than one";
             return Err(ConfigError::new(
@@ -298,6 +301,7 @@ pub(super) fn read(
     let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
     let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));
     if is_alone {
+        quorum_tls::read(settings, None)?;
         notice_standalone(settings, lines);
         return Ok(Participation { quorum: None, own_address });
     }
@@ -307,6 +311,7 @@ pub(super) fn read(
         ensemble,
         last_seen: members.last_seen(multi_address)?,
         peer_type: own.peer_type,
+        tls: quorum_tls::read(settings, Some(&own))?,
         own,
         standalone_enabled: keys.standalone_enabled,
         config_files: members.files(settings, file),
@@ -348,16 +353,13 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
     }
 }
 
-/// Rejects the settings that enable TLS or SASL between servers, because neither is supported. If the server ignored
+/// Rejects the settings that enable SASL between servers, which is not supported. If the server ignored
 /// these settings, any host that can reach the quorum and election ports could act as a member.
-fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result<(), ConfigError> {
-    let key = if ssl_quorum {
-        "sslQuorum"
-    } else if settings.boolean("quorum.auth.enableSasl", false)? {
-        "quorum.auth.enableSasl"
-    } else {
+fn check_unprotected_quorum(settings: &mut Settings) -> Result<(), ConfigError> {
+    let key = "quorum.auth.enableSasl";
+    if !settings.boolean(key, false)? {
         return Ok(());
-    };
+    }
     let setting = settings.text(key).expect("it was just read as true");
     Err(ConfigError::new(
         ErrorKind::Unprotected,

@@ -32,9 +32,9 @@ const LEARNERS_BACKLOG: u32 = 128;
 /// Delay between two attempts to open a port for learners, and after a failed accept.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The address at which the peer of `stream` is seen. `None` for a loopback address, which may be a sidecar proxy's.
-pub(super) fn seen_at(stream: &Stream) -> Option<SocketAddr> {
-    Some(stream.peer()).filter(|peer| !peer.ip().is_loopback())
+/// The address at which a peer is seen. `None` for a loopback address, which may be a sidecar proxy's.
+pub(super) fn seen_at(peer: SocketAddr) -> Option<SocketAddr> {
+    Some(peer).filter(|peer| !peer.ip().is_loopback())
 }
 
 /// Resolves the members' names again and again. An outage of DNS then finds this server with a recent address for each

@@ -27,13 +27,14 @@ use zoo_core::replica::event::DialId;
 
 use super::PeerOptions;
 use super::address;
+use super::channel::Channel;
 use super::events::Events;
+use super::gate::Gate;
 use super::outbox::{Outbox, Overflow};
 use super::view::PeerView;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
-use crate::rt::socket::Stream;
 
 /// Limits how long the learner tries to connect to the leader. The pause between two attempts doubles until it reaches
 /// `dial_pause`. After this many pauses of that length, the learner gives up.
@@ -55,6 +56,7 @@ pub(super) struct LeaderConnection {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     events: Rc<Events>,
     dial: RefCell<Option<Dial>>,
     /// Delay between two reads from the leader. The replica sets it to apply back-pressure when this server falls
@@ -104,7 +106,7 @@ impl Route {
 struct Dial {
     id: DialId,
     route: Route,
-    connection: Option<(Rc<Stream>, Rc<Outbox>)>,
+    connection: Option<(Rc<Channel>, Rc<Outbox>)>,
     /// A copy of all bytes sent, until the leader answers.
     unanswered: Option<Vec<u8>>,
 }
@@ -114,9 +116,10 @@ impl LeaderConnection {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         events: Rc<Events>,
     ) -> Rc<Self> {
-        Rc::new(Self { options, view, resolver, events, dial: RefCell::default(), read_pause: Cell::default() })
+        Rc::new(Self { options, view, resolver, gate, events, dial: RefCell::default(), read_pause: Cell::default() })
     }
 
     /// Connects to a server of `route`, and reports the result as an event.
@@ -132,7 +135,7 @@ impl LeaderConnection {
     }
 
     /// Opens one more connection to the current leader, which belongs to the caller.
-    pub(super) async fn connect_again(&self) -> io::Result<Stream> {
+    pub(super) async fn connect_again(&self) -> io::Result<Channel> {
         let dial = self.dial.borrow().as_ref().map(|dial| (dial.id, dial.route.clone()));
         let (id, route) = dial.ok_or(io::ErrorKind::NotConnected)?;
         self.connect(id, &route).await
@@ -210,7 +213,7 @@ impl LeaderConnection {
     }
 
     /// Makes `stream` the connection of the current dial. If it replaces another, it repeats what was sent there.
-    fn attach(&self, stream: &Rc<Stream>) {
+    fn attach(&self, stream: &Rc<Channel>) {
         let mut dial = self.dial.borrow_mut();
         let Some(dial) = dial.as_mut() else { return };
         let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
@@ -227,7 +230,7 @@ impl LeaderConnection {
     }
 
     /// Passes the leader's bytes to the replica, until the connection ends or the dial is canceled.
-    async fn read(&self, id: DialId, stream: &Stream) -> io::Result<()> {
+    async fn read(&self, id: DialId, stream: &Channel) -> io::Result<()> {
         loop {
             let mut bytes = Vec::new();
             let len = stream.read(&mut bytes).await?;
@@ -260,7 +263,7 @@ impl LeaderConnection {
 
     /// Connects to the leader. Every attempt resolves the host name again, because the leader's IP address may have
     /// changed.
-    async fn connect(&self, id: DialId, route: &Route) -> io::Result<Stream> {
+    async fn connect(&self, id: DialId, route: &Route) -> io::Result<Channel> {
         let endpoints = route.endpoints(&self.view);
         if let (true, Some((server, _))) = (endpoints.is_empty(), route.servers.first()) {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", server.0)));
@@ -277,7 +280,12 @@ impl LeaderConnection {
                     return Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
                 }
                 // Limit each attempt, so that an unresponsive address leaves time for the others and for a new lookup.
-                match address::connect(&self.resolver, address, *seen, left.min(limit)).await {
+                let attempt = async {
+                    let stream = address::connect(&self.resolver, address, *seen, left.min(limit)).await?;
+                    // Apache's leader answers a handshake only after it has loaded its data.
+                    self.gate.dial(stream, address, &[], left).await
+                };
+                match attempt.await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => {
                         tracing::debug!(

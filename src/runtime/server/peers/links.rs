@@ -19,10 +19,12 @@ use zoo_core::replica::{Event, LearnerRank};
 use super::PeerOptions;
 use super::address::{self, Bind};
 use super::budget::{self, Queue};
+use super::channel::Channel;
 use super::events::{Events, Signal};
+use super::gate::Gate;
 use super::outbox::{Outbox, SendQueue};
 use super::view::PeerView;
-use crate::rt::executor::spawn_local;
+use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::server::learner_stream::Start;
@@ -31,6 +33,7 @@ pub(super) struct Links {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     events: Rc<Events>,
     links: RefCell<BTreeMap<LinkId, Link>>,
     /// Closed links, which may still have something to send.
@@ -44,7 +47,7 @@ pub(super) struct Links {
 }
 
 struct Link {
-    stream: Rc<Stream>,
+    stream: Rc<Channel>,
     outbox: Rc<Outbox>,
 }
 
@@ -53,12 +56,14 @@ impl Links {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         events: Rc<Events>,
     ) -> Rc<Self> {
         Rc::new(Self {
             options,
             view,
             resolver,
+            gate,
             events,
             links: RefCell::default(),
             ending: RefCell::default(),
@@ -92,15 +97,22 @@ impl Links {
     /// Accepts learners until this future is dropped.
     async fn accept(self: Rc<Self>, bind: Bind) {
         let accepted = async |stream| {
-            self.opened(Rc::new(stream));
-            // Wait until the replica has seen this link. The replica can then close excess links before the next
-            // connection is accepted.
+            spawn_local(self.clone().set_up(stream));
+            // A link without a handshake opens at once. Wait until the replica has seen it. The replica can then close
+            // excess links before the next connection is accepted.
+            yield_now().await;
             self.events.drained().await;
         };
         bind.accept_learners(&self.resolver, "quorum", accepted).await;
     }
 
-    fn opened(self: &Rc<Self>, stream: Rc<Stream>) {
+    async fn set_up(self: Rc<Self>, stream: Stream) {
+        if let Some(channel) = self.gate.accept_learner(stream).await.filter(|_| self.is_open.get()) {
+            self.opened(Rc::new(channel));
+        }
+    }
+
+    fn opened(self: &Rc<Self>, stream: Rc<Channel>) {
         let id = LinkId(self.next.get());
         self.next.set(id.0.wrapping_add(1));
         tracing::debug!(target: "ensemble", link = id.0, peer = %stream.peer(), "a learner has connected");
@@ -119,7 +131,7 @@ impl Links {
     }
 
     /// Forwards a learner's bytes to the replica. Reads again only after the replica has taken the previous bytes.
-    async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Stream>) {
+    async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Channel>) {
         loop {
             let mut bytes = Vec::new();
             let read = stream.read(&mut bytes).await;

@@ -6,24 +6,33 @@
 //! | `links` | the quorum port: learners, while this server leads |
 //! | `leader` | the connection to the leader, while another server leads |
 //! | `relay` | the observer master port: observers, while this server follows |
+//! | `gate` | sets up each connection: TLS, the initial message and SASL |
+//! | `handshake`, `host_check` | TLS handshakes; whether a certificate names its host |
+//! | `unproved` | limits the connections that have not passed the gate |
+//! | `channel` | one connection, in plaintext or with TLS |
 //! | `outbox` | the send queue of one connection |
 //! | `budget` | shared limits for the send queues of learners |
 //! | `events` | incoming events that wait for the replica |
 //! | `address` | host names and ports |
 //! | `view` | the current members |
 //!
-//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. Instead, the
-//! replica detects silent peers, so that the same timeout logic also runs in the simulator.
+//! Bytes pass through unchanged; the protocol cores frame and decode them. Behind the gate, reads have no timeouts.
+//! The replica detects silent peers, so that the same timeout logic also runs in the simulator.
 
 mod address;
 mod budget;
+mod channel;
 mod events;
+mod gate;
+mod handshake;
+mod host_check;
 mod leader;
 mod links;
 mod outbox;
 mod relay;
 #[cfg(test)]
 mod tests;
+mod unproved;
 mod view;
 mod votes;
 
@@ -51,6 +60,7 @@ use crate::rt::executor::spawn_local;
 use crate::rt::listener::{BindError, Listener};
 use crate::rt::resolver::Resolver;
 use events::Events;
+use gate::Gate;
 use leader::{LeaderConnection, Route};
 use links::Links;
 use relay::Relays;
@@ -85,13 +95,22 @@ impl Peers {
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
         let (names, members) = (resolver.clone(), view.clone());
         spawn_local(async move { address::refresh_names(&names, &members).await });
-        let leader = LeaderConnection::new(options.clone(), view.clone(), resolver.clone(), events.clone());
+        let gate = Gate::new(options.clone(), view.clone(), resolver.clone());
+        let leader =
+            LeaderConnection::new(options.clone(), view.clone(), resolver.clone(), gate.clone(), events.clone());
         Self {
             my_id: options.my_id,
             observer_master_port: options.observer_master_port,
-            votes: VoteTransport::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
-            links: Links::new(options.clone(), view.clone(), resolver.clone(), events.clone()),
-            relays: Relays::new(options, view.clone(), resolver.clone(), leader.clone()),
+            votes: VoteTransport::start(
+                options.clone(),
+                view.clone(),
+                resolver.clone(),
+                gate.clone(),
+                events.clone(),
+                election_port,
+            ),
+            links: Links::new(options.clone(), view.clone(), resolver.clone(), gate.clone(), events.clone()),
+            relays: Relays::new(options, view.clone(), resolver.clone(), gate, leader.clone()),
             leader,
             resolver,
             view,

@@ -14,7 +14,9 @@ use zoo_core::wire::quorum::{LearnerInfo, PacketReader, PacketType};
 
 use super::PeerOptions;
 use super::address;
+use super::channel::Channel;
 use super::events::Signal;
+use super::gate::Gate;
 use super::leader::LeaderConnection;
 use super::view::PeerView;
 use crate::rt::executor::{spawn_local, timeout, yield_now};
@@ -28,6 +30,7 @@ pub(super) struct Relays {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     leader: Rc<LeaderConnection>,
     /// One signal for each address on which the port is open. Setting it closes the listener.
     ports: RefCell<Vec<Rc<Signal>>>,
@@ -63,9 +66,10 @@ impl Relays {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         leader: Rc<LeaderConnection>,
     ) -> Rc<Self> {
-        Rc::new(Self { options, view, resolver, leader, ports: RefCell::default(), relays: RefCell::default() })
+        Rc::new(Self { options, view, resolver, gate, leader, ports: RefCell::default(), relays: RefCell::default() })
     }
 
     /// Opens the port, if one is configured. With `false`, closes it and all its connections.
@@ -93,10 +97,8 @@ impl Relays {
         !self.ports.borrow().is_empty()
     }
 
-    async fn serve(self: Rc<Self>, observer: Stream) {
-        if !self.is_open() {
-            return;
-        }
+    async fn serve(self: Rc<Self>, stream: Stream) {
+        let Some(observer) = self.gate.accept_learner(stream).await.filter(|_| self.is_open()) else { return };
         let relay = Rc::new(Relay { peer: Cell::new(Peer::Silent), close: Signal::default() });
         self.relays.borrow_mut().push(relay.clone());
         self.classify(&relay, Peer::Silent);
@@ -127,7 +129,7 @@ impl Relays {
     }
 
     /// Returns when either side closes its connection.
-    async fn relay(&self, relay: &Rc<Relay>, observer: &Stream) -> io::Result<()> {
+    async fn relay(&self, relay: &Rc<Relay>, observer: &Channel) -> io::Result<()> {
         let (server, greeting) =
             timeout(self.options.handshake_timeout, read_greeting(observer)).await.ok_or(ErrorKind::TimedOut)??;
         match self.view.member(server) {
@@ -146,7 +148,7 @@ impl Relays {
 }
 
 /// Waits for OBSERVERINFO, and returns its server id and all bytes that were read.
-async fn read_greeting(channel: &Stream) -> io::Result<(ServerId, Vec<u8>)> {
+async fn read_greeting(channel: &Channel) -> io::Result<(ServerId, Vec<u8>)> {
     let (mut bytes, mut reader) = (Vec::new(), PacketReader::new(GREETING_BYTES_MAX));
     let packet = loop {
         let len = channel.read(&mut bytes).await?;
@@ -168,7 +170,7 @@ async fn read_greeting(channel: &Stream) -> io::Result<(ServerId, Vec<u8>)> {
     Ok((server.ok_or_else(|| invalid("OBSERVERINFO has no server id".to_owned()))?, bytes))
 }
 
-async fn copy(from: &Stream, to: &Stream) -> io::Result<()> {
+async fn copy(from: &Channel, to: &Channel) -> io::Result<()> {
     loop {
         let mut bytes = Vec::new();
         if from.read(&mut bytes).await? == 0 {
