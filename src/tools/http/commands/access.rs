@@ -12,7 +12,7 @@ use zoo_runtime::server::Inspection;
 use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};
-use crate::http::access::{self, Password};
+use crate::http::access::{self, LoginError, Password};
 use crate::http::console::has_known_host;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
@@ -90,4 +90,14 @@ async fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> repl
 /// The last address in `X-Forwarded-For`. The nearest proxy has added it, and the client may have written the others.
 fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+}
+
+impl From<LoginError> for Refusal {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Rejected => Self::NotAuthenticated,
+            LoginError::TooMany => Self::TooManyPasswords,
+            LoginError::Unavailable(reason) => reason.into(),
+        }
+    }
 }

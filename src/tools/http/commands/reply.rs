@@ -8,7 +8,6 @@ use zoo_runtime::server::Inspection;
 use zoo_runtime::server::inspector::Unavailable;
 use zoo_runtime::server::listings::TooLarge;
 
-use crate::http::access::LoginError;
 use crate::http::exchange::{JSON, Response, whole};
 
 pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
@@ -93,16 +92,6 @@ impl From<Unavailable> for Refusal {
             Unavailable::Unresponsive => Self::Unresponsive,
             Unavailable::TooLarge => Self::TooLarge,
             Unavailable::Failed => Self::Failed,
-        }
-    }
-}
-
-impl From<LoginError> for Refusal {
-    fn from(error: LoginError) -> Self {
-        match error {
-            LoginError::Rejected => Self::NotAuthenticated,
-            LoginError::TooMany => Self::TooManyPasswords,
-            LoginError::Unavailable(reason) => reason.into(),
         }
     }
 }
