@@ -234,6 +234,8 @@ pub struct PeerOptions {
     pub link_bytes_max: usize,
     /// TLS between servers. With `None`, all connections are plaintext.
     pub tls: Option<PeerTls>,
+    /// SASL between servers, if it is enabled.
+    pub sasl: Option<super::peer_sasl::PeerSasl>,
 }
 
 impl PeerOptions {
@@ -255,6 +257,7 @@ impl PeerOptions {
             dial_pause: Duration::from_millis(100),
             link_bytes_max: LINK_BYTES_MAX,
             tls: None,
+            sasl: None,
         }
     }
 }
@@ -371,6 +374,10 @@ impl ShardOptions {
 pub struct SaslOptions {
     /// The users and their passwords.
     pub users: pipeline::auth::digest_md5::Users,
+    /// The server's principal and keytab. With them, clients log in with GSSAPI, and `users` is not used.
+    pub kerberos: Option<crate::rt::kerberos::Login>,
+    /// How authenticated names become `sasl` ids.
+    pub ids: super::principals::IdRules,
     /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
     /// remains unauthenticated. This option has no effect if SASL is enforced.
     pub failed_allowed: bool,

@@ -13,6 +13,7 @@ mod failure;
 mod fault;
 mod folder;
 mod generate;
+mod krb5_conf;
 mod log;
 mod log_args;
 mod log_limit;

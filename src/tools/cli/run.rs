@@ -90,6 +90,9 @@ fn configuration(args: &RunArgs) -> Result<Config, Failure> {
 /// Starts the server. With `--check`, returns `None` without starting it.
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let config = configuration(args)?;
+    if let Some(path) = &config.security.sasl.pending_krb5_conf {
+        return Err(Failure::new(EXIT_CONFIG, super::krb5_conf::restart_with(path), None, None));
+    }
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;

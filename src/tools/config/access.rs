@@ -118,7 +118,7 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
 /// Adds a notice if SASL is required but no client can log in. Like an Apache server, this server still starts, and
 /// then rejects all clients.
 fn notice_lockout(settings: &mut Settings, security: &SecurityConfig, setting: &Setting) {
-    if security.sasl_users.is_none() {
+    if security.sasl_users.is_none() && security.sasl.kerberos.is_none() {
         let text = "every client will be rejected: SASL is required, but java.security.auth.login.config does not name a file with \
                     a section for the server";
         settings.notice(NoticeKind::Different, setting, text);

@@ -136,6 +136,7 @@ impl Config {
                 auth: self.auth_options(),
                 enforced_schemes: self.access.enforced_schemes.clone(),
                 sasl_users: self.security.sasl_users.clone(),
+                sasl_ids: self.security.sasl.ids.clone(),
                 tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
             },
             has_panic_paths: false,
@@ -251,11 +252,14 @@ impl Config {
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),
-            sasl: self
-                .security
-                .sasl_users
-                .clone()
-                .map(|users| server::options::SaslOptions { users, failed_allowed: self.security.sasl_failed_allowed }),
+            sasl: (self.security.sasl_users.is_some() || self.security.sasl.kerberos.is_some()).then(|| {
+                server::options::SaslOptions {
+                    users: self.security.sasl_users.clone().unwrap_or_default(),
+                    kerberos: self.security.sasl.kerberos.clone(),
+                    ids: self.security.sasl.ids.clone(),
+                    failed_allowed: self.security.sasl_failed_allowed,
+                }
+            }),
             tls: self.security.tls.as_ref().map(|tls| server::options::TlsOptions {
                 acceptor: tls.acceptor.clone(),
                 port_unification: tls.port_unification,
@@ -339,6 +343,7 @@ impl QuorumConfig {
                 dial_budget: self.zab.ticks(dial_ticks),
                 dial_pause: Duration::from_millis(u64::from(self.tuning.dial_pause_ms)),
                 tls: self.tls.clone(),
+                sasl: config.security.sasl.peers.clone(),
                 ..defaults.peers
             },
             config_store: Some(Arc::new(DynamicFiles::new(

@@ -34,6 +34,7 @@ const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
 /// The recognized Java system properties whose names do not begin with `zookeeper.`.
 const OWN_NAMES: &[&str] = &[
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "jute.maxbuffer",
     "readonlymode.enabled",
     "znode.container.checkIntervalMs",
@@ -201,6 +202,12 @@ impl Flags {
             }
         }
         Ok(())
+    }
+
+    /// All system properties that the flags set.
+    pub(super) fn system_properties(&self) -> std::collections::BTreeMap<String, String> {
+        let pairs = self.all.iter().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Finds a flag that gives `key` another value than `off`, in a script that this server cannot fully evaluate. For

@@ -77,6 +77,7 @@ pub fn load_with_environment(
     for (key, value, place) in flags.settings() {
         settings.add(key, value, place);
     }
+    settings.properties = flags.system_properties();
     let mut member_lines = Vec::new();
     read_source(source, &mut settings, &mut member_lines)?;
     for (key, value) in overrides {
@@ -211,7 +212,7 @@ fn assemble(
     basics.client_port(&settings)?;
     let Basics { storage, my_id, session, quorum, listen, secure_listen } = basics;
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
-    let security = security::load(&mut settings, secure_listen)?;
+    let security = security::load(&mut settings, secure_listen, quorum.is_some())?;
     let access = AccessConfig::read(&mut settings, &security)?;
     let http = HttpConfig::read(&mut settings, file)?;
     let audit = AuditConfig::read(&mut settings)?;

@@ -238,7 +238,6 @@ impl QuorumKeys {
                 "add its line on all servers, or correct the file myid in dataDir",
             );
         };
-        check_unprotected_quorum(settings)?;
         if let Some(setting) = &self.oracle {
             let problem = "is not supported, and without it two servers are no more available than one";
             return Err(ConfigError::new(
@@ -351,23 +350,6 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
             settings.notice(NoticeKind::EnsembleOnly, &setting, "");
         }
     }
-}
-
-/// Rejects the settings that enable SASL between servers, which is not supported. If the server ignored
-/// these settings, any host that can reach the quorum and election ports could act as a member.
-fn check_unprotected_quorum(settings: &mut Settings) -> Result<(), ConfigError> {
-    let key = "quorum.auth.enableSasl";
-    if !settings.boolean(key, false)? {
-        return Ok(());
-    }
-    let setting = settings.text(key).expect("it was just read as true");
-    Err(ConfigError::new(
-        ErrorKind::Unprotected,
-        "is not supported yet, so anyone who can reach the quorum and election ports could act as a member",
-        "remove it on all servers, but only if no other host can reach these ports",
-    )
-    .key(&setting.key)
-    .at(Some(setting.place)))
 }
 
 /// Rejects contradictory `quorum.auth.*` settings, such as requiring SASL without enabling it. Apache's server rejects

@@ -4,20 +4,18 @@
 //! `X509AuthenticationProvider`, `ServerCnxnFactory`, `SaslServerCallbackHandler`, `SASLAuthenticationProvider`,
 //! `ProviderRegistry` and `ZooKeeperServer` (its method `isSaslSuperUser`).
 //!
-//! This server does not support Kerberos or custom Java classes. A setting that asks for one of them
-//! is an error, because ignoring it could admit unauthorized clients.
+//! This server does not support custom Java classes. A setting that asks for one is an error, because
+//! ignoring it could admit unauthorized clients.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 
 use zoo_core::pipeline::auth::EnsembleScheme;
 use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_runtime::tls::Acceptor;
 
-use super::jaas;
+use super::sasl::{self, SaslConfig};
 use super::settings::{Setting, Settings};
-use super::{ConfigError, ErrorKind, Listen, Location, NoticeKind, Secret};
+use super::{ConfigError, ErrorKind, Listen};
 
 /// The server's TLS and SASL settings.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +23,10 @@ pub struct SecurityConfig {
     /// TLS for clients, if any port offers it.
     pub tls: Option<TlsConfig>,
     /// The users of SASL (DIGEST-MD5), from the server's section in the JAAS file (`java.security.auth.login.config`).
-    /// With `None`, SASL is not offered.
+    /// With `None`, DIGEST-MD5 is not offered.
     pub sasl_users: Option<Users>,
+    /// Kerberos for clients, and SASL between servers.
+    pub sasl: SaslConfig,
     /// Whether a client that fails SASL stays connected, without a SASL identity (`allowSaslFailedClients`).
     pub sasl_failed_allowed: bool,
     /// Whether ACLs may use the `sasl` scheme (`authProvider.N`).
@@ -57,12 +57,6 @@ pub struct TlsConfig {
     pub handshakes_max: Option<u32>,
 }
 
-/// The server's section in the JAAS file, unless `sasl.serverconfig` sets another.
-const SECTION_DEFAULT: &str = "Server";
-
-/// The prefix of the JAAS options that define users for the digest login module, as in `user_bob="secret"`.
-const USER_PREFIX: &str = "user_";
-
 /// Apache's authentication providers, by simple class name.
 const PROVIDERS: &[(&str, Provider)] = &[
     ("SASLAuthenticationProvider", Provider::Sasl),
@@ -81,10 +75,14 @@ enum Provider {
     Always,
 }
 
-pub(super) fn load(settings: &mut Settings, secure_listen: Option<Listen>) -> Result<SecurityConfig, ConfigError> {
+pub(super) fn load(
+    settings: &mut Settings,
+    secure_listen: Option<Listen>,
+    is_member: bool,
+) -> Result<SecurityConfig, ConfigError> {
     let providers = providers(settings)?;
     let tls = tls(settings, secure_listen)?;
-    let sasl_users = sasl_users(settings)?;
+    let (sasl_users, sasl) = sasl::load(settings, is_member)?;
     let ensemble_names = settings.text("ensembleAuthName");
     Ok(SecurityConfig {
         ensemble_scheme: match ensemble_names {
@@ -106,6 +104,7 @@ pub(super) fn load(settings: &mut Settings, secure_listen: Option<Listen>) -> Re
         x509_super_user: settings.text("X509AuthenticationProvider.superUser").map(|setting| setting.value),
         tls,
         sasl_users,
+        sasl,
     })
 }
 
@@ -130,59 +129,6 @@ fn providers(settings: &Settings) -> Result<Vec<Provider>, ConfigError> {
         .filter(|(key, setting)| key.starts_with("authProvider.") && !setting.value.is_empty())
         .map(find)
         .collect()
-}
-
-/// Reads the SASL users from the digest login module in the server's JAAS section.
-fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
-    let section = settings.text("sasl.serverconfig");
-    let super_password = settings.text("SASLAuthenticationProvider.superPassword").map(|setting| Secret(setting.value));
-    let Some(file) = settings.text("java.security.auth.login.config") else {
-        if let Some(section) = section {
-            let text = "java.security.auth.login.config does not name the file with this section: SASL is not offered to clients";
-            settings.notice(NoticeKind::Different, &section, text);
-        }
-        return Ok(None);
-    };
-    let name = section.as_ref().map_or(SECTION_DEFAULT, |section| &section.value);
-    // Java allows this setting to be a `file:` URL instead of a path. It also allows a leading `=`, which means "use
-    // only this file". Strip both prefixes.
-    let path = file.value.trim_start_matches('=');
-    let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
-    let bytes = fs::read(&path).map_err(|error| {
-        file.refuse(format!("{} cannot be read: {error}", path.display()), "use a file that the server's user can read")
-    })?;
-    let mut sections = jaas::parse(&String::from_utf8_lossy(&bytes)).map_err(|error| {
-        let place = Location::Line { file: path.clone(), line: error.line };
-        ConfigError::new(ErrorKind::Syntax, error.to_string(), "use the syntax of JAAS login configuration files")
-            .at(Some(place))
-    })?;
-    let Some(modules) = sections.remove(name) else {
-        let text = format!("{} has no section {name}: SASL is not offered to clients", path.display());
-        settings.notice(NoticeKind::Different, &file, text);
-        return Ok(None);
-    };
-    let mut passwords = BTreeMap::new();
-    for module in modules {
-        if !module.class.ends_with("DigestLoginModule") {
-            let problem = format!("section {name} of {} requires {}", path.display(), module.class);
-            let advice = "use DIGEST-MD5 (org.apache.zookeeper.server.auth.DigestLoginModule): GSSAPI (Kerberos) \
-                and other mechanisms are not supported";
-            return Err(unprotected(&file, problem, advice));
-        }
-        for (option, password) in module.options {
-            if let Some(user) = option.strip_prefix(USER_PREFIX) {
-                passwords.insert(user.to_owned(), password);
-            }
-        }
-    }
-    if let (Some(own), Some(password)) = (passwords.get_mut("super"), super_password) {
-        *own = password.0;
-    }
-    if passwords.is_empty() {
-        let text = format!("section {name} of {} has no {USER_PREFIX}...: every SASL login will fail", path.display());
-        settings.notice(NoticeKind::Different, &file, text);
-    }
-    Ok(Some(Users::new(passwords)))
 }
 
 fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConfig>, ConfigError> {

@@ -35,6 +35,8 @@ pub(super) struct Settings {
     /// The file that was read, if there was one.
     pub(super) file: Option<Location>,
     by_key: BTreeMap<String, Setting>,
+    /// The system properties from the JVM flags, whether they are settings or not.
+    pub(super) properties: BTreeMap<String, String>,
     pub(super) notices: Vec<Notice>,
     /// The TLS ports that were set up so far.
     pub(super) tls_ports: Vec<TlsPort>,
@@ -63,6 +65,21 @@ impl Settings {
     pub(super) fn text(&mut self, key: &'static str) -> Option<Setting> {
         self.read.insert(key);
         self.by_key.get(key).cloned()
+    }
+
+    /// The value that the system property `name` would have in Apache's server.
+    pub(super) fn property(&self, name: &str) -> Option<String> {
+        let setting = self.by_key.get(canonical(name)).map(|setting| &setting.value);
+        setting.or_else(|| self.properties.get(name)).cloned().or_else(|| {
+            let (user, home, folder) = zoo_runtime::rt::process::user();
+            match name {
+                "/" | "file.separator" => Some("/".to_owned()),
+                "user.name" => user,
+                "user.home" => home,
+                "user.dir" => folder,
+                _ => None,
+            }
+        })
     }
 
     /// Parses an integer strictly (`Integer.parseInt`).

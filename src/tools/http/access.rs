@@ -53,7 +53,7 @@ pub(super) async fn log_in(
         Password::Digest(credentials) => auth::authenticate("digest", credentials, address, &rules.auth).ok(),
         Password::Sasl { user, password } => {
             let is_right = rules.sasl_users.as_ref().is_some_and(|users| users.has_password(user, password));
-            is_right.then(|| auth::sasl_identities(user, &rules.auth))
+            is_right.then(|| auth::sasl_identities(&rules.sasl_ids.id_of(user), &rules.auth))
         }
     };
     let identities = identities.ok_or(LoginError::Rejected)?;

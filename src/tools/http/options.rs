@@ -48,6 +48,8 @@ pub struct ClientRules {
     pub enforced_schemes: BTreeSet<String>,
     /// The users that may log in with SASL DIGEST-MD5. `None` if there are none.
     pub sasl_users: Option<Users>,
+    /// How their names become `sasl` ids.
+    pub sasl_ids: zoo_runtime::server::principals::IdRules,
     /// The TLS configuration of the client ports.
     pub tls: Option<Acceptor>,
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use futures_lite::future::or;
 use zoo_core::quorum::HostPort;
-use zoo_core::time::Instant;
 use zoo_core::wire::election::Hello;
 
 use super::PeerOptions;
 use super::channel::Channel;
 use super::handshake::Handshakes;
+use super::sasl::Sasl;
 use super::unproved::{Stage, Unproved};
 use super::view::PeerView;
 use crate::rt::clock;
@@ -29,13 +29,15 @@ pub(super) struct Gate {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     tls: Option<Handshakes>,
+    sasl: Option<Sasl>,
     unproved: Unproved,
 }
 
 impl Gate {
     pub(super) fn new(options: Rc<PeerOptions>, view: Rc<PeerView>, resolver: Rc<Resolver>) -> Rc<Self> {
         let tls = options.tls.clone().map(|tls| Handshakes::new(tls, view.clone(), resolver));
-        Rc::new(Self { options, view, tls, unproved: Unproved::default() })
+        let sasl = options.sasl.clone().map(|sasl| Sasl::new(sasl, view.clone()));
+        Rc::new(Self { options, view, tls, sasl, unproved: Unproved::default() })
     }
 
     /// Sets up a connection that this server has opened to `host`, within `limit`. `hello` is the initial message, and
@@ -54,7 +56,9 @@ impl Gate {
                 tls.dial(&mut channel, host).await?;
             }
             channel.write_all(hello).await?;
-            self.prove_identity(&channel, host).await?;
+            if let Some(sasl) = &self.sasl {
+                sasl.prove(&channel, &host.host).await?;
+            }
             channel.admit();
             Ok(channel)
         };
@@ -96,7 +100,9 @@ impl Gate {
                 place.stage.set(Stage::Encrypted);
             }
             let opening = read_opening(&channel).await?;
-            self.check_identity(&channel, deadline).await?;
+            if let Some(sasl) = &self.sasl {
+                sasl.check(&channel, deadline).await?;
+            }
             channel.admit();
             Ok((channel, opening))
         };
@@ -115,16 +121,6 @@ impl Gate {
             Err(_) => resolver::last_good(host, 0).iter().flatten().map(SocketAddr::ip).collect(),
         };
         self.view.hosts().iter().flat_map(known).collect()
-    }
-
-    /// The dialer's part of SASL.
-    async fn prove_identity(&self, _channel: &Channel, _host: &HostPort) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// The acceptor's part of SASL.
-    async fn check_identity(&self, _channel: &Channel, _deadline: Instant) -> io::Result<()> {
-        Ok(())
     }
 }
 

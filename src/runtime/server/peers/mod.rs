@@ -30,6 +30,7 @@ mod leader;
 mod links;
 mod outbox;
 mod relay;
+mod sasl;
 #[cfg(test)]
 mod tests;
 mod unproved;

@@ -29,7 +29,7 @@ use std::task::Waker;
 use smallvec::SmallVec;
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::latency::Tally;
-use zoo_core::pipeline::auth::{self, digest_md5::DigestMd5};
+use zoo_core::pipeline::auth;
 use zoo_core::pipeline::read;
 use zoo_core::replica::message::{ConnectionId, ShardItem};
 use zoo_core::time::{Instant, WallTime};
@@ -45,6 +45,7 @@ use crate::server::guesses::Ticket;
 use super::deferred::DeferredOutput;
 use super::identities::Identities;
 use super::memory_usage::MemoryUsage;
+use super::sasl_exchange::Exchange;
 use super::stats::ShardStats;
 use super::tls_output::TlsOutput;
 
@@ -191,7 +192,7 @@ pub(super) struct Connection {
     pub(super) has_read_only: bool,
     pub(super) identities: Identities,
     /// The state of the SASL exchange. `None` until the client begins one.
-    pub(super) sasl: Option<Box<DigestMd5>>,
+    pub(super) sasl: Option<Box<Exchange>>,
     /// Set while the next request is a login that waits for its turn.
     pub(super) login: Option<Box<Ticket>>,
     /// The connection's TLS state, or `None` for a plaintext connection.

@@ -43,6 +43,7 @@ mod read_meter;
 mod request;
 mod response_scheduler;
 mod sasl;
+mod sasl_exchange;
 mod serve;
 pub(super) mod slots;
 mod stats;
@@ -255,6 +256,8 @@ pub(super) struct Shard {
     /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
     /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
+    /// Checks Kerberos tickets, which needs the keytab and the replay cache on the disk.
+    kerberos: std::cell::OnceCell<Rc<crate::rt::workers::Workers>>,
 }
 
 struct Inbox {
@@ -333,6 +336,7 @@ pub(super) async fn run(
         inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_BATCH_MAX), main: None }),
         handshakes: Rc::default(),
         copiers: Semaphore::new(COPIERS_MAX),
+        kerberos: std::cell::OnceCell::new(),
     });
     let (ticking, sending) = (shard.clone(), shard.clone());
     spawn_local(async move { ticking.tick().await });

@@ -405,6 +405,14 @@ impl State {
             if let Some(ticket) = ticket.filter(|_| connection.identities.len() > known) {
                 ticket.succeeded();
             }
+            self.send_missed_events(options, slot);
+        }
+        flow
+    }
+
+    /// Sends the events that a new identity lets the client see.
+    pub(super) fn send_missed_events(&mut self, options: &ShardOptions, slot: u32) {
+        if let Some(connection) = self.connections.get_mut(slot) {
             let requester = read::Requester {
                 watcher: Self::watcher(slot),
                 session: connection.session,
@@ -415,7 +423,6 @@ impl State {
             read::send_missed_events(&self.version, &options.auth, &mut self.watches, &requester, &mut connection.out);
             Self::mark_dirty(connection, &mut self.dirty);
         }
-        flow
     }
 
     /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with

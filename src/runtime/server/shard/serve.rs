@@ -36,6 +36,8 @@ pub(super) enum Flow {
     /// Wait for a later cycle (see `response_scheduler.rs`). The next response may be large, and the shard has reached
     /// its limit of response bytes for this cycle.
     AwaitCycle,
+    /// Wait until a helper thread has checked a Kerberos token.
+    AwaitKerberos,
     /// Close the connection.
     Close,
 }
@@ -83,6 +85,11 @@ impl Shard {
                 }
                 Flow::Yield => {
                     slice_end = next_time_slice(slice_end, false, clock::now()).await;
+                    continue;
+                }
+                Flow::AwaitKerberos => {
+                    // Boxed, so that the task of every connection stays small.
+                    Box::pin(self.check_kerberos_token(slot, input.len())).await;
                     continue;
                 }
                 Flow::AwaitCycle => {

@@ -438,7 +438,7 @@ fn unsafe_or_unsupported_ensemble_settings_are_rejected() {
     for (my_id, lines, words) in [
         ("4", "", "myid is 4, but no server.N line"),
         ("1", "sslQuorum=true", "sslQuorum: TLS needs a private key"),
-        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: is not supported yet"),
+        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: needs a JAAS file"),
         ("1", "oraclePath=/o", "oraclePath: is not supported"),
         ("1", "electionAlg=1", "1 is not supported"),
     ] {

@@ -73,9 +73,8 @@ fn unusable_jaas_configurations_are_rejected() {
     let key = "java.security.auth.login.config";
     assert!(error(&[(key, "/nowhere/jaas.conf")]).contains("/nowhere/jaas.conf cannot be read"));
     let (_folder, path) = jaas("Server {\n com.sun.security.auth.module.Krb5LoginModule required\n useKeyTab=true; };");
-    let refused = config(&[(key, &path)]).unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::Unprotected);
-    assert!(refused.to_string().contains("Krb5LoginModule; use DIGEST-MD5") && refused.advice.contains("GSSAPI"));
+    let refused = error(&[(key, &path)]);
+    assert!(refused.contains("has no principal") || refused.contains("cannot load libgssapi_krb5"), "{refused}");
     let (_folder, path) = jaas("Server {\n M required\n a=; };");
     let place = Some(Location::Line { file: PathBuf::from(&path), line: 3 });
     assert_eq!(config(&[(key, &path)]).unwrap_err().place, place);
