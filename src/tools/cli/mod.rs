@@ -4,6 +4,7 @@ mod advice;
 mod args;
 mod backup;
 mod bench;
+mod certs;
 mod client_tls;
 mod configure;
 mod dashboard;
@@ -94,6 +95,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Recover(args) => recover::run(&args),
         Command::Repair(args) => repair::run(&args),
         Command::Purge(args) => purge::run(&args),
+        Command::Certs(args) => takeover::ended(certs::run(&args).map(|()| ExitCode::SUCCESS)),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),
         Command::Log(command) => log::run(&command),
