@@ -203,3 +203,23 @@ def test_a_revoked_member_cannot_join(new_ensemble, tmp_path, client_auth):
     assert not ensemble[1].serves()
     revoke(ca)
     ensemble.wait_settled()
+
+
+def test_check_reports_what_is_unprotected(tmp_path):
+    own = certs(tmp_path, "ca")
+    (tmp_path / "myid").write_text("1")
+    base = {"dataDir": tmp_path, "initLimit": 10, "syncLimit": 5, "quorumListenOnAllIPs": "true",
+            **{f"server.{number}": f"localhost:288{number}:388{number}" for number in (1, 2, 3)}}
+
+    def risks(keys):
+        (tmp_path / "zoo.cfg").write_text("".join(f"{key}={value}\n" for key, value in (base | keys).items()))
+        return re.findall(r"unprotected (.*?):", run(zoo_binary(), "run", "zoo.cfg", "--check", cwd=tmp_path))
+
+    between_servers = ["anybody can pose as a member", "servers may talk in plaintext"]
+    assert risks({"clientPort": 2181, "skipACL": "yes"}) == [
+        *between_servers, "clients may talk in plaintext", "clients need no login", "ACLs are not checked", "anybody can read the admin port"]
+    secure = {"secureClientPort": 2281, "sslQuorum": "true", "admin.forceHttps": "true", "admin.needClientAuth": "true",
+              **stores("ssl", own), **stores("ssl.quorum", own)}
+    assert risks(secure) == []
+    assert risks(secure | {"portUnification": "true"}) == between_servers
+    assert risks(secure | {"ssl.quorum.clientAuth": "want", "ssl.clientAuth": "want"}) == [between_servers[0], "clients need no login"]

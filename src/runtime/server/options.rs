@@ -394,6 +394,19 @@ pub struct TlsOptions {
     pub handshakes_max: u32,
     /// The time limit for a TLS handshake.
     pub handshake_timeout: Duration,
+    /// What a client's certificate must name.
+    pub client_names: ClientNames,
+}
+
+/// What a client's certificate must name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClientNames {
+    /// Nothing.
+    Ignored,
+    /// The client's address (`ssl.clientHostnameVerification`).
+    Address,
+    /// That address or its PTR name (`ssl.allowReverseDnsLookup`).
+    AddressOrName,
 }
 
 /// Information for four-letter commands that is fixed at startup.

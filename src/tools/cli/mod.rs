@@ -34,6 +34,7 @@ mod summary;
 mod supervisor;
 mod takeover;
 mod timeline;
+mod unprotected;
 
 use std::process::ExitCode;
 

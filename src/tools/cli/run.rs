@@ -22,7 +22,7 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, fault, refresh, takeover, timeline};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, fault, refresh, takeover, timeline, unprotected};
 use crate::config::{self, Config};
 use crate::http::{self, HttpServer};
 
@@ -198,15 +198,15 @@ fn check_address_space(limit: u64) -> Result<(), Failure> {
     Err(Failure::new(EXIT_FAILED, problem, None, Some(advice)))
 }
 
-/// Warns if other machines can reach the quorum or election port, because servers do not authenticate each other yet.
+/// Warns if other machines can reach the quorum or election port without authentication.
 fn warn_of_exposed_ports(config: &Config) {
-    let ports = config.quorum.as_ref().map(config::QuorumConfig::exposed_ports).unwrap_or_default();
+    let ports = unprotected::open_peer_ports(config);
     if !ports.is_empty() {
         tracing::warn!(
             target: "server",
             ?ports,
             "the quorum and election ports have no authentication. Anyone who reaches them can read and change all \
-             data, so protect them with a firewall"
+             data, so require TLS or SASL between servers, or use a firewall"
         );
     }
 }

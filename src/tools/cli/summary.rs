@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use zoo_runtime::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
-use super::logging;
+use super::{logging, unprotected};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::http::options::Transport;
@@ -142,13 +142,14 @@ pub(super) fn check_text(config: &Config) -> String {
             .into_iter()
             .flatten()
             .collect();
+    let risks: String = unprotected::risks(config).iter().map(|risk| format!("\n  unprotected {risk}")).collect();
     format!(
         "the configuration is valid\n  \
          {ensemble}listens on  {}\n  \
          {}\n  \
          data in     {}\n  \
          cores       {}\n  \
-         {audit}sessions    {} to {} ms, tick {} ms",
+         {audit}sessions    {} to {} ms, tick {} ms{risks}",
         listens.join("; "),
         http_ports(config),
         folders(config),

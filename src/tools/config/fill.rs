@@ -263,6 +263,7 @@ impl Config {
             tls: self.security.tls.as_ref().map(|tls| server::options::TlsOptions {
                 acceptor: tls.acceptor.clone(),
                 port_unification: tls.port_unification,
+                client_names: tls.client_names,
                 handshakes_max: tls.handshakes_max.unwrap_or(HANDSHAKES_MAX_DEFAULT),
                 handshake_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
             }),

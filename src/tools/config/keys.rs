@@ -194,6 +194,7 @@ pub(super) const APPLIED: &[&str] = &[
     "snapCount",
     "snapSizeLimitInKb",
     "snapshot.trust.empty",
+    "ssl.allowReverseDnsLookup",
     "ssl.authProvider",
     "ssl.ciphersuites",
     "ssl.clientAuth",

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use zoo_core::pipeline::auth::EnsembleScheme;
 use zoo_core::pipeline::auth::digest_md5::Users;
+use zoo_runtime::server::options::ClientNames;
 use zoo_runtime::tls::Acceptor;
 
 use super::sasl::{self, SaslConfig};
@@ -55,6 +56,8 @@ pub struct TlsConfig {
     /// `netty.server.outstandingHandshake.limit`: the maximum number of TLS handshakes in progress. `None` if the key
     /// is not set.
     pub handshakes_max: Option<u32>,
+    /// What a client's certificate must name.
+    pub client_names: ClientNames,
 }
 
 /// Apache's authentication providers, by simple class name.
@@ -136,17 +139,18 @@ fn tls(settings: &mut Settings, listen: Option<Listen>) -> Result<Option<TlsConf
     let limit = settings.lenient_int("netty.server.outstandingHandshake.limit", -1);
     let verifies_names = settings.flag("ssl.hostnameVerification", true);
     let verifies_names = settings.flag("ssl.clientHostnameVerification", false) && verifies_names;
+    let client_names = match (verifies_names, settings.flag("ssl.allowReverseDnsLookup", false)) {
+        (false, _) => ClientNames::Ignored,
+        (true, false) => ClientNames::Address,
+        (true, true) => ClientNames::AddressOrName,
+    };
     let by = settings
         .text("secureClientPort")
         .filter(|_| listen.is_some())
         .or_else(|| settings.text("client.portUnification").filter(|_| port_unification));
     let Some(acceptor) = super::tls::client_port(settings, by.as_ref())? else { return Ok(None) };
-    if let Some(setting) = settings.text("ssl.clientHostnameVerification").filter(|_| verifies_names) {
-        let problem = "verification of client host names is not supported";
-        return Err(unprotected(&setting, problem, "remove it if a trusted certificate is sufficient"));
-    }
     let handshakes_max = u32::try_from(limit).ok().filter(|limit| *limit > 0);
-    Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max }))
+    Ok(Some(TlsConfig { listen, port_unification, acceptor, handshakes_max, client_names }))
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@
 //! messages before it answers requests ([`Shard::catch_up`]).
 
 mod changed_paths;
+mod client_names;
 mod command_waiters;
 mod connect;
 mod connection;
@@ -253,6 +254,7 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<HandshakeScheduler>,
+    client_names: client_names::NameCheck,
     /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
     /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
@@ -335,6 +337,7 @@ pub(super) async fn run(
         to_replica,
         inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_BATCH_MAX), main: None }),
         handshakes: Rc::default(),
+        client_names: client_names::NameCheck::default(),
         copiers: Semaphore::new(COPIERS_MAX),
         kerberos: std::cell::OnceCell::new(),
     });
