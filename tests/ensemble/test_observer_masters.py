@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from tests.ensemble.scenario import back, layout, others, scenario
+from tests.ensemble.secured import Authority, is_answered
 from tests.ensemble.writes import QUICK, check_serve, write
 from tests.hostile.test_peers import FOLLOWERINFO, OBSERVERINFO, learner_info, packet
 from tests.lib.frames import Socket, i32
@@ -65,6 +66,27 @@ def test_only_observers_pass_and_only_followers_listen(new_ensemble):
     names = write(ensemble, leader, "before")
     ensemble.start([OBSERVER])
     assert master(ensemble) in (follower, other)
+    check_serve(ensemble, [OBSERVER], names)
+
+
+@pytest.mark.openssl
+@pytest.mark.namespaces
+@pytest.mark.parametrize("word", ["ZZZz", *(pytest.param(word, marks=[pytest.mark.apache, pytest.mark.full]) for word in ("ZZZa", "AAAz"))])
+def test_tls_applies_as_on_the_quorum_port(new_ensemble, tmp_path, word):
+    ensemble = new_ensemble(**layout(word), network="namespaces", config=QUICK | MASTERS)
+    authority = Authority(tmp_path)
+    for member in ensemble.members.values():
+        member.keys.update(authority.keys(f"IP:{member.host}"))
+    leader = ensemble.start([1, 2, 3])
+    follower = ensemble[others(ensemble, leader)[0]]
+    if follower.kind == "zoo":
+        own = f"IP:{ensemble.network.host(254)}"
+        stores = [None, "", Authority(tmp_path, "other").issue(own), authority.issue(own)]
+        greeting = packet(OBSERVERINFO, 0, learner_info(OBSERVER))
+        assert [is_answered(follower, PORT, greeting, store) for store in stores] == [False, False, False, True]
+    names = write(ensemble, leader, "before")
+    ensemble.start([OBSERVER])
+    wait_master(ensemble)
     check_serve(ensemble, [OBSERVER], names)
 
 
