@@ -66,7 +66,6 @@ commands! {
     Ruok = "ruok", Ruok;
     ServerStats = "server_stats" | "srvr", Srvr;
     SetTraceMask = "set_trace_mask" | "stmk", Stmk;
-    ShedConnections = "shed_connections" | "shed", Isro;
     Snapshot = "snapshot" | "snap", Dump;
     StatReset = "stat_reset" | "srst", Srst;
     Stats = "stats" | "stat", Stat;
@@ -105,7 +104,6 @@ impl Command {
                 | Self::Restore
                 | Self::SetTraceMask
                 | Self::Snapshot
-                | Self::ShedConnections
                 | Self::StatReset
         )
     }

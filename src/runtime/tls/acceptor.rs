@@ -14,11 +14,9 @@ use rustls::{
     CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite, version,
 };
 
-use super::certificate::Certificate;
-use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
-use super::trust::{Trust, Trusted};
+use super::trust::Trust;
 
 /// Maximum number of AES blocks that one key may encrypt in TLS 1.2.
 pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
@@ -53,21 +51,13 @@ impl Protocol {
     }
 }
 
-/// The configuration for server handshakes. Cheap to clone. All clones follow a [reload](Self::replace).
+/// The configuration for server handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Acceptor {
-    current: Current<Loaded>,
-    key_blocks_max: u64,
-}
-
-/// One version of the key store and the trust store.
-#[derive(Clone)]
-struct Loaded {
     config: Arc<ServerConfig>,
-    keys: Arc<Keys>,
     /// The verifier of client certificates that `config` uses; `None` if clients are not asked for a certificate.
     trust: Option<Arc<Trust>>,
-    expiry: i64,
+    key_blocks_max: u64,
 }
 
 impl fmt::Debug for Acceptor {
@@ -110,8 +100,8 @@ fn suite_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// The crypto provider for both sides of a connection.
-pub(super) fn served_provider() -> CryptoProvider {
+/// The server's crypto provider.
+fn served_provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
 }
 
@@ -129,13 +119,6 @@ pub(super) fn limited_provider(
     Ok(Arc::new(provider))
 }
 
-/// Other certificates of the trust store do not count, because trust stores often keep CAs that nobody uses.
-fn expiry(keys: &Keys, trust: Option<&Trust>) -> i64 {
-    let own = keys.chains().flatten().flat_map(|certificate| Certificate::parse(certificate));
-    let ends = own.flat_map(|own| [Some(own.valid.1), trust.and_then(|trust| trust.issuer_expiry(&own))]);
-    ends.flatten().min().unwrap_or(i64::MAX)
-}
-
 impl Acceptor {
     /// Creates an acceptor that presents `keys` to clients and verifies their certificates against `trusted`. If
     /// `suites` is given, the acceptor allows only the cipher suites with [those names](cipher_suites).
@@ -144,7 +127,7 @@ impl Acceptor {
     /// If a setting is missing or unusable.
     pub fn new(
         keys: Keys,
-        trusted: impl Into<Trusted>,
+        trusted: Vec<CertificateDer<'static>>,
         client_auth: ClientAuth,
         protocols: &[Protocol],
         suites: Option<&[String]>,
@@ -157,8 +140,7 @@ impl Acceptor {
         let (builder, trust) = if client_auth == ClientAuth::None {
             (builder.with_no_client_auth(), None)
         } else {
-            let trusted = trusted.into();
-            if trusted.certificates.is_empty() {
+            if trusted.is_empty() {
                 return Err(TlsError::NobodyTrusted);
             }
             let trust = Trust::new(trusted, client_auth == ClientAuth::Need, provider)
@@ -166,38 +148,21 @@ impl Acceptor {
             let trust = Arc::new(trust);
             (builder.with_client_cert_verifier(trust.clone()), Some(trust))
         };
-        let (expiry, keys) = (expiry(&keys, trust.as_deref()), Arc::new(keys));
-        let mut config = builder.with_cert_resolver(keys.clone());
+        let mut config = builder.with_cert_resolver(Arc::new(keys));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        let current = Current::new(Loaded { config: Arc::new(config), keys, trust, expiry });
-        Ok(Self { current, key_blocks_max: KEY_BLOCKS_MAX })
-    }
-
-    /// Makes new connections use the keys and the trust store of `newer`. Open connections are not affected.
-    pub fn replace(&self, newer: &Self) {
-        self.current.set(newer.current.get());
-    }
-
-    /// The certificate chain of each of the server's keys, leaf first.
-    pub fn own_chains(&self) -> Vec<Vec<CertificateDer<'static>>> {
-        self.current.get().keys.chains().map(<[_]>::to_vec).collect()
-    }
-
-    /// When the first certificate that the server presents expires, or else its CA in the trust store. In Unix time.
-    pub fn expiry(&self) -> i64 {
-        self.current.get().expiry
+        Ok(Self { config: Arc::new(config), trust, key_blocks_max: KEY_BLOCKS_MAX })
     }
 
     /// Whether a handshake fails without a client certificate.
     pub fn requires_certificate(&self) -> bool {
-        self.current.get().trust.is_some_and(|trust| trust.client_auth_mandatory())
+        self.trust.as_ref().is_some_and(|trust| trust.client_auth_mandatory())
     }
 
     /// Whether a handshake would accept this certificate chain now. This does not check that the client has the private
     /// key. The caller must already know that from an earlier handshake.
     pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let (Some(trust), [own, issuers @ ..]) = (self.current.get().trust, chain) else { return false };
+        let (Some(trust), [own, issuers @ ..]) = (&self.trust, chain) else { return false };
         trust.verify_client_cert(own, issuers, UnixTime::now()).is_ok()
     }
 
@@ -210,7 +175,7 @@ impl Acceptor {
 
     /// The rustls configuration, for callers that run the TLS connection themselves, such as the HTTP server.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.current.get().config
+        self.config.clone()
     }
 
     pub(super) const fn key_blocks_max(&self) -> u64 {

@@ -4,7 +4,6 @@ mod backlog;
 mod digests;
 mod divergence;
 mod forwarding;
-mod masters;
 mod reconfig;
 mod state;
 mod uplink;
