@@ -20,7 +20,7 @@ from tests import IS_EPOLL, ROOT, TEST_ENV
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
-from tests.lib import servers
+from tests.lib import kdc, servers
 from tests.lib.commands import zoo_server
 from tests.lib.disks import mounted, temporary_folder
 from tests.lib.ensemble import Ensemble, namespaces_permitted
@@ -72,6 +72,7 @@ NEEDS = {
                    "install zookeeper and libslf4j-java", after=("java",)),
     "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
     "kazoo": Need(python("import kazoo, puresasl"), "run tests/lib/setup"),
+    "kdc": Need(kdc.is_installed, "install krb5-kdc, krb5-admin-server, krb5-user and python3-kerberos"),
     "moto": Need(python("import importlib.util as it; assert it.find_spec('moto')"), "run tests/lib/setup"),
     "kazoo_suite": Need(files(f"{TEST_ENV}/kazoo-suite"), "run tests/clients/setup", after=("kazoo",)),
     "libssl": Need(files("/usr/include/openssl/ssl.h"), "install libssl-dev"),

@@ -57,8 +57,13 @@ impl Reads {
             self.out.clear();
         }
         let before = self.out.len();
-        let requester =
-            Requester { watcher: Watcher(1), session: SessionId(1), identities: &[], list_bytes_max: usize::MAX };
+        let requester = Requester {
+            watcher: Watcher(1),
+            session: SessionId(1),
+            identities: &[],
+            list_bytes_max: usize::MAX,
+            multi_read: zoo_core::pipeline::read::MultiReadLimits::DEFAULT,
+        };
         let (watches, out) = (&mut self.watches, &mut self.out);
         let err = answer(&self.version, &self.options, watches, &requester, header.xid, header.op, reader.rest(), out);
         assert_eq!(err, ErrorCode::OK, "a request was refused");

@@ -84,6 +84,7 @@ CASES = {
     "ZooSlowRequests": (lambda minute: latencies(0.5, minute), lambda minute: latencies(0.05, minute), ()),
     "ZooFileDescriptorsHigh": (*(alone(process_open_fds=used, process_max_fds=100) for used in (81, 80)), ()),
     "ZooConnectionsRejected": (lambda minute: alone(connection_rejected=minute), lambda minute: alone(connection_rejected=minute // 11), ()),
+    "ZooCertificateExpiresSoon": (*(alone(zoo_certificate_expiry_timestamp_seconds=days * 86400) for days in (13, 15)), ()),
     "ZooAuditRecordsDropped": (lambda minute: alone(zoo_audit_dropped_total=minute // 11), alone(zoo_audit_dropped_total=1), ()),
 }
 

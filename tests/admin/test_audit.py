@@ -362,7 +362,7 @@ def test_unusable_file(new_server):
 
 # --- hostile clients -----------------------------------------------------------------------------------
 
-def test_forged_lines(start_server, tmp_path):
+def test_cve_2026_84439_forged_lines(start_server, tmp_path):
     """User names, paths and ACL ids cannot add fields or lines. Long names are not repeated."""
     forgery = "x\tresult=success\nINFO audit; user=root\toperation=serverStop\r\u2028\x85\x1b[2K"
     server = start_server({**CONFIG, "auditlog.file": f"{tmp_path}/a"})

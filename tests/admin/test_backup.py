@@ -17,7 +17,7 @@ from tests.faults.helpers import GIB, limit, open_files
 from tests.lib.client import Client, Gone, Refused
 from tests.lib.commands import zoo_server
 from tests.lib.frames import ALL, OPEN, READ, Op, create_body, digest_id, session_password, set_acl_body, string
-from tests.lib.tls import client_context, store
+from tests.lib.tls import client_context, store, tls_keys
 from tests.lib.wait import wait_for
 from tests.lib.web import command
 
@@ -102,9 +102,13 @@ def test_certificates(start_admin):
     subjects = dict(line.rstrip("\n").split("\t") for line in open(store("subjects.txt")))
     keys = {"admin.portUnification": "true", "admin.needClientAuth": "true", "ssl.quorum.keyStore.location": store("server.pem"),
             "ssl.quorum.trustStore.location": store("trust.pem"), "X509AuthenticationProvider.superUser": subjects["client_self.pem"]}
-    server = start_admin(keys)
-    for certificate, status in ("client.pem", 403), ("client_self.pem", 200):
-        assert command(server, "snapshot", headers={"Authorization": "x509"}, tls=client_context(certificate)).status == status
+    # The admin port trusts both certificates. Only the trust store of the client port gives them an identity.
+    for client_port, statuses in ({}, (401, 401)), (tls_keys(trust="ca.pem"), (403, 401)), (tls_keys(trust="trust.pem"), (403, 200)):
+        server = start_admin(keys | client_port)
+        for certificate, status in zip(("client.pem", "client_self.pem"), statuses):
+            options = {"headers": {"Authorization": "x509"}, "tls": client_context(certificate)}
+            assert command(server, "snapshot", **options).status == status
+            assert status == 200 or command(server, "restore", "POST", body=b"", **options).status == status
     assert command(server, "snapshot", headers={"Authorization": "x509"}).status == 401
     assert command(server, "monitor").json()["insecure_admin_count"] == 2
 

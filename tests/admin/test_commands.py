@@ -155,7 +155,8 @@ def compare_http(release, apache, ours):
         if method == "POST" and not has_backup_commands(release):
             continue
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        body = mine.body if has_backup_commands(release) else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
+        newer = b"shed_connections" if has_backup_commands(release) else b"shed_connections|snapshot|restore"
+        body = re.sub(rb'<a href="/commands/(%b)".*\n<br/>\n' % newer, b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)
         if method == "HEAD":
@@ -163,7 +164,7 @@ def compare_http(release, apache, ours):
         if method == "OPTIONS" and has_backup_commands(release):
             assert theirs.headers["Allow"] == mine.headers["Allow"]
     listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
-    assert len(listed) == 28 and set(listed) <= set(NAMES)
+    assert len(listed) == 29 and set(listed) - set(NAMES) == {"shed_connections"}
     # Apache 3.9 throws a NullPointerException.
     assert command(ours, "ruok", "POST").status == 405
     assert fetch(ours, "/commandsruok").status == 404
@@ -218,11 +219,27 @@ def test_secrets(start_admin):
 def test_cross_site(start_admin):
     server = start_admin()
     own = f"http://{server.host}:{server.keys['admin.serverPort']}/commands"
-    for headers in [{"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"}, {"Origin": "null"},
-                    {"Referer": "http://example.com/"}]:
+    browser, host = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0"}, {"Host": "zk.test"}
+    rebound = host | {"Referer": "http://zk.test/", "Accept-Language": "en"}
+    for headers in [browser, browser | rebound, rebound, {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"},
+                    {"Origin": "null"}, {"Referer": "http://example.com/"}]:
         for name in "stmk?traceMask=1", "srst", "crst", "orst", "snapshot", "restore":
             assert command(server, name, headers=headers).status == 403, (name, headers)
         assert command(server, "gtmk", headers=headers).json()["tracemask"] == 306
-    for mask, headers in enumerate([{}, {"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin"}, {"Referer": own}]):
+    tools = [host | {"User-Agent": agent} for agent in ("curl/8.5.0", "Mozilla/5.0 (Windows NT 10.0) WindowsPowerShell/5.1")]
+    pages = [browser | each for each in ({"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin"}, {"Referer": own})]
+    for mask, headers in enumerate([{}, *tools, *pages]):
         assert command(server, f"stmk?traceMask={mask}", headers=headers).status == 200
         assert server.four_letters("gtmk") == str(mask)
+
+
+@pytest.mark.fault_injection
+def test_a_panic_fails_only_its_request(start_admin):
+    server = start_admin(environment={"ZOO_FAULT": "http"})
+    client = Client(server)
+    # More panics than there are worker threads.
+    for path in ["/panic/handler"] + ["/panic/worker"] * 5:
+        assert fetch(server, path).status == 500
+        assert command(server, "srvr").json()["error"] is None and client.set("/", b"x").err == 0
+    assert server.stop()[0] == 0
+    assert (server.log().count("injected into a worker"), server.log().count("injected into a handler")) == (5, 6)

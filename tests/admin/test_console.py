@@ -387,6 +387,13 @@ def test_other_sites(browser, start_console):
         for headers in [{"X-Zoo-Console": None}, {"Origin": "http://evil.test"}, {"Sec-Fetch-Site": "same-site"}]:
             assert api(server, "edit", fields, post=True, headers=headers)["code"] == "CROSS_SITE", headers
         assert fetch(server, f"/console/api/edit?{urlencode(fields)}", headers={"X-Zoo-Console": "1"}).status == 405
+        # Under these names, the browser sends no Sec-Fetch-Site. An image has no Origin, and the page suppresses Referer.
+        browser.open(f"http://evil.test:{site.server_port}/")
+        image = f"{{ referrerPolicy: 'no-referrer', onerror: done, src: '{url(server, 'commands/stmk?traceMask=1', 'zk.good.test')}' }}"
+        browser.run(f"new Promise(done => Object.assign(new Image(), {image})).then(() => null)")
+        assert server.four_letters("gtmk") == "306"
+        browser.open(url(server, "commands", "zk.good.test"))
+        assert browser.run("fetch('/commands/stmk?traceMask=2').then(response => response.status)") == 200, "its own pages may"
         browser.open(url(server, "#tree", "good.test.evil.test"))
         browser.wait_text(".empty", "admin.console.hosts")
         assert api(server, "edit", fields, post=True, headers={"Host": "evilgood.test"})["code"] == "UNKNOWN_HOST"
@@ -400,7 +407,7 @@ def test_other_sites(browser, start_console):
 
 
 def test_addresses(start_console):
-    """ACLs apply to the browser's address, logins are limited, and a loopback client port stays private."""
+    """ACLs apply to the browser's address, and so do logins. A loopback client port stays private."""
     server = start_console()
     client = connect(server)
     create(client, "/local", b"x", acls=[(READ, "ip", "127.0.0.1")])
@@ -411,7 +418,6 @@ def test_addresses(start_console):
     assert outcome(server, headers={"X-Forwarded-For": "10.0.0.1"}) == "CLIENT_PORT_UNREACHABLE"
     bob = login(server, "digest", "bob", "right")
     assert (outcome(server, headers=bob), outcome(server, headers=bob, source="127.0.0.7")) == ("OK", "LOGIN_EXPIRED")
-    assert "TOO_MANY_LOGINS" in [login(server, "digest", "bob", str(guess)) for guess in range(40)]
     server = start_console({"admin.console.browse": "false"})
     assert outcome(server) == api(server, "quotas")["code"] == login(server, "digest", "a", "b") == "DISABLED"
 

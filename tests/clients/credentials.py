@@ -14,10 +14,10 @@ def sasl_keys(folder, jaas=JAAS):
             "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
 
 
-def digest_md5(challenge, user, password, authzid=None):
+def digest_md5(challenge, user, password, authzid=None, uri=b"zookeeper/zk-sasl-md5"):
     """The response of RFC 2831."""
     realm, nonce = (re.search(rb'%s="([^"]*)"' % key, challenge).group(1) for key in (b"realm", b"nonce"))
-    cnonce, count, uri = b"0123456789abcdef", b"00000001", b"zookeeper/zk-sasl-md5"
+    cnonce, count = b"0123456789abcdef", b"00000001"
 
     def h(data):
         return hashlib.md5(data).digest()

@@ -66,6 +66,14 @@ def test_which_values_restart_the_pods(render):
     assert pod("config.snapCount=10") != pod("config.snapCount=20")
 
 
+def test_tls_between_servers(render):
+    keys = lambda *options: re.findall(r"(?:portUnification|sslQuorum)=(\w+)", render("configmap", *options))
+    assert keys() == ["false", "true"] and "tls-combined.pem: " in render("tls")
+    steps = [keys(f"--set=tls.mode={mode}") for mode in ("disabled", "accepted", "preferred")]
+    assert steps == [[], ["true", "false"], ["true", "true"]]
+    assert "secretName: own}" in render("statefulset", "--set=tls.existingSecret=own")
+
+
 def test_archiving(render):
     def rendered(*settings):
         return "".join(render(name, *(f"--set={setting}" for setting in settings)) for name in ("configmap", "statefulset"))

@@ -335,12 +335,13 @@ def test_entrypoint_refuses_security_variables(site):
     confluent = """ZOOKEEPER_SECURE_CLIENT_PORT=2182 ZOOKEEPER_SSL_KEYSTORE_PASSWORD=hush ZOOKEEPER_SSL_QUORUM=true
         ZOOKEEPER_AUTH_PROVIDER_SASL=hush ZOOKEEPER_X509_AUTHENTICATION_PROVIDER_SUPER_USER=hush ZOOKEEPER_SASL_ENABLED=true
         ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl ZOOKEEPER_CLIENT_PORT_UNIFICATION=true ZOOKEEPER_ADMIN_ENABLE_SERVER=false
-        ZOOKEEPER_CLIENT_PORT_ADDRESS=127.0.0.1 KAFKA_OPTS=-Djava.security.auth.login.config=/hush""".split()
+        ZOOKEEPER_CLIENT_PORT_ADDRESS=127.0.0.1""".split()
     files = [f"{each.split('=')[0]}_FILE=/hush" for each in (*bitnami, "JVMFLAGS")]
     harmless = """ALLOW_ANONYMOUS_LOGIN=yes ZOO_ENABLE_AUTH=no ZOO_TLS_CLIENT_ENABLE=false ZOO_TLS_CLIENT_AUTH=none
         ZOO_SERVER_USERS= ZOOKEEPER_SSL_QUORUM=false ZOO_USER=zookeeper JVMFLAGS=-Dzookeeper.ssl.clientAuth=need
-        ZOOKEEPER_SSL_SERVICE_HOST=10.0.0.1 ZOOKEEPER_SSL_PORT=tcp://10.0.0.1:2281 ZOO_TLS_PORT_2281_TCP_PORT=2281""".split()
-    ignored = "ZOO_SERVER_ID=2 ZOOKEEPER_SERVERS=a:1:2 ZOO_SERVERS_FILE=/a KAFKA_OPTS=-Dzookeeper.4lw.commands.whitelist=*".split()
+        ZOOKEEPER_SSL_SERVICE_HOST=10.0.0.1 ZOOKEEPER_SSL_PORT=tcp://10.0.0.1:2281 ZOO_TLS_PORT_2281_TCP_PORT=2281
+        KAFKA_OPTS=-Djava.security.auth.login.config=/jaas.conf""".split()
+    ignored = "ZOO_SERVER_ID=2 ZOOKEEPER_SERVERS=a:1:2 ZOO_SERVERS_FILE=/a".split()
     site.as_image()
     for variable in (*bitnami, *confluent, *files):
         done = site.run("env", variable, "docker-entrypoint.sh", "echo", "started", code=2)

@@ -24,8 +24,8 @@ def events(client):
     return received
 
 
-def test_watches_on_unreadable_znodes(server):
-    """CVE-2024-23944 and CVE-2026-59739: no kind of watch, restored or new, shows whether a protected znode has changed."""
+def test_cve_2026_59739_watches_on_unreadable_znodes(server):
+    """No kind of watch, restored or new, shows whether a protected znode has changed."""
     owner = log_in(Client(server))
     create_private(owner, "/private", "/private/alice")
     paths = ["/private", "/private/alice"]
@@ -45,7 +45,7 @@ def test_watches_on_unreadable_znodes(server):
     assert observed() == {(0,) * 6}
 
 
-def test_watches_restored_around_a_login(server):
+def test_cve_2026_59739_watches_restored_around_a_login(server):
     """A reader gets each missed event once and keeps its other watches, whether it logs in before or after `setWatches`."""
     owner = log_in(Client(server))
     create_private(owner, "/same", "/changed", "/parent")

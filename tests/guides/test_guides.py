@@ -77,6 +77,7 @@ TEXTS = {
     "README.md": read("README.md"),
     # The part "Install" builds packages and needs root. The modules in tests/deploy cover it.
     "operating.md": re.sub(r"(?ms)^## Install\n.*?(?=^## )", "", read("src/guide/operating.md")),
+    "security.md#create-certificates": sections(read("src/guide/security.md"), "##")["create-certificates"],
     **dict(backup_parts()),
 }
 

@@ -30,7 +30,8 @@ QUIET_SECONDS = (0.2, 0.5)
 KINDS = ("ping", "read", "write")
 # Growth that the attack does not cause: caches, the log, the allocator's spare memory.
 MEMORY_MB = 48
-CONFIG = {"maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096}
+# The default of multiRead.maxOps would reject most attacks with multiRead before they cost anything.
+CONFIG = {"maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096, "multiRead.maxOps": 0}
 
 
 # --- victims -------------------------------------------------------------------------------------------

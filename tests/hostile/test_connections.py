@@ -106,7 +106,7 @@ def test_four_letters_that_nobody_reads(arena):
 
 
 @pytest.mark.quiet
-def test_watch_lists_that_nobody_reads(arena):
+def test_cve_2017_5637_watch_lists_that_nobody_reads(arena):
     """With 50,000 watches, 20 unread responses each to `wchp` and `wchc` delay no one."""
     client = arena.client()
     for start in range(0, 50_000, 1000):

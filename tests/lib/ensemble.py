@@ -42,7 +42,7 @@ from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 # Several JVMs share a small machine. slf4j-simple sends Apache's log to standard error.
 JVM_FLAGS = ["-Xmx256m", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
              "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
-APACHE_CLASS_PATH = f"{os.environ.get('ZOO_APACHE_CP', servers.APACHE_CLASS_PATH)}:/usr/share/java/slf4j-simple.jar"
+APACHE_CLASS_PATH = f"{os.environ.get('ZOO_APACHE_CP', servers.NETTY_CLASS_PATH)}:/usr/share/java/slf4j-simple.jar"
 
 # A busy machine may stall a server for a second or two. Tests that wait for a timeout set a shorter syncLimit.
 CONFIG = {

@@ -786,6 +786,7 @@ impl World {
             Action::CloseLink(link) => self.close_link(server, link),
             Action::LookUpMember(_) => panic!("all servers have the same address here"),
             Action::Dial(dial, leader) => self.begin_dial(server, dial, leader),
+            Action::DialMasters(..) => panic!("no server has observer masters here"),
             Action::ToLeader(dial, bytes) => self.send_to_leader(server, dial, bytes),
             Action::HangUp(dial) => self.hang_up(server, dial),
         }

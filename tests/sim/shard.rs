@@ -268,6 +268,7 @@ impl Shard {
             session: connection.session,
             identities: &connection.identities,
             list_bytes_max: usize::MAX,
+            multi_read: read::MultiReadLimits::DEFAULT,
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         read::answer(&self.version, &self.options, watches, &requester, header.xid, header.op, body, out);

@@ -300,6 +300,12 @@ pub fn x509_identities(subject: &str, options: &Options) -> Vec<Id<'static>> {
     ids
 }
 
+/// Whether a client with these identities may send requests. `enforced_schemes` is empty if no login is required.
+#[inline]
+pub fn is_admitted(identities: &[Id<'_>], enforced_schemes: &BTreeSet<String>) -> bool {
+    enforced_schemes.is_empty() || identities.iter().any(|id| enforced_schemes.contains(id.scheme.as_ref()))
+}
+
 /// Adds an identity unless it is already present. The list is kept in the order in which Java's `ConcurrentHashMap`
 /// would iterate over it, so that clients see the same order as with Apache.
 pub fn add_identity(identities: &mut Vec<Id<'static>>, id: Id<'static>) {

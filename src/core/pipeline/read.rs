@@ -39,6 +39,8 @@ pub struct Requester<'a> {
     pub identities: &'a [Id<'static>],
     /// The size limit for a list of children or ephemerals. A request for a longer list fails with `SYSTEMERROR`.
     pub list_bytes_max: usize,
+    /// The limits of a `multiRead`.
+    pub multi_read: MultiReadLimits,
 }
 
 /// Whether this operation is a read, which [`answer`] handles. Two other operations, `auth` and `sasl`, are handled by
@@ -141,7 +143,7 @@ pub fn answer(
         if let Err(refused) = answer.body(op, &mut Reader::new(body), out) {
             if !matches!(refused, ReadError::Midway) {
                 out.truncate(body_start);
-                if out.capacity() - out.len() > MULTI_READ_BYTES_MAX / 2 {
+                if out.capacity() - out.len() > SPARE_BYTES_MAX {
                     // A huge reply was just discarded. Shrink the buffer, because memory accounting does not count
                     // unused capacity.
                     out.shrink_to_fit();
@@ -176,14 +178,29 @@ pub fn send_missed_events(
     }
 }
 
-/// The size limit for the reply to a `multiRead`. It is checked before each operation, and the request is rejected if
-/// the reply is already larger. Without a limit, a 1 MB request could read a large znode 60,000 times while the other
-/// clients of the shard wait.
-pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+/// The limits of a `multiRead`, beyond which it fails with `BADARGUMENTS`. Without them, a 1 MB request could read a
+/// large znode 60,000 times (CVE-2026-100302). [`Requester::list_bytes_max`] also limits the whole reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MultiReadLimits {
+    /// The number of operations (`multiRead.maxOps`).
+    pub ops_max: u32,
+    /// The size of the reply's body (`multiRead.maxResponseBytes`).
+    pub bytes_max: u32,
+}
 
-/// Each listed child counts as this many additional bytes towards the limit of a `multiRead`. Listing a child takes
-/// about as long as copying that many bytes.
-const CHILD_COST: usize = 64;
+impl MultiReadLimits {
+    /// Apache's defaults.
+    pub const DEFAULT: Self = Self { ops_max: 1000, bytes_max: 64 << 20 };
+}
+
+/// A `multiRead` lists no more children once it has listed this many. They take much longer than the same bytes of data.
+const MULTI_READ_CHILDREN_MAX: usize = 256 << 10;
+
+/// A longer `multiRead` adds up its data before it copies any. Copying 64 MiB in vain would delay other clients.
+const UNSIZED_OPS_MAX: usize = 16;
+
+/// The unused capacity that the output may keep after a reply was discarded.
+const SPARE_BYTES_MAX: usize = 8 << 20;
 
 /// Why a read failed.
 enum ReadError {
@@ -368,11 +385,16 @@ impl<'a> Answer<'a> {
             }
             ops => ops?,
         };
+        let limits = self.requester.multi_read;
+        let bytes_max = self.requester.list_bytes_max.min(limits.bytes_max as usize);
+        if ops.len() > limits.ops_max as usize || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
+            return Err(ErrorCode::BAD_ARGUMENTS.into());
+        }
         let mut children = 0;
         for op in ops {
             let (number, start) = (op.op(), out.len());
-            if start - whole + children * CHILD_COST > MULTI_READ_BYTES_MAX {
-                return Err(ErrorCode::SYSTEM_ERROR.into());
+            if children > MULTI_READ_CHILDREN_MAX && number == OpCode::GET_CHILDREN {
+                return Err(ErrorCode::BAD_ARGUMENTS.into());
             }
             MultiHeader { op: number, done: false, err: ErrorCode::OK.0 }.encode(out);
             let result = match op {
@@ -386,8 +408,8 @@ impl<'a> Answer<'a> {
                     return Err(ReadError::Midway);
                 }
             };
-            if result == Err(ErrorCode::SYSTEM_ERROR) {
-                return Err(ErrorCode::SYSTEM_ERROR.into());
+            if out.len() - whole > bytes_max {
+                return Err(ErrorCode::BAD_ARGUMENTS.into());
             }
             if let Err(err) = result {
                 out.truncate(start);
@@ -396,6 +418,13 @@ impl<'a> Answer<'a> {
         }
         MultiHeader::END.encode(out);
         Ok(())
+    }
+
+    /// The bytes of znode data that these operations return.
+    fn data_bytes(&self, ops: &[MultiOp<'_>]) -> usize {
+        let read = |op: &MultiOp<'_>| if let MultiOp::GetData(request) = op { self.find(&request.path) } else { None };
+        let readable = ops.iter().filter_map(read).filter(|znode| self.check_acl(znode, Perms::READ).is_ok());
+        readable.map(|znode| znode.data().map_or(0, <[u8]>::len)).sum()
     }
 
     /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not

@@ -178,6 +178,8 @@ pub enum Action {
     LookUpMember(ServerId),
     /// Connect to the leader, retrying as configured. Answer with [`Event::LeaderConnected`] or [`Event::LeaderLost`].
     Dial(DialId, ServerId),
+    /// Like [`Action::Dial`], but connect to the `observerMasterPort` of the first of these followers that accepts.
+    DialMasters(DialId, Vec<ServerId>),
     /// Send these bytes to the leader.
     ToLeader(DialId, Vec<u8>),
     /// Close the connection to the leader, and report no more events for it.

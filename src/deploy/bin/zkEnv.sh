@@ -39,8 +39,8 @@ for script in zookeeper-env.sh java.env; do
 done
 # The server would otherwise read both files again, and it understands only plain assignments.
 export ZOO_SOURCED_DIR=$ZOOCFGDIR
-# Java itself reads the variables with JAVA in their names, in this order.
-export SERVER_JVMFLAGS="$JAVA_TOOL_OPTIONS $JDK_JAVA_OPTIONS $SERVER_JVMFLAGS"
+# Java itself reads the variables with JAVA in their names, in this order. So does the server, but not the shell.
+export SERVER_JVMFLAGS JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS KAFKA_OPTS EXTRA_ARGS
 export CLIENT_JVMFLAGS="$JAVA_TOOL_OPTIONS $JDK_JAVA_OPTIONS $CLIENT_JVMFLAGS"
 export JVMFLAGS="$JVMFLAGS $_JAVA_OPTIONS" JMXPORT
 

@@ -40,8 +40,6 @@ classify() {
         ZOO_SERVER_USERS | ZOO_SERVER_PASSWORDS | ZOO_CLIENT_USER | ZOO_CLIENT_PASSWORD | ZOO_QUORUM_*_USER* | \
             ZOO_QUORUM_*_PASSWORD* | ZOO_CFG_* | JVMFLAGS | ZOOKEEPER_SECURE_* | ZOOKEEPER_JAAS_* | ZOOKEEPER_KERBEROS_*)
             echo refused ;;
-        KAFKA_OPTS | EXTRA_ARGS)
-            if [[ ${value,,} =~ auth|sasl|ssl|secur|superuser|enableserver=false ]]; then echo refused; else echo ignored; fi ;;
         ZOO_SERVER_ID | ZOO_PEER_TYPE | ZOO_*PORT_NUMBER | ZOO_*_ALLIPS_ENABLED | ZOO_RECONFIG_ENABLED | ZOO_ENABLE_* | \
             ZOO_AUTOPURGE_INTERVAL | ZOO_AUTOPURGE_RETAIN_COUNT | ZOO_LOG_LEVEL | ZOO_HEAP_SIZE | ZOO_MAX_CNXNS | \
             ZOO_MAX_SESSION_TIMEOUT | ZOO_PRE_ALLOC_SIZE | ZOO_SNAPCOUNT | ZOOKEEPER_*)
@@ -54,7 +52,7 @@ classify() {
 check_variables() {
     local name refused=() ignored=()
     # shellcheck disable=SC2068 # names contain no spaces
-    for name in ${!ZOO@} ${!ALLOW_ANONYMOUS_LOGIN@} ${!JVMFLAGS@} ${!KAFKA_OPTS@} ${!EXTRA_ARGS@}; do
+    for name in ${!ZOO@} ${!ALLOW_ANONYMOUS_LOGIN@} ${!JVMFLAGS@}; do
         case $(classify "$name" "${!name}") in
             refused) refused+=("$name") ;;
             ignored) ignored+=("$name") ;;

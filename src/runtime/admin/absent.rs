@@ -19,7 +19,6 @@ pub(super) const COUNTERS: &[&str] = &[
     "skip_learner_request_to_next_processor_count",
     "stale_requests",
     "stale_requests_dropped",
-    "throttled_ops",
 ];
 
 /// Apache's summary metrics that have no percentiles. This server always reports the ones listed here as zero.
@@ -27,7 +26,6 @@ pub(super) const SUMMARIES: &[&str] = &[
     "commit_commit_proc_req_queued",
     "commit_process_time",
     "concurrent_request_processing_in_commit_processor",
-    "connection_token_deficit",
     "netty_queued_buffer_capacity",
     "pending_session_queue_size",
     "read_commit_proc_issued",

@@ -87,7 +87,11 @@ pub(super) fn of_role(status: &Status) -> Vec<Metric<'_>> {
         Metric::gauge("last_client_response_size", size(|bytes| bytes.last)),
         Metric::gauge("max_client_response_size", size(|bytes| bytes.max)),
         Metric::gauge("min_client_response_size", size(|bytes| bytes.min)),
-        Metric::single("connection_drop_probability", Kind::Gauge, Value::Fraction(0, 0)),
+        Metric::single(
+            "connection_drop_probability",
+            Kind::Gauge,
+            Value::Fraction(monitor.connection_drop_ppm, 1_000_000),
+        ),
     ];
     metrics.extend(monitor.open_files.map(|files| Metric::gauge("open_file_descriptor_count", files)));
     metrics.extend(monitor.open_files_max.map(|files| Metric::gauge("max_file_descriptor_count", files)));

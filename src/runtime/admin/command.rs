@@ -66,6 +66,7 @@ commands! {
     Ruok = "ruok", Ruok;
     ServerStats = "server_stats" | "srvr", Srvr;
     SetTraceMask = "set_trace_mask" | "stmk", Stmk;
+    ShedConnections = "shed_connections" | "shed", Isro;
     Snapshot = "snapshot" | "snap", Dump;
     StatReset = "stat_reset" | "srst", Srst;
     Stats = "stats" | "stat", Stat;
@@ -104,6 +105,7 @@ impl Command {
                 | Self::Restore
                 | Self::SetTraceMask
                 | Self::Snapshot
+                | Self::ShedConnections
                 | Self::StatReset
         )
     }

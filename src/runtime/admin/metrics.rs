@@ -33,6 +33,8 @@ names! {
         StaleSessionsExpired = "stale_sessions_expired",
         /// Requests longer than `jute.maxbuffer`.
         LargeRequestsRejected = "large_requests_rejected",
+        /// Requests that waited longer than `throttled_op_wait_time`.
+        ThrottledOps = "throttled_ops",
         /// Client requests that were answered.
         Prepared = "prep_processor_request_queued",
         /// Transactions that were committed under the present leader.
@@ -152,6 +154,8 @@ names! {
         SyncProcessTime = "sync_process_time",
         /// The duration of one `restore` command, in microseconds.
         RestoreTime = "restore_time",
+        /// The tokens that the connection throttle lacks, sampled whenever it admits a connect request.
+        ConnectionTokenDeficit = "connection_token_deficit",
     }
 }
 

@@ -362,6 +362,8 @@ pub struct MonitorStatus {
     pub response_bytes: Option<ResponseBytes>,
     /// Failed authentications.
     pub auth_failed: u64,
+    /// The probability that a connect request is dropped at random, in parts per million.
+    pub connection_drop_ppm: u64,
     /// Time since startup, milliseconds.
     pub uptime_ms: u64,
     /// Open files of the process, `None` if unknown.

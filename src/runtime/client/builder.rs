@@ -35,6 +35,7 @@ impl Client {
                 retry_pause: Duration::from_secs(1),
                 allow_read_only: false,
                 tls: None,
+                kerberos: None,
                 listener: None,
             },
         }
@@ -101,6 +102,14 @@ impl Builder {
     /// Connects with TLS. `zoo_server::client::TlsBuilder` builds a connector from PEM files or key stores.
     pub fn tls(mut self, connector: impl Into<Option<Connector>>) -> Self {
         self.options.tls = connector.into();
+        self
+    }
+
+    /// Logs in on each connection with the Kerberos ticket from `kinit`. `service` is the first component of the
+    /// servers' principals, usually `zookeeper`, or a whole principal. In it, `_HOST` stands for the server's name in
+    /// the connect string. This needs MIT's `libgssapi_krb5.so.2`.
+    pub fn kerberos(mut self, service: impl Into<Option<String>>) -> Self {
+        self.options.kerberos = service.into();
         self
     }
 

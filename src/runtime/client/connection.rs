@@ -18,6 +18,7 @@ use zoo_core::wire::watch_event::{EventType, decode_event};
 use super::event::{ConnectionState, Event, WatchEvent};
 use super::frames::{FrameReader, put_ping, put_request};
 use super::handshake::{self, Grant};
+use super::kerberos;
 use super::shared::{Activity, Shared, State, Writer};
 use super::stream::{Stream, invalid_data};
 use crate::rt::process;
@@ -56,8 +57,14 @@ impl Drop for CloseOnExit<'_> {
 fn visit(shared: &Shared, host: &HostPort) -> Result<(), String> {
     let result = dial(shared, host).and_then(|stream| {
         let mut connection = Connection { shared, stream, frames: FrameReader::default() };
+        let ticket = shared.options.kerberos.as_ref().map(|name| kerberos::start(name, &host.host)).transpose()?;
         match connection.handshake()? {
             Some(grant) => {
+                if let Some(ticket) = ticket {
+                    // Keep the session, so that retries after a failed login do not open more.
+                    shared.state().credentials = grant.credentials;
+                    kerberos::log_in(&mut connection.stream, &mut connection.frames, ticket)?;
+                }
                 connection.enter_connected(&grant)?;
                 let end = connection.serve();
                 debug!(target: "client", %host, %end, "connection closed");

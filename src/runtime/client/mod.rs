@@ -12,6 +12,7 @@ mod four_letter;
 pub mod frames;
 mod handle;
 pub mod handshake;
+mod kerberos;
 mod multi;
 mod ops;
 mod shared;

@@ -36,6 +36,8 @@ pub(super) struct Options {
     pub(super) retry_pause: Duration,
     pub(super) allow_read_only: bool,
     pub(super) tls: Option<Connector>,
+    /// The servers' Kerberos service, if the client logs in with a ticket.
+    pub(super) kerberos: Option<String>,
     pub(super) listener: Option<Listener>,
 }
 

@@ -121,6 +121,9 @@ impl Write for Stream {
         let mut records = Vec::new();
         {
             let mut session = lock(tls);
+            if session.is_at_key_limit() {
+                return Err(io::Error::new(ErrorKind::ConnectionAborted, "the TLS 1.2 key is used up"));
+            }
             session.encrypt(bytes);
             session.unsent(&mut records);
         }

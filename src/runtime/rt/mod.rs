@@ -15,6 +15,8 @@
 //! | [`listener`], [`socket`] | TCP listeners and connections; an idle connection holds no buffer |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
+//! | [`workers`] | blocking or expensive calls on helper threads |
+//! | [`kerberos`], `gssapi` | the SASL mechanism GSSAPI; MIT Kerberos, loaded at run time |
 //! | [`ring`] | the data folder with O_DIRECT, for the log thread |
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
@@ -40,9 +42,11 @@ pub mod exchange;
 pub mod executor;
 pub mod faulty;
 pub mod files;
+mod gssapi;
 pub(crate) mod has_log_file;
 pub mod inbox;
 pub mod interrupts;
+pub mod kerberos;
 pub mod limits;
 pub mod listener;
 pub mod log_file;
@@ -61,3 +65,4 @@ pub mod signal;
 pub mod socket;
 pub mod temp_dir;
 pub mod tmpfs;
+pub mod workers;

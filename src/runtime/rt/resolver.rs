@@ -9,6 +9,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
@@ -194,6 +195,21 @@ pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("\"{host}\" has no address")));
     }
     Ok(addresses)
+}
+
+/// The PTR name of `address`, if it has one. The calling thread blocks. The owner of the address chooses this name, so
+/// it proves nothing unless it resolves back to the address.
+pub fn reverse_blocking(address: IpAddr) -> Option<String> {
+    let address = socket2::SockAddr::from(SocketAddr::new(address, 0));
+    let mut name = [0_u8; libc::NI_MAXHOST as usize];
+    let (buffer, no_service) = (name.as_mut_ptr().cast(), std::ptr::null_mut());
+    // SAFETY: `address` is a socket address of the given length, and `buffer` has `NI_MAXHOST` bytes. Both outlive the
+    // call. A null pointer with length 0 asks for no service name.
+    let code = unsafe {
+        libc::getnameinfo(address.as_ptr(), address.len(), buffer, libc::NI_MAXHOST, no_service, 0, libc::NI_NAMEREQD)
+    };
+    let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| code == 0)?;
+    name.to_str().ok().map(str::to_owned)
 }
 
 /// Builds an IPv6 address from its zone, which is the name or number of an interface. Java accepts a name with any

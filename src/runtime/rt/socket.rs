@@ -113,17 +113,18 @@ impl Stream {
     /// # Panics
     /// If another task is already reading.
     pub async fn read(&self, out: &mut Vec<u8>) -> io::Result<usize> {
-        let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
-        poll_fn(|cx| {
-            SCRATCH.with_borrow_mut(|scratch| {
-                let read = self.poll_read(cx, scratch);
-                if let Poll::Ready(Ok(len)) = read {
-                    out.extend_from_slice(&scratch[..len]);
-                }
-                read
-            })
+        self.read_with(|received| {
+            out.extend_from_slice(received);
+            received.len()
         })
         .await
+    }
+
+    /// Like [`Stream::read`], but lends the bytes to `take`. They are empty at the end of the stream.
+    pub async fn read_with<T>(&self, mut take: impl FnMut(&[u8]) -> T) -> io::Result<T> {
+        let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
+        poll_fn(|cx| SCRATCH.with_borrow_mut(|scratch| self.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len]))))
+            .await
     }
 
     /// Like [`Stream::read`], into the caller's buffer.

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 pub use self::console::ClientPort;
 
+use super::guesses::Guesses;
 use super::listings::TooLarge;
 use super::shard::{SharedState, StatusReports, ToShardInbox};
 use crate::admin::FourLetterCommand;
@@ -42,6 +43,9 @@ pub enum Unavailable {
     /// Building the response would exceed the memory limit for listings.
     #[error("{}", TooLarge)]
     TooLarge,
+    /// The code that builds the response has panicked.
+    #[error("internal error, please report this bug with the server's log")]
+    Failed,
 }
 
 impl From<TooLarge> for Unavailable {
@@ -89,6 +93,11 @@ impl Inspector {
     /// after every attempt to archive. Between two calls, the lag and the ages grow by themselves.
     pub fn publish_backup(&self, status: BackupStatus) {
         self.shared.health_monitor.publish_backup(status, clock::now());
+    }
+
+    /// The limit on password guesses, which the admin port shares with the client ports.
+    pub fn guesses(&self) -> Arc<Guesses> {
+        self.shared.guesses.clone()
     }
 
     /// Sets the mask that `gtmk` reports. It has no other effect.

@@ -12,6 +12,7 @@
 //! | [`back_pressure`] | limits for a client that does not read its responses |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
+//! | [`guesses`] | limits how fast passwords can be guessed |
 //! | `messages` | the messages to the replica and the log thread |
 //! | `replica_loop/` | the executor that runs the replica |
 //! | `meters/` | metrics of the write path, on the replica's executor |
@@ -34,9 +35,11 @@ pub mod archiver;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
+pub mod connection_throttle;
 mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;
+pub mod guesses;
 mod health_monitor;
 pub mod inspector;
 mod learner_stream;
@@ -46,8 +49,11 @@ mod messages;
 mod meters;
 pub mod node;
 pub mod options;
+pub mod peer_sasl;
+pub mod peer_tls;
 mod peers;
 mod per_address;
+pub mod principals;
 pub mod repair;
 mod replica_loop;
 pub mod restore;

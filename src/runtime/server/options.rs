@@ -16,6 +16,8 @@ use zoo_core::time::Instant;
 use zoo_core::tree;
 
 use super::audit;
+use super::connection_throttle::ConnectionThrottle;
+use super::peer_tls::PeerTls;
 use crate::admin;
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
@@ -111,6 +113,9 @@ impl Options {
                 queued_bytes_max: queued_bytes_max(cores.shards.len()),
                 buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
                 watch_visits_max: WATCH_VISITS_MAX,
+                multi_read: pipeline::read::MultiReadLimits::DEFAULT,
+                throttled_op_wait: None,
+                connection_throttle: None,
                 hash_seed,
                 auth: pipeline.auth.clone(),
                 enforced_schemes: BTreeSet::new(),
@@ -206,6 +211,8 @@ pub struct PeerOptions {
     /// Whether to listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured
     /// ones.
     pub listen_on_all: bool,
+    /// The port on which every follower accepts observers (`observerMasterPort`).
+    pub observer_master_port: Option<u16>,
     /// Whether a member may have several addresses (`multiAddress.enabled`). This requires all servers to support the
     /// feature.
     pub multi_address: bool,
@@ -216,7 +223,7 @@ pub struct PeerOptions {
     pub name_tries_max: u32,
     /// How long it may take to connect to an election port (`cnxTimeout`).
     pub connect_timeout: Duration,
-    /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
+    /// How long a peer may take to prove its identity (`quorumCnxnTimeoutMs`).
     pub handshake_timeout: Duration,
     /// The total time allowed for all attempts to connect to the leader. It comes from `connectToLearnerMasterLimit`,
     /// or from `initLimit` if that setting is 0.
@@ -225,6 +232,10 @@ pub struct PeerOptions {
     pub dial_pause: Duration,
     /// Maximum bytes queued for one learner or for the leader. Beyond it the connection is closed.
     pub link_bytes_max: usize,
+    /// TLS between servers. With `None`, all connections are plaintext.
+    pub tls: Option<PeerTls>,
+    /// SASL between servers, if it is enabled.
+    pub sasl: Option<super::peer_sasl::PeerSasl>,
 }
 
 impl PeerOptions {
@@ -236,6 +247,7 @@ impl PeerOptions {
             membership,
             last_seen: None,
             listen_on_all: false,
+            observer_master_port: None,
             multi_address: false,
             bind_tries_max: 3,
             name_tries_max: 3,
@@ -244,6 +256,8 @@ impl PeerOptions {
             dial_budget: Duration::from_secs(20),
             dial_pause: Duration::from_millis(100),
             link_bytes_max: LINK_BYTES_MAX,
+            tls: None,
+            sasl: None,
         }
     }
 }
@@ -314,6 +328,12 @@ pub struct ShardOptions {
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
     /// the rest in slices. Must be at least 1.
     pub watch_visits_max: usize,
+    /// The limits of a `multiRead`.
+    pub multi_read: pipeline::read::MultiReadLimits,
+    /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
+    pub throttled_op_wait: Option<Duration>,
+    /// Limits the rate of connect requests (`connection_throttle_tokens`).
+    pub connection_throttle: Option<Arc<ConnectionThrottle>>,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,
     /// Authentication and access control.
@@ -354,6 +374,10 @@ impl ShardOptions {
 pub struct SaslOptions {
     /// The users and their passwords.
     pub users: pipeline::auth::digest_md5::Users,
+    /// The server's principal and keytab. With them, clients log in with GSSAPI, and `users` is not used.
+    pub kerberos: Option<crate::rt::kerberos::Login>,
+    /// How authenticated names become `sasl` ids.
+    pub ids: super::principals::IdRules,
     /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
     /// remains unauthenticated. This option has no effect if SASL is enforced.
     pub failed_allowed: bool,
@@ -370,6 +394,19 @@ pub struct TlsOptions {
     pub handshakes_max: u32,
     /// The time limit for a TLS handshake.
     pub handshake_timeout: Duration,
+    /// What a client's certificate must name.
+    pub client_names: ClientNames,
+}
+
+/// What a client's certificate must name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClientNames {
+    /// Nothing.
+    Ignored,
+    /// The client's address (`ssl.clientHostnameVerification`).
+    Address,
+    /// That address or its PTR name (`ssl.allowReverseDnsLookup`).
+    AddressOrName,
 }
 
 /// Information for four-letter commands that is fixed at startup.

@@ -14,9 +14,11 @@ use rustls::{
     CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite, version,
 };
 
+use super::certificate::Certificate;
+use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
-use super::trust::Trust;
+use super::trust::{Trust, Trusted};
 
 /// Maximum number of AES blocks that one key may encrypt in TLS 1.2.
 pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
@@ -51,13 +53,21 @@ impl Protocol {
     }
 }
 
-/// The configuration for server handshakes. Cheap to clone.
+/// The configuration for server handshakes. Cheap to clone. All clones follow a [reload](Self::replace).
 #[derive(Clone)]
 pub struct Acceptor {
+    current: Current<Loaded>,
+    key_blocks_max: u64,
+}
+
+/// One version of the key store and the trust store.
+#[derive(Clone)]
+struct Loaded {
     config: Arc<ServerConfig>,
+    keys: Arc<Keys>,
     /// The verifier of client certificates that `config` uses; `None` if clients are not asked for a certificate.
     trust: Option<Arc<Trust>>,
-    key_blocks_max: u64,
+    expiry: i64,
 }
 
 impl fmt::Debug for Acceptor {
@@ -100,8 +110,8 @@ fn suite_name(suite: &SupportedCipherSuite) -> String {
     format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1)
 }
 
-/// The server's crypto provider.
-fn served_provider() -> CryptoProvider {
+/// The crypto provider for both sides of a connection.
+pub(super) fn served_provider() -> CryptoProvider {
     CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
 }
 
@@ -119,6 +129,13 @@ pub(super) fn limited_provider(
     Ok(Arc::new(provider))
 }
 
+/// Other certificates of the trust store do not count, because trust stores often keep CAs that nobody uses.
+fn expiry(keys: &Keys, trust: Option<&Trust>) -> i64 {
+    let own = keys.chains().flatten().flat_map(|certificate| Certificate::parse(certificate));
+    let ends = own.flat_map(|own| [Some(own.valid.1), trust.and_then(|trust| trust.issuer_expiry(&own))]);
+    ends.flatten().min().unwrap_or(i64::MAX)
+}
+
 impl Acceptor {
     /// Creates an acceptor that presents `keys` to clients and verifies their certificates against `trusted`. If
     /// `suites` is given, the acceptor allows only the cipher suites with [those names](cipher_suites).
@@ -127,7 +144,7 @@ impl Acceptor {
     /// If a setting is missing or unusable.
     pub fn new(
         keys: Keys,
-        trusted: Vec<CertificateDer<'static>>,
+        trusted: impl Into<Trusted>,
         client_auth: ClientAuth,
         protocols: &[Protocol],
         suites: Option<&[String]>,
@@ -140,7 +157,8 @@ impl Acceptor {
         let (builder, trust) = if client_auth == ClientAuth::None {
             (builder.with_no_client_auth(), None)
         } else {
-            if trusted.is_empty() {
+            let trusted = trusted.into();
+            if trusted.certificates.is_empty() {
                 return Err(TlsError::NobodyTrusted);
             }
             let trust = Trust::new(trusted, client_auth == ClientAuth::Need, provider)
@@ -148,21 +166,38 @@ impl Acceptor {
             let trust = Arc::new(trust);
             (builder.with_client_cert_verifier(trust.clone()), Some(trust))
         };
-        let mut config = builder.with_cert_resolver(Arc::new(keys));
+        let (expiry, keys) = (expiry(&keys, trust.as_deref()), Arc::new(keys));
+        let mut config = builder.with_cert_resolver(keys.clone());
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self { config: Arc::new(config), trust, key_blocks_max: KEY_BLOCKS_MAX })
+        let current = Current::new(Loaded { config: Arc::new(config), keys, trust, expiry });
+        Ok(Self { current, key_blocks_max: KEY_BLOCKS_MAX })
+    }
+
+    /// Makes new connections use the keys and the trust store of `newer`. Open connections are not affected.
+    pub fn replace(&self, newer: &Self) {
+        self.current.set(newer.current.get());
+    }
+
+    /// The certificate chain of each of the server's keys, leaf first.
+    pub fn own_chains(&self) -> Vec<Vec<CertificateDer<'static>>> {
+        self.current.get().keys.chains().map(<[_]>::to_vec).collect()
+    }
+
+    /// When the first certificate that the server presents expires, or else its CA in the trust store. In Unix time.
+    pub fn expiry(&self) -> i64 {
+        self.current.get().expiry
     }
 
     /// Whether a handshake fails without a client certificate.
     pub fn requires_certificate(&self) -> bool {
-        self.trust.as_ref().is_some_and(|trust| trust.client_auth_mandatory())
+        self.current.get().trust.is_some_and(|trust| trust.client_auth_mandatory())
     }
 
     /// Whether a handshake would accept this certificate chain now. This does not check that the client has the private
     /// key. The caller must already know that from an earlier handshake.
     pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let (Some(trust), [own, issuers @ ..]) = (&self.trust, chain) else { return false };
+        let (Some(trust), [own, issuers @ ..]) = (self.current.get().trust, chain) else { return false };
         trust.verify_client_cert(own, issuers, UnixTime::now()).is_ok()
     }
 
@@ -175,7 +210,7 @@ impl Acceptor {
 
     /// The rustls configuration, for callers that run the TLS connection themselves, such as the HTTP server.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.config.clone()
+        self.current.get().config
     }
 
     pub(super) const fn key_blocks_max(&self) -> u64 {

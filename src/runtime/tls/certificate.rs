@@ -8,13 +8,19 @@
 //!
 //! The crate `x509-cert` rejects or changes several kinds of certificates that Java accepts: see `tests/stores/odd_*`.
 
+use std::net::IpAddr;
+
+use bcder::decode::Content;
 use bcder::{BitString, Captured, Oid, Tag};
 use bytes::Bytes;
+use rustls::crypto::ring;
 
 use super::der::{self, Decoded, DerError, Reader};
 
-/// The object identifier of the basic constraints.
+// The object identifiers of extensions.
+const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+const DISTRIBUTION_POINTS: &[u8] = &[0x55, 0x1d, 0x1f];
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
@@ -42,6 +48,12 @@ pub struct Certificate {
     pub key: Bytes,
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
+    /// The host names among the subject alternative names.
+    pub dns_names: Vec<String>,
+    /// The addresses among the subject alternative names.
+    pub ip_addresses: Vec<IpAddr>,
+    /// The URLs of the revocation list that covers this certificate.
+    pub distribution_points: Vec<String>,
     /// The signature's algorithm: the content of its DER sequence, without the tag and length.
     pub signature_algorithm: Captured,
     /// The signature.
@@ -78,7 +90,8 @@ impl Certificate {
             for unique_id in [Tag::CTX_1, Tag::CTX_2] {
                 fields.take_opt_primitive_if(unique_id, |id| id.skip_all())?;
             }
-            let is_authority = fields.take_opt_constructed_if(Tag::CTX_3, basic_constraints)?.flatten();
+            let Extensions { is_authority, names, distribution_points } =
+                fields.take_opt_constructed_if(Tag::CTX_3, extensions)?.unwrap_or_default();
             Ok(Self {
                 signed: signed.clone(),
                 version,
@@ -89,6 +102,9 @@ impl Certificate {
                 key_algorithm,
                 key,
                 is_authority,
+                dns_names: texts(&names, Tag::CTX_2),
+                ip_addresses: names.iter().filter_map(ip_address).collect(),
+                distribution_points: texts(&distribution_points, Tag::CTX_6),
                 signature_algorithm,
                 signature,
             })
@@ -101,12 +117,30 @@ impl Certificate {
         self.is_authority == Some(true) || self.version < 3
     }
 
+    /// Whether the key of `issuer` signed this certificate.
+    pub(super) fn is_signed_by(&self, issuer: &Self) -> bool {
+        issuer.subject == self.issuer
+            && ring::default_provider().signature_verification_algorithms.all.iter().any(|candidate| {
+                candidate.signature_alg_id().as_ref() == self.signature_algorithm.as_slice()
+                    && candidate.public_key_alg_id().as_ref() == issuer.key_algorithm.as_slice()
+                    && candidate.verify_signature(&issuer.key, &self.signed, &self.signature).is_ok()
+            })
+    }
+
     /// The subject in Java's format.
     ///
     /// # Errors
     /// If the subject is malformed.
     pub fn subject_text(&self) -> Result<String, DerError> {
         rfc_2253(&self.subject)
+    }
+
+    /// The issuer in Java's format.
+    ///
+    /// # Errors
+    /// If the issuer is malformed.
+    pub fn issuer_text(&self) -> Result<String, DerError> {
+        rfc_2253(&self.issuer)
     }
 
     /// The common names in the certificate's subject.
@@ -138,22 +172,76 @@ fn bits(reader: &mut Reader<'_>) -> Decoded<Bytes> {
     if bits.unused() == 0 { Ok(bits.octet_bytes()) } else { Err(reader.content_err("bit string is not byte-aligned")) }
 }
 
-/// Reads the extensions, and returns the CA flag of the basic constraints.
-fn basic_constraints(reader: &mut Reader<'_>) -> Decoded<Option<bool>> {
-    let mut found = None;
+/// A `GeneralName` that consists of plain bytes. The tag gives its kind.
+type GeneralName = (Tag, Bytes);
+
+#[derive(Default)]
+struct Extensions {
+    is_authority: Option<bool>,
+    names: Vec<GeneralName>,
+    distribution_points: Vec<GeneralName>,
+}
+
+fn extensions(reader: &mut Reader<'_>) -> Decoded<Extensions> {
+    let mut found = Extensions::default();
     reader.take_sequence(|extensions| {
         der::sequences(extensions, |extension| {
             let name = Oid::take_from(extension)?;
             extension.take_opt_bool()?;
             let value = der::primitive(extension, Tag::OCTET_STRING)?;
-            if name.as_ref() == BASIC_CONSTRAINTS {
-                let fields = der::decode_sequence(&value, |fields| Ok((fields.take_opt_bool()?, der::rest(fields)?)));
-                found = Some(fields.map_err(|error| extension.content_err(error.0))?.0 == Some(true));
-            }
-            Ok(())
+            found.add(name.as_ref(), &value).map_err(|error| extension.content_err(error.0))
         })
     })?;
     Ok(found)
+}
+
+impl Extensions {
+    fn add(&mut self, name: &[u8], value: &[u8]) -> Result<(), DerError> {
+        match name {
+            BASIC_CONSTRAINTS => {
+                let (flag, _) =
+                    der::decode_sequence(value, |fields| Ok((fields.take_opt_bool()?, der::rest(fields)?)))?;
+                self.is_authority = Some(flag == Some(true));
+            }
+            ALTERNATIVE_NAMES => self.names = der::decode_sequence(value, general_names)?,
+            DISTRIBUTION_POINTS => {
+                // Like Java, ignore malformed points. The certificate then fails a revocation check.
+                let points = der::decode_sequence(value, |points| der::sequences(points, distribution_point));
+                self.distribution_points = points.unwrap_or_default().concat();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Reads all remaining names. Structured ones, such as directory names, are skipped.
+fn general_names(reader: &mut Reader<'_>) -> Decoded<Vec<GeneralName>> {
+    let mut names = Vec::new();
+    while let Some(name) = reader.take_opt_value(|tag, content| match content {
+        Content::Primitive(bytes) => Ok(Some((tag, bytes.take_all()?))),
+        Content::Constructed(fields) => der::rest(fields).map(|_| None),
+    })? {
+        names.extend(name);
+    }
+    Ok(names)
+}
+
+/// Reads the full names of a `DistributionPoint` (RFC 5280, 4.2.1.13).
+fn distribution_point(point: &mut Reader<'_>) -> Decoded<Vec<GeneralName>> {
+    let names =
+        point.take_opt_constructed_if(Tag::CTX_0, |name| name.take_constructed_if(Tag::CTX_0, general_names))?;
+    der::rest(point)?;
+    Ok(names.unwrap_or_default())
+}
+
+fn texts(names: &[GeneralName], kind: Tag) -> Vec<String> {
+    names.iter().filter(|(tag, _)| *tag == kind).map(|(_, text)| String::from_utf8_lossy(text).into_owned()).collect()
+}
+
+fn ip_address((tag, bytes): &GeneralName) -> Option<IpAddr> {
+    let short = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    short.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok().filter(|_| *tag == Tag::ctx(7))
 }
 
 fn time(reader: &mut Reader<'_>) -> Decoded<i64> {

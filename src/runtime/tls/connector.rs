@@ -11,18 +11,19 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use super::acceptor::{Protocol, limited_provider};
-use super::certificate::Certificate;
+use super::acceptor::{Protocol, limited_provider, served_provider};
+use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
-use super::trust::Trust;
+use super::names::Names;
+use super::trust::{Trust, Trusted};
 
 /// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +37,7 @@ pub enum HostNames {
 /// The TLS configuration of a client. `zoo_server::client::TlsBuilder` builds one. Cheap to clone.
 #[derive(Clone)]
 pub struct Connector {
-    config: Arc<ClientConfig>,
+    config: Current<Arc<ClientConfig>>,
     names: HostNames,
 }
 
@@ -55,15 +56,16 @@ impl Connector {
     #[doc(hidden)]
     pub fn new(
         keys: Option<Keys>,
-        trusted: Vec<CertificateDer<'static>>,
+        trusted: impl Into<Trusted>,
         names: HostNames,
         protocols: &[Protocol],
         suites: Option<&[String]>,
     ) -> Result<Self, TlsError> {
-        if trusted.is_empty() {
+        let trusted = trusted.into();
+        if trusted.certificates.is_empty() {
             return Err(TlsError::NoServerTrusted);
         }
-        let provider = limited_provider(ring::default_provider(), suites)?;
+        let provider = limited_provider(served_provider(), suites)?;
         let versions: Vec<_> = protocols.iter().map(|protocol| protocol.version()).collect();
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions)
@@ -75,11 +77,17 @@ impl Connector {
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config), names })
+        Ok(Self { config: Current::new(Arc::new(config)), names })
+    }
+
+    /// Makes this connector and its clones use the keys and the trust store of `newer`.
+    #[doc(hidden)]
+    pub fn replace(&self, newer: &Self) {
+        self.config.set(newer.config());
     }
 
     pub(super) fn config(&self) -> Arc<ClientConfig> {
-        self.config.clone()
+        self.config.get()
     }
 
     /// The name that the server's certificate must have.
@@ -115,6 +123,13 @@ impl ServerCertVerifier for Servers {
             let parsed = ParsedCertificate::try_from(end_entity)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, self.trust.roots(), intermediates, now, algorithms.all)?;
         }
+        if let Some(with_lists) = self.trust.revocation_check(end_entity, intermediates)? {
+            // rustls checks the name last, and by other rules than Java.
+            match with_lists.servers.verify_server_cert(end_entity, intermediates, name, &[], now) {
+                Ok(_) | Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {}
+                Err(error) => return Err(error),
+            }
+        }
         if self.names == HostNames::Checked {
             check_name(end_entity, name)?;
         }
@@ -146,41 +161,20 @@ impl ServerCertVerifier for Servers {
 
 /// Fails unless the certificate is valid for the server name `name` (Apache's `ZKHostnameVerifier`).
 fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
-    let parts = Certificate::parse(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
-    let mut presented = Vec::new();
-    if parts.version == 3 {
-        match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented: names, .. })) => {
-                presented = names;
-            }
-            other => return other,
-        }
+    let names = Names::of(certificate).ok_or(CertificateError::BadEncoding)?;
+    if names.matches(&name.to_str()) {
+        return Ok(());
     }
-    if presented.is_empty() {
-        presented = parts.common_names().map_err(|_| Error::from(CertificateError::BadEncoding))?;
-        if presented.iter().any(|common| is_name_of(common, &name.to_str())) {
-            return Ok(());
-        }
-    }
-    Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into())
-}
-
-/// Whether a certificate's common name (CN) matches `host`. The name may begin with the wildcard `*.`.
-pub(super) fn is_name_of(common: &str, host: &str) -> bool {
-    match common.strip_prefix("*.") {
-        Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
-        None => common.eq_ignore_ascii_case(host),
-    }
+    Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented: vec![names.to_string()] }
+        .into())
 }
 
 /// Describes a client's TLS error for the user.
 pub(super) fn explain(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => format!(
-            "the server's certificate is for {}, not for {}",
-            if presented.is_empty() { "no name".to_owned() } else { presented.join(", ") },
-            expected.to_str()
-        ),
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
+            format!("the server's certificate is for {}, not for {}", presented.join(", "), expected.to_str())
+        }
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "the server's certificate is not trusted: no certificate of the trust store signed it".to_owned()
         }

@@ -49,7 +49,7 @@ impl fmt::Debug for Identity {
 
 /// One or more private keys with their certificates. A handshake uses the first key that can sign with a scheme that
 /// the peer supports.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Keys(Vec<Arc<CertifiedKey>>);
 
 impl Keys {
@@ -70,9 +70,12 @@ impl Keys {
         }
         Ok((Self(usable), problems))
     }
-}
 
-impl Keys {
+    /// The certificate chain of each key.
+    pub(super) fn chains(&self) -> impl Iterator<Item = &[CertificateDer<'static>]> {
+        self.0.iter().map(|key| &key.cert[..])
+    }
+
     fn usable(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.0.iter().find(|key| key.key.choose_scheme(schemes).is_some()).cloned()
     }

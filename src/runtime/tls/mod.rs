@@ -1,4 +1,4 @@
-//! TLS between clients and servers, without I/O. rustls implements the protocol, and this module adds ZooKeeper's
+//! TLS for clients and between servers, without I/O. rustls implements the protocol, and this module adds ZooKeeper's
 //! rules.
 //!
 //! | file | purpose |
@@ -8,7 +8,10 @@
 //! | [`keys`] | loads private keys and restores the parts that Java omits |
 //! | [`session`] | encrypts and decrypts one connection |
 //! | [`trust`] | verifies certificates by Java's rules |
+//! | [`revocation`] | keeps revocation lists, and asks for missing ones |
+//! | `current` | lets a reload replace the keys |
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
+//! | `names` | the hosts that a certificate is for |
 //! | [`der`] | helps to read DER, the encoding of certificates and keys |
 //!
 //! This module uses no sockets or files: `server` transfers the bytes, and `config` reads the key stores.
@@ -16,9 +19,12 @@
 pub mod acceptor;
 pub mod certificate;
 pub mod connector;
+mod current;
 pub mod der;
 mod error;
 pub mod keys;
+mod names;
+pub mod revocation;
 pub mod session;
 pub mod trust;
 
@@ -26,6 +32,7 @@ pub use acceptor::{Acceptor, ClientAuth, Protocol};
 pub use connector::{Connector, HostNames};
 pub use error::TlsError;
 pub use keys::{Identity, Keys};
+pub use names::Names;
 pub use session::{Session, TLS_HANDSHAKE, subject};
 
 #[cfg(test)]

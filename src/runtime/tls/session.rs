@@ -69,8 +69,6 @@ impl Session {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
         connection.set_buffer_limit(None);
-        // `blocks_left` does not matter on a client. rustls has its own limit on the records that one key may encrypt,
-        // and a client reaches that limit first.
         Ok(Self { tls: connection.into(), blocks_left: KEY_BLOCKS_MAX })
     }
 
@@ -141,7 +139,12 @@ impl Session {
 
     /// The subject (RFC 2253) of the peer's verified certificate; `None` if it presented none.
     pub fn client(&self) -> Option<String> {
-        subject(self.tls.peer_certificates()?.first()?)
+        subject(self.peer_certificate()?)
+    }
+
+    /// The peer's verified certificate (DER); `None` if it presented none.
+    pub fn peer_certificate(&self) -> Option<&[u8]> {
+        Some(self.tls.peer_certificates()?.first()?)
     }
 }
 

@@ -357,14 +357,6 @@ fn a_certificate_without_alternative_names_is_matched_by_common_name() {
     let error = connect(&checked, &acceptor, "localhost").expect_err("host name mismatch");
     assert_eq!(error, "the server's certificate is for self made, not for localhost");
     assert_eq!(connect(&connector("client_self.pem", HostNames::Ignored, None), &acceptor, "localhost"), Ok(()));
-    for (common, host, is_same) in [
-        ("zk1.example", "ZK1.example", true),
-        ("*.example", "zk1.example", true),
-        ("*.example", "a.zk1.example", false),
-        ("*.example", "example", false),
-    ] {
-        assert_eq!(connector::is_name_of(common, host), is_same, "{common} {host}");
-    }
 }
 
 #[test]

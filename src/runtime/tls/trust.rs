@@ -8,7 +8,11 @@
 //! - A version 1 certificate has no extensions that could restrict it. It is trusted if a CA in the trust store signed
 //!   it directly. (webpki rejects certificates below version 3.)
 //! - A non-CA certificate in the trust store cannot sign others. (webpki treats every trusted certificate as a CA.)
+//!
+//! With [`Revocation`], only a self-signed certificate in the trust store is exempt from the revocation check, because no
+//! CA can revoke it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
@@ -22,6 +26,40 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
+use super::revocation::{Revocation, Verifiers};
+
+/// The number of a peer's further certificates that the revocation check considers. It bounds the signature checks.
+const INTERMEDIATES_MAX: usize = 8;
+
+/// What a peer's certificate is verified against.
+#[derive(Clone, Debug, Default)]
+pub struct Trusted {
+    /// The certificates of the trust store.
+    pub certificates: Vec<CertificateDer<'static>>,
+    /// The revocation lists, if they are checked.
+    pub revocation: Option<Arc<Revocation>>,
+}
+
+impl From<Vec<CertificateDer<'static>>> for Trusted {
+    fn from(certificates: Vec<CertificateDer<'static>>) -> Self {
+        Self { certificates, revocation: None }
+    }
+}
+
+thread_local! {
+    /// The certificate that this thread has last begun to verify. rustls does not hand out one that it has rejected.
+    static PRESENTED: Cell<Option<Certificate>> = const { Cell::new(None) };
+}
+
+/// Runs a step of a handshake. If it fails after the peer has presented a certificate, the error names that certificate.
+pub fn naming_certificate<T>(step: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    PRESENTED.take();
+    step().map_err(|problem| {
+        let Some(found) = PRESENTED.take() else { return problem };
+        let [subject, issuer] = [found.subject_text(), found.issuer_text()].map(Result::unwrap_or_default);
+        format!("{problem}; expected a valid certificate from a trusted CA, found {subject:?}, issued by {issuer:?}")
+    })
+}
 
 /// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
 #[derive(Debug)]
@@ -36,6 +74,7 @@ pub struct Trust {
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     is_mandatory: bool,
+    revocation: Option<Arc<Revocation>>,
 }
 
 impl Trust {
@@ -45,7 +84,7 @@ impl Trust {
     /// # Errors
     /// Fails if a certificate is invalid. The error contains the certificate's index and the reason.
     pub fn new(
-        certificates: Vec<CertificateDer<'static>>,
+        Trusted { certificates, revocation }: Trusted,
         is_mandatory: bool,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, (usize, String)> {
@@ -67,7 +106,7 @@ impl Trust {
             let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider);
             Some(builder.build().map_err(|error| (0, error.to_string()))?)
         };
-        Ok(Self { certificates, roots, issuers, chains, hints, algorithms, is_mandatory })
+        Ok(Self { certificates, roots, issuers, chains, hints, algorithms, is_mandatory, revocation })
     }
 
     /// The CAs in the trust store.
@@ -86,6 +125,7 @@ impl Trust {
     /// Fails if a certificate of either kind is untrusted, or is not valid at `now`.
     pub(super) fn vouches_directly(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let parts = parse(end_entity)?;
+        PRESENTED.set(Some(parts.clone()));
         let is_known = self.certificates.contains(end_entity);
         if !is_known && parts.version == 3 {
             return Ok(false);
@@ -102,23 +142,36 @@ impl Trust {
 
     /// Whether a CA in the trust store signed this certificate directly.
     fn is_signed_directly(&self, certificate: &Certificate) -> bool {
-        self.issuers.iter().any(|issuer| {
-            issuer.subject == certificate.issuer
-                && self.is_signature(
-                    issuer,
-                    &certificate.signature_algorithm,
-                    &certificate.signed,
-                    &certificate.signature,
-                )
-        })
+        self.issuers.iter().any(|issuer| certificate.is_signed_by(issuer))
     }
 
-    fn is_signature(&self, by: &Certificate, algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
-        self.algorithms.all.iter().any(|candidate| {
-            is_same(candidate.signature_alg_id(), algorithm)
-                && is_same(candidate.public_key_alg_id(), &by.key_algorithm)
-                && candidate.verify_signature(&by.key, message, signature).is_ok()
-        })
+    /// When the last of the trust store's CAs that signed `certificate` expires.
+    pub(super) fn issuer_expiry(&self, certificate: &Certificate) -> Option<i64> {
+        self.issuers.iter().filter(|issuer| certificate.is_signed_by(issuer)).map(|issuer| issuer.valid.1).max()
+    }
+
+    /// The verifiers with the revocation lists of a chain, or `None` if it needs no check. The chain must be trusted
+    /// already, so that no stranger can make the server download a URL.
+    pub(super) fn revocation_check(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<Option<Verifiers>, Error> {
+        let Some(revocation) = &self.revocation else { return Ok(None) };
+        let mut last = parse(end_entity)?;
+        if self.certificates.contains(end_entity) && last.is_signed_by(&last) {
+            return Ok(None);
+        }
+        // The peer may have added any certificates, so only those with a line of signatures to the trust store count.
+        let mut others: Vec<_> = intermediates.iter().take(INTERMEDIATES_MAX).flat_map(parse).collect();
+        let mut path = Vec::new();
+        while !self.is_signed_directly(&last) {
+            let issuer = others.iter().position(|other| other.is_authority == Some(true) && last.is_signed_by(other));
+            let issuer = others.remove(issuer.ok_or(CertificateError::UnknownIssuer)?);
+            path.push(std::mem::replace(&mut last, issuer));
+        }
+        path.push(last);
+        revocation.verifiers(&path).map(Some)
     }
 }
 
@@ -145,12 +198,13 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.vouches_directly(end_entity, now)? {
-            return Ok(ClientCertVerified::assertion());
+        if !self.vouches_directly(end_entity, now)? {
+            let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            chains.verify_client_cert(end_entity, intermediates, now)?;
         }
-        match &self.chains {
-            Some(chains) => chains.verify_client_cert(end_entity, intermediates, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
+        match self.revocation_check(end_entity, intermediates)? {
+            Some(with_lists) => with_lists.clients.verify_client_cert(end_entity, intermediates, now),
+            None => Ok(ClientCertVerified::assertion()),
         }
     }
 

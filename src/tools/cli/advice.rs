@@ -36,7 +36,7 @@ pub(super) fn http_failed(error: &http::StartError) -> Failure {
             (EXIT_ADMIN_PORT, Some("set admin.serverPort to a free port, or set admin.enableServer=false"))
         }
         http::StartError::Bind(Interface::Metrics, BindError::InUse { .. }) => {
-            (EXIT_FAILED, Some("set metricsProvider.httpPort to a free port"))
+            (EXIT_FAILED, Some("set metricsProvider.httpPort to a free port, and likewise httpsPort"))
         }
         http::StartError::Bind(Interface::Admin, error) => (EXIT_ADMIN_PORT, Some(bind(error))),
         http::StartError::Bind(Interface::Metrics, error) => (EXIT_FAILED, Some(bind(error))),

@@ -7,6 +7,7 @@ use zoo_core::ids::Zxid;
 
 use super::backup::BackupCommand;
 use super::bench::BenchArgs;
+use super::certs::CertsArgs;
 use super::client_tls::TlsArgs;
 use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
@@ -72,6 +73,8 @@ pub(super) enum Command {
     Repair(RepairArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
+    /// Create a CA, the members' certificates and the zoo.cfg lines for TLS between servers.
+    Certs(CertsArgs),
     /// Inspect and verify the transaction log.
     #[command(subcommand)]
     Log(LogCommand),

@@ -1,4 +1,4 @@
-//! Disk fault injection for tests of whole processes.
+//! Fault injection for tests of whole processes.
 //!
 //! Only `main` knows whether the Cargo feature `fault-injection` is enabled. Switching it therefore recompiles none of the
 //! inner crates, and the tests run the same code as a release.
@@ -12,9 +12,11 @@ use super::failure::Failure;
 
 /// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
 /// `sync:N`, `full:N`, `panic:N` or `hang:N`. For example, `write:3` makes the third write and all later writes fail.
+/// The value `http` leaves the disk alone, and makes HTTP requests for `/panic/...` panic.
 const VARIABLE: &str = "ZOO_FAULT";
 
 static FAULT: OnceLock<Fault> = OnceLock::new();
+static HAS_PANIC_PATHS: OnceLock<()> = OnceLock::new();
 
 /// Whether the binary was built with the feature `fault-injection`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,10 @@ impl FaultInjection {
             return Ok(());
         }
         let text = text.to_string_lossy();
+        if text == "http" {
+            HAS_PANIC_PATHS.get_or_init(|| ());
+            return Ok(());
+        }
         let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, Some(&VARIABLE), Some("unset it"));
         FAULT.set(text.parse().map_err(invalid)?).expect("the variable is read once");
         tracing::warn!(target: "server", fault = &*text, "disk fault injection is enabled");
@@ -44,4 +50,9 @@ impl FaultInjection {
 /// The fault that this process injects into its disk.
 pub(super) fn selected() -> Option<Fault> {
     FAULT.get().copied()
+}
+
+/// Whether an HTTP request can cause a panic.
+pub(super) fn has_panic_paths() -> bool {
+    HAS_PANIC_PATHS.get().is_some()
 }

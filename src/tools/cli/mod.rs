@@ -4,6 +4,7 @@ mod advice;
 mod args;
 mod backup;
 mod bench;
+mod certs;
 mod client_tls;
 mod configure;
 mod dashboard;
@@ -13,6 +14,7 @@ mod failure;
 mod fault;
 mod folder;
 mod generate;
+mod krb5_conf;
 mod log;
 mod log_args;
 mod log_limit;
@@ -21,6 +23,7 @@ mod machine;
 mod notify;
 mod purge;
 mod recover;
+mod refresh;
 mod repair;
 mod run;
 mod setting;
@@ -31,6 +34,7 @@ mod summary;
 mod supervisor;
 mod takeover;
 mod timeline;
+mod unprotected;
 
 use std::process::ExitCode;
 
@@ -92,6 +96,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Recover(args) => recover::run(&args),
         Command::Repair(args) => repair::run(&args),
         Command::Purge(args) => purge::run(&args),
+        Command::Certs(args) => takeover::ended(certs::run(&args).map(|()| ExitCode::SUCCESS)),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),
         Command::Log(command) => log::run(&command),

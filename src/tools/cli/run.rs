@@ -22,9 +22,9 @@ use super::logging::{self, print_error, print_line};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, takeover, timeline};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, fault, refresh, takeover, timeline, unprotected};
 use crate::config::{self, Config};
-use crate::http::HttpServer;
+use crate::http::{self, HttpServer};
 
 /// Runs the server until it is stopped or fails.
 pub(super) fn run(args: &RunArgs) -> ExitCode {
@@ -51,20 +51,20 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 
 /// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
 /// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
-/// Only the archiver starts again instead.
+/// Only the archiver starts again instead, and an HTTP handler fails only its request.
 fn exit_on_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
         if executor::is_probing() {
             return;
         }
         let thread = thread::current();
-        if thread.name() == Some(archiver::THREAD_NAME) {
-            return print_error(format_args!("\nthread '{}' {panic}\n{}", archiver::THREAD_NAME, Backtrace::capture()));
+        let name = thread.name().unwrap_or("<unnamed>");
+        if name == archiver::THREAD_NAME || http::survives_panic() {
+            return print_error(format_args!("\nthread '{name}' {panic}\n{}", Backtrace::capture()));
         }
         print_error(format_args!(
-            "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
+            "\nthread '{name}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
              writes are recovered on restart",
-            thread.name().unwrap_or("<unnamed>"),
             Backtrace::capture()
         ));
         logging::flush();
@@ -90,6 +90,9 @@ fn configuration(args: &RunArgs) -> Result<Config, Failure> {
 /// Starts the server. With `--check`, returns `None` without starting it.
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let config = configuration(args)?;
+    if let Some(path) = &config.security.sasl.pending_krb5_conf {
+        return Err(Failure::new(EXIT_CONFIG, super::krb5_conf::restart_with(path), None, None));
+    }
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
@@ -103,8 +106,10 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     warn_of_exposed_ports(&config);
     let mut http_options = config.http_options(has_ipv6());
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
+    http_options.has_panic_paths = fault::has_panic_paths();
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
+    refresh::start(&config.tls_ports)?;
     let storage = &config.storage;
     config::record_member_list(&config);
     let mut options = server_options(&config)?;
@@ -156,6 +161,7 @@ fn restart(
     if config.tree.reconfig_enabled {
         // Reload the configuration, because a reconfiguration may have changed the members since startup.
         *config = configuration(args)?;
+        refresh::start(&config.tls_ports)?;
     }
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
     let result = match timeline::finish_staged(config, &options)? {
@@ -192,15 +198,15 @@ fn check_address_space(limit: u64) -> Result<(), Failure> {
     Err(Failure::new(EXIT_FAILED, problem, None, Some(advice)))
 }
 
-/// Warns if other machines can reach the quorum or election port, because servers do not authenticate each other yet.
+/// Warns if other machines can reach the quorum or election port without authentication.
 fn warn_of_exposed_ports(config: &Config) {
-    let ports = config.quorum.as_ref().map(config::QuorumConfig::exposed_ports).unwrap_or_default();
+    let ports = unprotected::open_peer_ports(config);
     if !ports.is_empty() {
         tracing::warn!(
             target: "server",
             ?ports,
             "the quorum and election ports have no authentication. Anyone who reaches them can read and change all \
-             data, so protect them with a firewall"
+             data, so require TLS or SASL between servers, or use a firewall"
         );
     }
 }
@@ -266,6 +272,8 @@ fn serve(
     notifier: &Notifier,
 ) -> Result<ExitCode, Failure> {
     let Started { mut server, audit, http, banner, mut config, staging } = started;
+    // HTTP keeps the keys of the first configuration, so they must stay fresh after a restore has replaced it.
+    let _first_ports = config.tls_ports.clone();
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());

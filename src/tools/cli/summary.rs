@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use zoo_runtime::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
-use super::logging;
+use super::{logging, unprotected};
 use crate::config::{self, Config};
 use crate::http::HttpServer;
 use crate::http::options::Transport;
@@ -21,7 +21,8 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 /// The names and URLs of the open HTTP ports.
 pub(super) fn http_urls(http: &HttpServer) -> Vec<(&'static str, String)> {
     let console = http.admin_url().map(|(scheme, address)| ("console", format!("{scheme}://{}/", reachable(address))));
-    let metrics = http.metrics_address().map(|address| ("metrics", format!("http://{}/metrics", reachable(address))));
+    let metrics =
+        http.metrics_url().map(|(scheme, address)| ("metrics", format!("{scheme}://{}/metrics", reachable(address))));
     console.into_iter().chain(metrics).collect()
 }
 
@@ -126,7 +127,8 @@ fn http_ports(config: &Config) -> String {
         },
     );
     let metrics = config.http.metrics.map(|listen| format!("\n  metrics     {listen} (HTTP)")).unwrap_or_default();
-    format!("admin port  {admin}{metrics}")
+    let secure = config.http.secure_metrics.as_ref().map(|(listen, _)| format!("\n  metrics     {listen} (HTTPS)"));
+    format!("admin port  {admin}{metrics}{}", secure.unwrap_or_default())
 }
 
 /// The output of `--check` for a valid configuration.
@@ -140,13 +142,14 @@ pub(super) fn check_text(config: &Config) -> String {
             .into_iter()
             .flatten()
             .collect();
+    let risks: String = unprotected::risks(config).iter().map(|risk| format!("\n  unprotected {risk}")).collect();
     format!(
         "the configuration is valid\n  \
          {ensemble}listens on  {}\n  \
          {}\n  \
          data in     {}\n  \
          cores       {}\n  \
-         {audit}sessions    {} to {} ms, tick {} ms",
+         {audit}sessions    {} to {} ms, tick {} ms{risks}",
         listens.join("; "),
         http_ports(config),
         folders(config),

@@ -82,6 +82,9 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
     }
     let schemes = settings.text("enforce.auth.schemes");
     if !settings.flag("enforce.auth.enabled", false) {
+        if let Some(schemes) = schemes {
+            settings.notice(NoticeKind::Unprotected, &schemes, "ignored without enforce.auth.enabled=true");
+        }
         return Ok(BTreeSet::new());
     }
     let enabled = settings.text("enforce.auth.enabled").expect("it was just read as true");
@@ -115,7 +118,7 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
 /// Adds a notice if SASL is required but no client can log in. Like an Apache server, this server still starts, and
 /// then rejects all clients.
 fn notice_lockout(settings: &mut Settings, security: &SecurityConfig, setting: &Setting) {
-    if security.sasl_users.is_none() {
+    if security.sasl_users.is_none() && security.sasl.kerberos.is_none() {
         let text = "every client will be rejected: SASL is required, but java.security.auth.login.config does not name a file with \
                     a section for the server";
         settings.notice(NoticeKind::Different, setting, text);

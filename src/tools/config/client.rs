@@ -6,6 +6,7 @@ use super::error::{ConfigError, Location};
 use super::listen::Listen;
 use super::notices::NoticeKind;
 use super::settings::Settings;
+use super::throttling::Throttling;
 
 /// Client port and connection limits.
 #[derive(Clone, Debug)]
@@ -27,6 +28,7 @@ pub struct ClientConfig {
     pub request_len_max: u32,
     /// `4lw.commands.whitelist`: the four-letter commands that are enabled.
     pub four_letter_whitelist: Whitelist,
+    pub(super) throttling: Throttling,
 }
 
 impl ClientConfig {
@@ -65,6 +67,7 @@ impl ClientConfig {
             sessionless_timeout_ms: limit(sessionless).unwrap_or(10_000),
             request_len_max,
             four_letter_whitelist: Whitelist::parse(commands.as_deref(), read_only_mode),
+            throttling: Throttling::read(settings),
         })
     }
 }

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
 
-use super::security::{StoreSettings, protocols, suites};
 use super::settings::{Setting, Settings};
 use super::stores::{self, Purpose, StoreType};
+use super::tls::{CLIENT, StoreSettings, protocols, suites};
 use super::{ConfigError, ErrorKind, Location, properties};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
@@ -50,7 +50,7 @@ pub(super) fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, 
     let keys = keys(&mut settings)?;
     let (trusted, trust_setting) = trusted(&mut settings, &by)?;
     let names = if settings.flag("ssl.hostnameVerification", true) { HostNames::Checked } else { HostNames::Ignored };
-    let (protocols, suites) = (protocols(&mut settings)?, suites(&mut settings)?);
+    let (protocols, suites) = (protocols(&mut settings, &CLIENT)?, suites(&mut settings, &CLIENT)?);
     let connector = Connector::new(keys, trusted, names, &protocols, suites.as_deref());
     connector.map(Some).map_err(|error| refuse(&trust_setting, &error))
 }
@@ -88,7 +88,7 @@ fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
 
 /// Loads the client's own certificate and private key. Returns `None` if no key store is configured.
 fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
-    let store = StoreSettings::keys(settings);
+    let store = StoreSettings::read(settings, CLIENT.key_store);
     let key = settings.text(PRIVATE_KEY);
     let Some(location) = &store.location else {
         return match key {
@@ -117,7 +117,7 @@ type Certificates = Vec<rustls::pki_types::CertificateDer<'static>>;
 /// Returns the trusted certificates: those of the trust store if one is configured, otherwise those of the system. Also
 /// returns the setting that an error message should cite if they are unusable.
 fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setting), ConfigError> {
-    let store = StoreSettings::trust(settings);
+    let store = StoreSettings::read(settings, CLIENT.trust_store);
     if let Some(location) = store.location.clone() {
         return Ok((store.load(&location, Purpose::Trust)?.trusted, location));
     }

@@ -19,8 +19,8 @@ pub enum Location {
     File(PathBuf),
     /// The command line.
     CommandLine,
-    /// The server's JVM flags in the environment.
-    Environment,
+    /// The server's JVM flags in this environment variable.
+    Environment(&'static str),
     /// The JVM flags of a client, from the environment variable `CLIENT_JVMFLAGS` or `JVMFLAGS`.
     ClientEnvironment,
 }
@@ -31,7 +31,7 @@ impl fmt::Display for Location {
             Self::Line { file, line } => write!(f, "{}:{line}", file.display()),
             Self::File(file) => write!(f, "{}", file.display()),
             Self::CommandLine => f.write_str("command line"),
-            Self::Environment => f.write_str("SERVER_JVMFLAGS or JVMFLAGS"),
+            Self::Environment(variable) => f.write_str(variable),
             Self::ClientEnvironment => f.write_str("CLIENT_JVMFLAGS or JVMFLAGS"),
         }
     }

@@ -11,6 +11,7 @@ use zoo_core::zab::HistoryOptions;
 use zoo_core::{pipeline, replica, storage, tree};
 use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
 use zoo_runtime::server;
+use zoo_runtime::server::connection_throttle::ConnectionThrottle;
 
 use super::data_dir::has_log_file;
 use super::dynamic::DynamicFiles;
@@ -121,18 +122,24 @@ impl Config {
         http::options::Options {
             admin,
             metrics: self.http.metrics.map(|listen| address(listen, has_ipv6)),
+            secure_metrics: self.http.secure_metrics.clone().map(|(listen, tls)| (address(listen, has_ipv6), tls)),
             exports_process: self.http.exports_process,
+            tls_ports: self.tls_ports.iter().map(|port| (port.name, port.acceptor.clone())).collect(),
             command_path: self.http.command_path.clone(),
             console: http::console::Options {
                 policy: self.http.console.clone(),
-                auth: self.auth_options(),
-                enforced_schemes: self.access.enforced_schemes.clone(),
-                sasl_users: self.security.sasl_users.clone(),
-                client_tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
                 request_bytes_max: self.client.request_len_max as usize,
             },
             idle_timeout: self.http.idle_timeout,
             commands: self.command_options(),
+            clients: http::options::ClientRules {
+                auth: self.auth_options(),
+                enforced_schemes: self.access.enforced_schemes.clone(),
+                sasl_users: self.security.sasl_users.clone(),
+                sasl_ids: self.security.sasl.ids.clone(),
+                tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
+            },
+            has_panic_paths: false,
         }
     }
 
@@ -166,9 +173,7 @@ impl Config {
             snapshot: self.http.snapshot,
             restore: self.http.restore,
             interval: self.http.rate_limit_interval,
-            // Always enable the `x509` scheme for admin commands. The admin port verifies client certificates itself,
-            // so it does not need TLS on the client port.
-            auth: pipeline::auth::Options { x509: true, ..self.auth_options() },
+            trusts_forwarded_for: self.http.trusts_forwarded_for,
             audit: None,
             backup_folder: self.storage.data_dir.join(BACKUP_FOLDER),
             client_address: client_address.map(|own| HostPort { host: own.ip().to_string(), port: own.port() }),
@@ -240,17 +245,25 @@ impl Config {
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
             buffered_bytes_max: server::options::buffered_bytes_max(self.cores.shards.len()),
             watch_visits_max: server::options::WATCH_VISITS_MAX,
+            multi_read: self.client.throttling.multi_read,
+            throttled_op_wait: self.client.throttling.op_wait,
+            connection_throttle: (self.client.throttling.connections)
+                .map(|options| Arc::new(ConnectionThrottle::new(options, start.now, start.random[2]))),
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),
-            sasl: self
-                .security
-                .sasl_users
-                .clone()
-                .map(|users| server::options::SaslOptions { users, failed_allowed: self.security.sasl_failed_allowed }),
+            sasl: (self.security.sasl_users.is_some() || self.security.sasl.kerberos.is_some()).then(|| {
+                server::options::SaslOptions {
+                    users: self.security.sasl_users.clone().unwrap_or_default(),
+                    kerberos: self.security.sasl.kerberos.clone(),
+                    ids: self.security.sasl.ids.clone(),
+                    failed_allowed: self.security.sasl_failed_allowed,
+                }
+            }),
             tls: self.security.tls.as_ref().map(|tls| server::options::TlsOptions {
                 acceptor: tls.acceptor.clone(),
                 port_unification: tls.port_unification,
+                client_names: tls.client_names,
                 handshakes_max: tls.handshakes_max.unwrap_or(HANDSHAKES_MAX_DEFAULT),
                 handshake_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
             }),
@@ -305,6 +318,7 @@ impl QuorumConfig {
                 notification_min_ms: u64::from(self.tuning.notification_min_ms),
                 notification_max_ms: u64::from(self.tuning.notification_max_ms),
                 read_only_mode: config.session.read_only_mode,
+                has_observer_masters: self.tuning.observer_master_port.is_some(),
                 local_sessions: self.local_sessions,
                 local_session_upgrading: self.local_sessions_upgrading,
                 // Keep far more transactions in memory than Apache's default of 500. A learner that was away for a
@@ -321,6 +335,7 @@ impl QuorumConfig {
                 own: Some(self.own.clone()),
                 last_seen: self.last_seen.clone().map(Arc::new),
                 listen_on_all: self.listen_on_all,
+                observer_master_port: self.tuning.observer_master_port,
                 multi_address: self.multi_address,
                 bind_tries_max: self.tuning.bind_tries_max,
                 name_tries_max: self.tuning.name_tries_max,
@@ -328,6 +343,8 @@ impl QuorumConfig {
                 handshake_timeout: Duration::from_millis(self.tuning.handshake_timeout_ms),
                 dial_budget: self.zab.ticks(dial_ticks),
                 dial_pause: Duration::from_millis(u64::from(self.tuning.dial_pause_ms)),
+                tls: self.tls.clone(),
+                sasl: config.security.sasl.peers.clone(),
                 ..defaults.peers
             },
             config_store: Some(Arc::new(DynamicFiles::new(

@@ -5,15 +5,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use zoo_runtime::tls::{ClientAuth, Protocol};
+use zoo_runtime::tls::{Acceptor, ClientAuth};
 
 use super::console;
 use super::disclosure::Disclosure;
 use super::error::ConfigError;
 use super::listen::{self, Listen};
 use super::notices::NoticeKind;
-use super::security::{self, StoreSettings};
 use super::settings::Settings;
+use super::tls;
 use crate::http::console::Policy;
 use crate::http::options::{Access, Transport};
 
@@ -35,6 +35,8 @@ pub struct HttpConfig {
     pub admin: Option<AdminConfig>,
     /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
     pub metrics: Option<Listen>,
+    /// The same with `metricsProvider.httpsPort`.
+    pub secure_metrics: Option<(Listen, Acceptor)>,
     /// `metricsProvider.exportJvmInfo`: whether `/metrics` includes the `process_*` metrics.
     pub exports_process: bool,
     /// The URL path of the admin commands (`admin.commandURL`), with a leading slash and no trailing slash.
@@ -51,6 +53,8 @@ pub struct HttpConfig {
     /// `admin.rateLimiterIntervalInMS`: the minimum time between two `snapshot` commands, and between two `restore`
     /// commands.
     pub rate_limit_interval: Duration,
+    /// `IPAuthenticationProvider.usexforwardedfor`: whether these two commands trust the header `X-Forwarded-For`.
+    pub trusts_forwarded_for: bool,
     /// The configuration as the admin commands show it.
     pub disclosure: Disclosure,
 }
@@ -76,9 +80,12 @@ impl HttpConfig {
         // Jetty, which Apache uses, treats zero as "no timeout". This server uses a timeout of one day instead.
         let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
         let interval_ms = settings.lenient_int("admin.rateLimiterIntervalInMS", RATE_LIMIT_DEFAULT_MS);
+        let is_prometheus = selects_prometheus(settings);
+        let secure_metrics = secure_metrics(settings, is_prometheus)?;
         Ok(Self {
             admin,
-            metrics: metrics(settings)?,
+            metrics: metrics(settings, is_prometheus, secure_metrics.is_some())?,
+            secure_metrics,
             exports_process: settings.flag("metricsProvider.exportJvmInfo", true),
             command_path: command_path(settings)?,
             console: console::read(settings)?,
@@ -86,13 +93,14 @@ impl HttpConfig {
             snapshot: access(settings, "admin.snapshot.enabled"),
             restore: access(settings, "admin.restore.enabled"),
             rate_limit_interval: Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0)),
+            trusts_forwarded_for: settings.flag("IPAuthenticationProvider.usexforwardedfor", false),
             disclosure: Disclosure::new(file, settings),
         })
     }
 
     /// Whether any HTTP port is enabled.
     pub const fn is_enabled(&self) -> bool {
-        self.admin.is_some() || self.metrics.is_some()
+        self.admin.is_some() || self.metrics.is_some() || self.secure_metrics.is_some()
     }
 }
 
@@ -112,7 +120,6 @@ impl AdminConfig {
 
 /// As in Apache's server, HTTPS uses the key store and trust store of the quorum, not those of the client port.
 fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
-    let (keys, trust) = (StoreSettings::quorum_keys(settings), StoreSettings::quorum_trust(settings));
     let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();
     let (forced, unified) = (enabled("admin.forceHttps"), enabled("admin.portUnification"));
     let needs_certificate = enabled("admin.needClientAuth");
@@ -120,10 +127,9 @@ fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
         let text = "without admin.forceHttps, clients can still use plain HTTP without a certificate";
         settings.notice(NoticeKind::Different, setting, text);
     }
-    let Some(by) = forced.as_ref().or(unified.as_ref()) else { return Ok(Transport::Plain) };
     let client_auth = if needs_certificate.is_some() { ClientAuth::Need } else { ClientAuth::None };
-    let handshake = security::Handshake { client_auth, protocols: &[Protocol::Tls13, Protocol::Tls12], suites: None };
-    let acceptor = security::acceptor(settings, by, (&keys, &trust), handshake, "admin.needClientAuth=false")?;
+    let by = forced.as_ref().or(unified.as_ref());
+    let Some(acceptor) = tls::admin_port(settings, by, client_auth)? else { return Ok(Transport::Plain) };
     Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Unified(acceptor) })
 }
 
@@ -135,21 +141,36 @@ fn access(settings: &mut Settings, key: &'static str) -> Access {
     }
 }
 
-fn metrics(settings: &mut Settings) -> Result<Option<Listen>, ConfigError> {
-    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort"];
+/// Whether `metricsProvider.className` asks for the Prometheus ports.
+fn selects_prometheus(settings: &mut Settings) -> bool {
     let provider = settings.text("metricsProvider.className");
     if provider.as_ref().is_some_and(|provider| provider.value == PROMETHEUS_PROVIDER) {
-        return listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT).map(Some);
+        return true;
     }
     if let Some(provider) = provider.filter(|provider| !provider.value.starts_with(BUILT_IN_PROVIDERS)) {
         let text = format!("cannot load the Java class \"{}\"; the admin port serves /metrics", provider.value);
         settings.notice(NoticeKind::Different, &provider, text);
     }
+    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort", "metricsProvider.httpsPort"];
     for setting in keys.map(|key| settings.text(key)).into_iter().flatten() {
         let text = format!("ignored without metricsProvider.className={PROMETHEUS_PROVIDER}");
         settings.notice(NoticeKind::Different, &setting, text);
     }
-    Ok(None)
+    false
+}
+
+/// Beside an HTTPS port, the plain port opens only if the operator sets it. The port -1 means none.
+fn metrics(settings: &mut Settings, is_prometheus: bool, has_https: bool) -> Result<Option<Listen>, ConfigError> {
+    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort"];
+    let is_open = is_prometheus && settings.text(keys[1]).map_or(!has_https, |port| port.value != "-1");
+    is_open.then(|| listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT)).transpose()
+}
+
+fn secure_metrics(settings: &mut Settings, is_prometheus: bool) -> Result<Option<(Listen, Acceptor)>, ConfigError> {
+    let keys = ["metricsProvider.httpHost", "metricsProvider.httpsPort"];
+    let port = settings.text(keys[1]).filter(|port| is_prometheus && port.value != "-1");
+    let Some(acceptor) = tls::metrics_port(settings, port.as_ref())? else { return Ok(None) };
+    Ok(Some((listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT)?, acceptor)))
 }
 
 fn command_path(settings: &mut Settings) -> Result<String, ConfigError> {

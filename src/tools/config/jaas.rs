@@ -31,8 +31,11 @@ pub(super) struct JaasError {
     problem: String,
 }
 
+/// Looks up a system property, which a value names as `${name}`.
+type Properties<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 /// Parses a JAAS file. Returns the login modules of each section, by section name.
-pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
+pub(super) fn parse(text: &str, properties: Properties<'_>) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
     let mut words = Words { rest: text, line: 1 };
     let mut sections = BTreeMap::new();
     while let Some(word) = words.next()? {
@@ -50,7 +53,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Ja
             {
                 return Err(words.error(format!("\"{flag}\" is neither required, requisite, sufficient nor optional")));
             }
-            modules.push(LoginModule { class, options: options(&mut words)? });
+            modules.push(LoginModule { class, options: options(&mut words, properties)? });
         }
         words.expect(';')?;
         if sections.insert(name.clone(), modules).is_some() {
@@ -61,7 +64,7 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Ja
 }
 
 /// Parses a module's options: `key=value ...;`.
-fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError> {
+fn options(words: &mut Words<'_>, properties: Properties<'_>) -> Result<BTreeMap<String, String>, JaasError> {
     let mut options = BTreeMap::new();
     loop {
         let key = match words.some("an option or ;")? {
@@ -71,14 +74,25 @@ fn options(words: &mut Words<'_>) -> Result<BTreeMap<String, String>, JaasError>
         words.expect('=')?;
         let value = words.some("the value of an option")?;
         let value = words.word(value, "the value of an option")?;
-        if value.contains("${") {
-            // Java would replace `${...}` with a system property. Reject the value instead of using it literally.
-            return Err(
-                words.error(format!("the value of {key} uses a system property (${{...}}), which is not supported"))
-            );
-        }
+        // The error omits the property's name, which may be part of a password.
+        let problem = || words.error(format!("the value of {key} uses a system property that no -D flag sets"));
+        let value = expand(&value, properties).ok_or_else(problem)?;
         options.insert(key, value);
     }
+}
+
+/// Replaces each `${name}`, like Java's `PropertyExpander`. Returns `None` if a property is not set.
+fn expand(mut value: &str, properties: Properties<'_>) -> Option<String> {
+    let mut text = String::new();
+    while let Some((before, rest)) = value.split_once("${")
+        && let Some((name, after)) = rest.split_once('}')
+    {
+        text += before;
+        // Java leaves `${{name}}` alone.
+        text += &if name.starts_with('{') { format!("${{{name}}}") } else { properties(name)? };
+        value = after;
+    }
+    Some(text + value)
 }
 
 enum Token {
@@ -193,6 +207,16 @@ impl Words<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
+        super::parse(text, &|name| (name == "host").then(|| "zk1".to_owned()))
+    }
+
+    #[test]
+    fn properties_are_expanded() {
+        let options = one("Server { M required a=\"zk/${host}@${host}\" b=\"${{x}} $y ${z\"; };");
+        assert_eq!(options, own(&[("a", "zk/zk1@zk1"), ("b", "${{x}} $y ${z")]));
+    }
 
     fn one(text: &str) -> BTreeMap<String, String> {
         let mut sections = parse(text).unwrap();

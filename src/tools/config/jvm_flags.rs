@@ -1,11 +1,11 @@
-//! System properties in JVM flags (`SERVER_JVMFLAGS`, `JVMFLAGS`). Operators of Apache's server use them for settings
+//! System properties in JVM flags (`JVMFLAGS`, `KAFKA_OPTS`, ...). Operators of Apache's server use them for settings
 //! that zoo.cfg does not accept.
 //!
 //! The flag `-Dzookeeper.KEY=VALUE` has the same effect as `KEY=VALUE` in zoo.cfg. This does not apply to keys such as
 //! `dataDir`, which Apache's server reads only from zoo.cfg. A few properties without the `zookeeper.` prefix are
 //! recognized too. All other flags are ignored.
 //!
-//! `SERVER_JVMFLAGS` and `JVMFLAGS` are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
+//! The [`VARIABLES`] are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -13,9 +13,19 @@ use std::{fs, io};
 use super::env_file::{self, Variables};
 use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
+use super::protections;
 
-/// The environment variables that hold JVM flags, in the order in which `zkServer.sh` joins them.
-const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
+/// The environment variables that hold JVM flags. A later one overrides an earlier one. Java itself reads those with
+/// `JAVA` in their names, Kafka's scripts pass the next two, and `zkServer.sh` passes the others.
+const VARIABLES: [&str; 7] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+    "_JAVA_OPTIONS",
+];
 
 /// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. A shell
 /// understands all of their lines, so its result must not be overridden.
@@ -24,6 +34,7 @@ const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
 /// The recognized Java system properties whose names do not begin with `zookeeper.`.
 const OWN_NAMES: &[&str] = &[
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "jute.maxbuffer",
     "readonlymode.enabled",
     "znode.container.checkIntervalMs",
@@ -50,9 +61,6 @@ const FILE_ONLY: &[&str] = &[
     "maxClientCnxns",
     "maxSessionTimeout",
     "minSessionTimeout",
-    "multiAddress.enabled",
-    "multiAddress.reachabilityCheckEnabled",
-    "multiAddress.reachabilityCheckTimeoutMs",
     "observerMasterPort",
     "oraclePath",
     "peerType",
@@ -70,10 +78,8 @@ const FILE_ONLY: &[&str] = &[
     "version",
 ];
 
-/// Keys that can make the server reject unauthenticated clients. Each key is paired with the value that turns this
-/// protection off.
-const PROTECTIONS: &[(&str, &str)] =
-    &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
+/// The flag with which Java checks all certificates for revocation.
+const CHECK_REVOCATION: &str = "-Dcom.sun.net.ssl.checkRevocation=true";
 
 /// Prefixes of the properties that configure Apache's loggers. This server ignores these properties, except those in
 /// `AUDIT_FILE`.
@@ -91,9 +97,10 @@ const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JM
 
 /// The JVM flags, and their sources: the environment and the scripts next to zoo.cfg.
 pub(super) struct Flags {
-    all: String,
+    /// Each flag, with the variable that holds it.
+    all: Vec<(&'static str, String)>,
     /// The flags from the environment only.
-    environment: String,
+    environment: Vec<(&'static str, String)>,
     /// The path and text of each script that was read.
     scripts: Vec<(PathBuf, String)>,
 }
@@ -101,7 +108,11 @@ pub(super) struct Flags {
 impl Flags {
     /// Computes the flags that `zkServer.sh` would pass to Java. Variables come from `environment`, but assignments in
     /// the scripts next to zoo.cfg override them.
-    pub(super) fn read(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Self {
+    pub(super) fn read(
+        environment: &Variables,
+        folder: Option<&Path>,
+        notices: &mut Vec<Notice>,
+    ) -> Result<Self, ConfigError> {
         let mut variables = environment.clone();
         let mut scripts = Vec::new();
         let sourced = environment.get(SOURCED_FOLDER).map(Path::new);
@@ -121,52 +132,101 @@ impl Flags {
                         scripts.push((path, text));
                     }
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => notices.push(Notice {
-                        kind: NoticeKind::Different,
-                        key: String::new(),
-                        place: Some(Location::File(path)),
-                        text: format!("cannot be read, its flags are ignored: {error}"),
-                    }),
+                    Err(error) => {
+                        let problem = format!("cannot be read, and its flags may protect the data: {error}");
+                        let error = ConfigError::new(ErrorKind::Unreadable, problem, "let the server's user read it");
+                        return Err(error.at(Some(Location::File(path))));
+                    }
                 }
             }
         }
-        let flags = Self { all: join(&variables), environment: join(environment), scripts };
+        let flags = Self { all: split(&variables), environment: split(environment), scripts };
         notices.extend(flags.monitoring(&variables));
-        flags
+        notices.extend(flags.misplaced().map(|(key, _, place)| Notice {
+            kind: NoticeKind::Different,
+            key: key.to_owned(),
+            place: Some(place),
+            text: "ignored as a flag, as in Apache's server; set it in zoo.cfg".to_owned(),
+        }));
+        Ok(flags)
     }
 
     /// The keys and values in order, each with the location where it was set.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str, Location)> {
-        settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
+        self.properties().filter(|(key, ..)| !is_file_only(key))
     }
 
-    /// Fails if this server cannot tell whether a startup script turns on one of the `PROTECTIONS`. For example, the
-    /// flag may be inside an `if`, which only a shell can evaluate. Without this check, the server could miss the flag
-    /// and run unprotected.
-    ///
-    /// `is_set` tells whether a key already has a value. Such keys are not checked.
+    /// The flags whose keys work only in zoo.cfg.
+    fn misplaced(&self) -> impl Iterator<Item = (&str, &str, Location)> {
+        self.properties().filter(|(key, ..)| is_file_only(key))
+    }
+
+    fn properties(&self) -> impl Iterator<Item = (&str, &str, Location)> {
+        self.all
+            .iter()
+            .filter_map(|(variable, flag)| property(flag).map(|(key, value)| (key, value, self.place(variable, flag))))
+    }
+
+    /// Fails if a flag may ask for a protection that the server would not apply. `is_set` tells whether a key already
+    /// has a value. Such keys are not checked.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
-        for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
-            let flag = format!("-Dzookeeper.{key}=");
-            let turns_on = |line: &str| {
-                let code = line.split(" #").next().unwrap_or(line).trim_start();
-                !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
-            };
-            for (file, text) in self.scripts.iter().filter(|(_, text)| env_file::needs_shell(text)) {
-                if let Some(index) = text.lines().position(turns_on) {
-                    let problem = "this flag protects the data, but only a shell could tell whether it applies";
-                    let error =
-                        ConfigError::new(ErrorKind::Unprotected, problem, "set the key to true or false in zoo.cfg");
-                    return Err(error.key(*key).at(Some(Location::Line { file: file.clone(), line: index + 1 })));
-                }
+        let refuse = |key: &str, place, problem: &str, advice: &str| {
+            Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key).at(Some(place)))
+        };
+        let mut misplaced = self.misplaced();
+        if let Some((key, _, place)) =
+            misplaced.find(|(key, value, _)| protections::is_requested(key, value) && !is_set(key))
+        {
+            return refuse(
+                key,
+                place,
+                "has no effect as a flag, so the protection would stay off",
+                "set the key in zoo.cfg",
+            );
+        }
+        for (variable, flag) in &self.all {
+            let place = || self.place(variable, flag);
+            if flag.starts_with('@') || flag.starts_with("-XX:VMOptionsFile=") {
+                let advice = "move its -D flags into this variable or into zoo.cfg";
+                return refuse(flag, place(), "this file of flags is not read, and they may protect the data", advice);
+            }
+            if flag == CHECK_REVOCATION && !is_set("ssl.crl") && !is_set("ssl.quorum.crl") {
+                let advice = "set ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
+                return refuse(flag, place(), "has no effect, so revoked certificates would be accepted", advice);
+            }
+        }
+        for (key, on) in protections::SWITCHES.iter().filter(|(key, _)| !is_set(key)) {
+            if let Some(place) = self.line_that_needs_a_shell(key, &(!on).to_string()) {
+                let problem = "this flag protects the data, but only a shell could tell whether it applies";
+                return refuse(key, place, problem, "set the key to true or false in zoo.cfg");
             }
         }
         Ok(())
     }
 
-    fn place(&self, flag: &str) -> Location {
-        if self.environment.split_ascii_whitespace().any(|own| own == flag) {
-            return Location::Environment;
+    /// All system properties that the flags set.
+    pub(super) fn system_properties(&self) -> std::collections::BTreeMap<String, String> {
+        let pairs = self.all.iter().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
+        pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// Finds a flag that gives `key` another value than `off`, in a script that this server cannot fully evaluate. For
+    /// example, the flag may be inside an `if`.
+    fn line_that_needs_a_shell(&self, key: &str, off: &str) -> Option<Location> {
+        let flag = format!("-Dzookeeper.{key}=");
+        let turns_on = |line: &str| {
+            let code = line.split(" #").next().unwrap_or(line).trim_start();
+            !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
+        };
+        let mut scripts = self.scripts.iter().filter(|(_, text)| env_file::needs_shell(text));
+        scripts.find_map(|(file, text)| {
+            Some(Location::Line { file: file.clone(), line: text.lines().position(turns_on)? + 1 })
+        })
+    }
+
+    fn place(&self, variable: &'static str, flag: &str) -> Location {
+        if let Some((variable, _)) = self.environment.iter().rfind(|(_, own)| own == flag) {
+            return Location::Environment(variable);
         }
         let name = flag.split('=').next().unwrap_or(flag);
         let has_it = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
@@ -174,7 +234,7 @@ impl Flags {
             let line = text.lines().position(has_it)? + 1;
             Some(Location::Line { file: file.clone(), line })
         });
-        found.unwrap_or(Location::Environment)
+        found.unwrap_or(Location::Environment(variable))
     }
 
     /// Returns notices about JVM monitoring settings, which have no effect on this server.
@@ -188,8 +248,8 @@ impl Flags {
         let mut notices: Vec<_> = MONITORING
             .iter()
             .filter_map(|name| {
-                let flag = self.all.split_ascii_whitespace().find(|flag| flag.starts_with(name))?;
-                Some(notice(name, Some(self.place(flag))))
+                let (variable, flag) = self.all.iter().find(|(_, flag)| flag.starts_with(name))?;
+                Some(notice(name, Some(self.place(variable, flag))))
             })
             .collect();
         if notices.is_empty() && variables.get("JMXPORT").is_some_and(|port| !port.is_empty()) {
@@ -199,9 +259,25 @@ impl Flags {
     }
 }
 
-fn join(variables: &Variables) -> String {
-    let flags = VARIABLES.iter().filter_map(|name| variables.get(*name)).flat_map(|text| text.split_ascii_whitespace());
-    flags.filter(|flag| !flag.contains(env_file::UNKNOWN)).collect::<Vec<_>>().join(" ")
+/// Returns all flags in order, each with its variable.
+fn split(variables: &Variables) -> Vec<(&'static str, String)> {
+    let of =
+        |name| words(variables.get(name).map_or("", String::as_str), name).into_iter().map(move |flag| (name, flag));
+    VARIABLES.into_iter().flat_map(of).filter(|(_, flag)| !flag.contains(env_file::UNKNOWN)).collect()
+}
+
+/// Java honors quotes in the variables that it reads itself. A shell splits the others at all whitespace.
+fn words(text: &str, variable: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    for letter in text.chars() {
+        match (letter, quote) {
+            ('"' | '\'', None) if variable.contains("JAVA") => quote = Some(letter),
+            (_, Some(open)) if letter == open => quote = None,
+            (_, None) if letter.is_ascii_whitespace() => words.push(std::mem::take(&mut word)),
+            _ => word.push(letter),
+        }
+    }
+    words.into_iter().chain([word]).filter(|word| !word.is_empty()).collect()
 }
 
 /// The notice for a script that could only partly be evaluated.
@@ -226,21 +302,17 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Returns the flags that set a configuration key, in order, as `(flag, key, value)`. Flags are split at all
-/// whitespace, even inside quotes, because that is how the shell splits them in `zkServer.sh`.
-fn settings(flags: &str) -> impl Iterator<Item = (&str, &str, &str)> {
-    flags.split_ascii_whitespace().filter_map(|flag| {
-        let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;
-        if OWN_NAMES.contains(&name) {
-            return Some((flag, name, value));
-        }
-        let key = name.strip_prefix("zookeeper.")?;
-        let is_member = ["server.", "group", "weight", "quorum.auth.", "metricsProvider.", "jvm.pause."]
-            .iter()
-            .any(|family| key.starts_with(family));
-        let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family)) && !AUDIT_FILE.contains(&key);
-        (!is_of_logger && !is_member && !FILE_ONLY.contains(&key)).then_some((flag, key, value))
-    })
+/// Returns the configuration key that a flag sets, and its value.
+fn property(flag: &str) -> Option<(&str, &str)> {
+    let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;
+    let key = if OWN_NAMES.contains(&name) { name } else { name.strip_prefix("zookeeper.")? };
+    let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family)) && !AUDIT_FILE.contains(&key);
+    (!is_of_logger).then_some((key, value))
+}
+
+fn is_file_only(key: &str) -> bool {
+    let families = ["server.", "group", "weight", "quorum.auth.", "metricsProvider.", "jvm.pause."];
+    FILE_ONLY.contains(&key) || families.iter().any(|family| key.starts_with(family))
 }
 
 #[cfg(test)]
@@ -251,13 +323,46 @@ mod tests {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
+    fn read(pairs: &[(&str, &str)]) -> Flags {
+        Flags::read(&variables(pairs), None, &mut Vec::new()).expect("no script is read")
+    }
+
+    #[test]
+    fn the_variables_of_java_and_kafka_count() {
+        let flags = read(&[
+            ("_JAVA_OPTIONS", "-Dzookeeper.snapCount=3"),
+            ("KAFKA_OPTS", "-Dzookeeper.multiAddress.enabled=true"),
+            ("JAVA_TOOL_OPTIONS", "-Dzookeeper.superUser=\"a 'b\" '-Dzookeeper.snapCount=1'"),
+        ]);
+        let found: Vec<_> = flags.settings().map(|(key, value, place)| format!("{place}: {key}={value}")).collect();
+        let expected = [
+            "JAVA_TOOL_OPTIONS: superUser=a 'b",
+            "JAVA_TOOL_OPTIONS: snapCount=1",
+            "KAFKA_OPTS: multiAddress.enabled=true",
+            "_JAVA_OPTIONS: snapCount=3",
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn protective_flags_without_an_effect_are_refused() {
+        for flag in ["-Dzookeeper.sslQuorum=true", "-Dzookeeper.quorum.auth.enableSasl=true", CHECK_REVOCATION] {
+            let flags = read(&[("KAFKA_OPTS", flag)]);
+            assert!(flags.check_protections(|_| false).is_err(), "{flag}");
+            assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
+        }
+        assert!(read(&[("JDK_JAVA_OPTIONS", "@flags")]).check_protections(|_| true).is_err());
+        assert!(read(&[("JVMFLAGS", "-Dzookeeper.sslQuorum=false")]).check_protections(|_| false).is_ok());
+    }
+
     #[test]
     fn properties_among_flags() {
         let flags = "-Xmx1g -Dzookeeper.log.dir=/var/log -Dzookeeper.snapCount=7\n-Djava.security.auth.login.config=/j=.conf \
                      -Dzookeeper.dataDir=/x -Dreadonlymode.enabled=true -Dfile.encoding=UTF-8 -Dzookeeper.server.1=a:1:2 \
                      -Dzookeeper.ssl.keyStore.type=JKS -Dzookeeper.authProvider.1=x.Y -Dzookeeper.kinit -ea -DclientPort=5 \
                      -Dzookeeper.superDigset=typo -Dzookeeper.log.file=z.log";
-        let found: Vec<_> = settings(flags).map(|(_, key, value)| (key, value)).collect();
+        let flags = read(&[("JVMFLAGS", flags)]);
+        let found: Vec<_> = flags.settings().map(|(key, value, _)| (key, value)).collect();
         assert_eq!(
             found,
             [
@@ -283,14 +388,14 @@ mod tests {
         fs::write(path("java.env"), flags).expect("written");
         let environment = variables(&[("SERVER_JVMFLAGS", "-Dzookeeper.snapCount=6"), ("JVMFLAGS", "-Xmx1g")]);
         let mut notices = Vec::new();
-        let flags = Flags::read(&environment, Some(folder.path()), &mut notices);
+        let flags = Flags::read(&environment, Some(folder.path()), &mut notices).expect("readable");
         let jaas = path("jaas.conf").display().to_string();
         let line = |name: &str, line| Location::Line { file: path(name), line };
         let found: Vec<_> = flags.settings().collect();
         assert_eq!(
             found,
             [
-                ("snapCount", "6", Location::Environment),
+                ("snapCount", "6", Location::Environment("SERVER_JVMFLAGS")),
                 ("snapCount", "7", line("java.env", 2)),
                 ("jute.maxbuffer", "5", line("zookeeper-env.sh", 1)),
                 ("java.security.auth.login.config", jaas.as_str(), line("java.env", 3)),
@@ -319,7 +424,7 @@ mod tests {
         ] {
             let folder = tempfile::tempdir().expect("a folder");
             fs::write(folder.path().join("java.env"), &script).expect("written");
-            let flags = Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new());
+            let flags = Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new()).expect("readable");
             assert_eq!(flags.settings().count(), usize::from(applies), "{script}");
             assert_eq!(flags.check_protections(|_| applies).is_err(), is_refused, "{script}");
             assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
@@ -329,10 +434,10 @@ mod tests {
     #[test]
     fn jmx_port_causes_a_notice_even_without_jvm_flags() {
         let mut notices = Vec::new();
-        Flags::read(&variables(&[("JMXPORT", "9010")]), None, &mut notices);
+        Flags::read(&variables(&[("JMXPORT", "9010")]), None, &mut notices).expect("no script");
         assert_eq!(notices.len(), 1);
         notices.clear();
-        Flags::read(&variables(&[("SERVER_JVMFLAGS", "-Xmx1g")]), None, &mut notices);
+        Flags::read(&variables(&[("SERVER_JVMFLAGS", "-Xmx1g")]), None, &mut notices).expect("no script");
         assert!(notices.is_empty(), "{notices:?}");
     }
 }

@@ -22,6 +22,9 @@ pub(super) fn effect(key: &str) -> Effect {
     if APPLIED.contains(&key) {
         return Effect::Applied;
     }
+    if explanation(key).is_some() {
+        return Effect::None(NoticeKind::ApacheOnly);
+    }
     for (kind, keys) in [
         (NoticeKind::Unprotected, UNPROTECTED),
         (NoticeKind::NotBuilt, NOT_BUILT),
@@ -47,7 +50,14 @@ pub(super) fn effect(key: &str) -> Effect {
 
 /// All known keys, except wildcard patterns.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().copied().filter(|key| !key.ends_with('*'))
+    let lists =
+        [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().chain(EXPLAINED.iter().map(|(keys, _)| *keys));
+    lists.flatten().copied().filter(|key| !key.ends_with('*'))
+}
+
+/// Why this server needs no `key`, if the operator may wonder.
+pub(super) fn explanation(key: &str) -> Option<&'static str> {
+    EXPLAINED.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, why)| *why)
 }
 
 /// Keys that `load` reads. A test checks that it reads exactly these.
@@ -57,6 +67,7 @@ pub(super) const APPLIED: &[&str] = &[
     "DigestAuthenticationProvider.digestAlg",
     "DigestAuthenticationProvider.enabled",
     "DigestAuthenticationProvider.superDigest",
+    "IPAuthenticationProvider.usexforwardedfor",
     "SASLAuthenticationProvider.superPassword",
     "X509AuthenticationProvider.superUser",
     "admin.commandURL",
@@ -79,6 +90,7 @@ pub(super) const APPLIED: &[&str] = &[
     "auditlog.file",
     "autopurge.purgeInterval",
     "autopurge.snapRetainCount",
+    "client.certReload",
     "client.portUnification",
     "clientPort",
     "clientPortAddress",
@@ -87,6 +99,17 @@ pub(super) const APPLIED: &[&str] = &[
     "cnxTimeout",
     "commitLogCount",
     "connectToLearnerMasterLimit",
+    "connection_throttle_decrease_ratio",
+    "connection_throttle_drop_decrease",
+    "connection_throttle_drop_increase",
+    "connection_throttle_fill_count",
+    "connection_throttle_fill_time",
+    "connection_throttle_freeze_time",
+    "connection_throttle_global_session_weight",
+    "connection_throttle_local_session_weight",
+    "connection_throttle_renew_session_weight",
+    "connection_throttle_tokens",
+    "connection_throttle_weight_enabled",
     "dataDir",
     "dataLogDir",
     "datadir.autocreate",
@@ -108,7 +131,10 @@ pub(super) const APPLIED: &[&str] = &[
     "fsync.warningthresholdms",
     "initLimit",
     "java.security.auth.login.config",
+    "java.security.krb5.conf",
     "jute.maxbuffer",
+    "kerberos.removeHostFromPrincipal",
+    "kerberos.removeRealmFromPrincipal",
     "leader.maxTimeToWaitForEpoch",
     "leaderConnectDelayDuringRetryMs",
     "leaderServes",
@@ -123,15 +149,36 @@ pub(super) const APPLIED: &[&str] = &[
     "metricsProvider.exportJvmInfo",
     "metricsProvider.httpHost",
     "metricsProvider.httpPort",
+    "metricsProvider.httpsPort",
+    "metricsProvider.ssl.ciphersuites",
+    "metricsProvider.ssl.enabledProtocols",
+    "metricsProvider.ssl.keyStore.location",
+    "metricsProvider.ssl.keyStore.password",
+    "metricsProvider.ssl.keyStore.passwordPath",
+    "metricsProvider.ssl.keyStore.type",
+    "metricsProvider.ssl.need.client.auth",
+    "metricsProvider.ssl.protocol",
+    "metricsProvider.ssl.trustStore.location",
+    "metricsProvider.ssl.trustStore.password",
+    "metricsProvider.ssl.trustStore.passwordPath",
+    "metricsProvider.ssl.trustStore.type",
+    "metricsProvider.ssl.want.client.auth",
     "minSessionTimeout",
     "multiAddress.enabled",
+    "multiRead.maxOps",
+    "multiRead.maxResponseBytes",
     "netty.server.outstandingHandshake.limit",
     "nio.sessionlessCnxnTimeout",
+    "observerMasterPort",
     "oraclePath",
     "peerType",
+    "portUnification",
     "preAllocSize",
     "quorum.auth.enableSasl",
+    "quorum.auth.kerberos.servicePrincipal",
+    "quorum.auth.learner.saslLoginContext",
     "quorum.auth.learnerRequireSasl",
+    "quorum.auth.server.saslLoginContext",
     "quorum.auth.serverRequireSasl",
     "quorumCnxnTimeoutMs",
     "quorumListenOnAllIPs",
@@ -140,11 +187,14 @@ pub(super) const APPLIED: &[&str] = &[
     "sasl.serverconfig",
     "secureClientPort",
     "secureClientPortAddress",
+    "security.auth_to_local",
+    "server.realm",
     "sessionRequireClientSASLAuth",
     "skipACL",
     "snapCount",
     "snapSizeLimitInKb",
     "snapshot.trust.empty",
+    "ssl.allowReverseDnsLookup",
     "ssl.authProvider",
     "ssl.ciphersuites",
     "ssl.clientAuth",
@@ -159,10 +209,22 @@ pub(super) const APPLIED: &[&str] = &[
     "ssl.keyStore.type",
     "ssl.ocsp",
     "ssl.protocol",
+    "ssl.quorum.authProvider",
+    "ssl.quorum.ciphersuites",
+    "ssl.quorum.clientAuth",
+    "ssl.quorum.context.supplier.class",
+    "ssl.quorum.crl",
+    "ssl.quorum.enabledProtocols",
+    "ssl.quorum.allowReverseDnsLookup",
+    "ssl.quorum.clientHostnameVerification",
+    "ssl.quorum.handshakeDetectionTimeoutMillis",
+    "ssl.quorum.hostnameVerification",
     "ssl.quorum.keyStore.location",
     "ssl.quorum.keyStore.password",
     "ssl.quorum.keyStore.passwordPath",
     "ssl.quorum.keyStore.type",
+    "ssl.quorum.ocsp",
+    "ssl.quorum.protocol",
     "ssl.quorum.trustStore.location",
     "ssl.quorum.trustStore.password",
     "ssl.quorum.trustStore.passwordPath",
@@ -172,8 +234,10 @@ pub(super) const APPLIED: &[&str] = &[
     "ssl.trustStore.passwordPath",
     "ssl.trustStore.type",
     "sslQuorum",
+    "sslQuorumReloadCertFiles",
     "standaloneEnabled",
     "syncLimit",
+    "throttled_op_wait_time",
     "tickTime",
     "txnLogSizeLimitInKb",
     "version",
@@ -203,52 +267,100 @@ pub(super) const APPLIED: &[&str] = &[
 
 /// Security settings that this server ignores. Do not list a setting here if ignoring it would let clients bypass a
 /// check that the operator configured. Such a setting must either take effect or cause an error (see `load`).
-const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "fips-mode"];
+const UNPROTECTED: &[&str] = &["fips-mode"];
 
 const NOT_BUILT: &[&str] = &[
     "audit.impl.class",
-    "client.certReload",
     "client.secure",
     "clientCnxnSocket",
-    "clientTcpKeepAlive",
-    "connectionDecreaseRatio",
-    "connectionDropDecrease",
-    "connectionDropIncrease",
-    "connectionFreezeTime",
-    "connectionMaxTokens",
-    "connectionTokenFillCount",
-    "connectionTokenFillTime",
-    "connection_throttle_*",
     "controllerPort",
     "kerberos.*",
-    "kinit",
-    "largeRequestMaxBytes",
-    "largeRequestThreshold",
-    "leader.maxConcurrentDiffSyncs",
-    "leader.maxConcurrentSnapSyncs",
-    "metricsProvider.httpsPort",
     "metricsProvider.ssl.*",
-    "multiAddress.reachabilityCheckEnabled",
-    "multiAddress.reachabilityCheckTimeoutMs",
-    "observer.*",
-    "observerMaster.*",
-    "observerMasterPort",
-    "portUnification",
+    "observer.syncEnabled",
     "quorum.auth.*",
-    "request_stale_connection_check",
-    "request_stale_latency_check",
-    "request_throttle_*",
-    "request_throttler.shutdownTimeout",
     "requireKerberosConfig",
     "sasl.*",
-    "security.auth_to_local",
     "server.principal",
-    "server.realm",
     "snapshot.compression.method",
     "ssl.*",
-    "sslQuorumReloadCertFiles",
     "syncEnabled",
-    "throttled_op_wait_time",
+];
+
+/// Keys that are safe to ignore, each group with the reason.
+const EXPLAINED: &[(&[&str], &str)] = &[
+    // An empty reason means that the key is not worth a notice.
+    (&["quorum.cnxn.threads.size", "ssl.quorum.sslProvider", "ssl.sslProvider"], ""),
+    (&["clientTcpKeepAlive"], "the server always closes a silent client's connection soon after its session timeout"),
+    (&["tcpKeepAlive"], "connections on the election port always use TCP keepalive"),
+    (&["enableEagerACLCheck"], "the leader checks the ACL of every write; an earlier check would only save load"),
+    (&["jaasLoginRenew"], "as in Apache's server"),
+    (
+        &["requireClientAuthScheme"],
+        "as in Apache's server, so clients need not authenticate; to require SASL, set sessionRequireClientSASLAuth=true",
+    ),
+    (
+        &["quorum.auth.learner.loginContext", "quorum.auth.server.loginContext"],
+        "as in Apache's server; the key that names the JAAS section ends in saslLoginContext",
+    ),
+    (
+        &["multiAddress.reachabilityCheckEnabled", "multiAddress.reachabilityCheckTimeoutMs"],
+        "the server does not ping a member's addresses, but tries to connect to them",
+    ),
+    (
+        &["netty.server.earlyDropSecureConnectionHandshakes"],
+        "the server limits concurrent TLS handshakes, and health checks over TLS need them during an election",
+    ),
+    (&["kerberos.minReLoginTimeMs", "kinit"], "the server gets new tickets from its keytab when it needs them"),
+    (
+        &[
+            "globalOutstandingLimit",
+            "request_throttle_max_requests",
+            "request_throttle_stall_time",
+            "request_throttler.shutdownTimeout",
+        ],
+        "the server stops reading from a connection with 4096 pending requests, and from all writers at 256 MiB or an \
+         eighth of the memory",
+    ),
+    (
+        &["request_stale_connection_check", "request_stale_latency_check", "request_throttle_drop_stale"],
+        "the server has no queue of stale requests; to reject requests that have waited, set throttled_op_wait_time",
+    ),
+    (
+        &["largeRequestMaxBytes", "largeRequestThreshold"],
+        "incomplete requests and unsent responses always share a limit of an eighth of the memory",
+    ),
+    (
+        &["leader.maxConcurrentDiffSyncs", "leader.maxConcurrentSnapSyncs"],
+        "the leader limits its concurrent transfers itself, and lets further learners wait",
+    ),
+    (
+        &["observer.election.DelayMs", "observer.reconnectDelayMs"],
+        "an observer rejoins at once, and backs off after failures",
+    ),
+    (&["observerMaster.sizeLimit"], "an observer master relays the leader's stream, and keeps no transactions for it"),
+    (
+        &[
+            "connectionDecreaseRatio",
+            "connectionDropDecrease",
+            "connectionDropIncrease",
+            "connectionFreezeTime",
+            "connectionMaxTokens",
+            "connectionTokenFillCount",
+            "connectionTokenFillTime",
+        ],
+        "as in Apache's server, although its guide lists the key; use the keys connection_throttle_*",
+    ),
+    (
+        &[
+            "requestStaleConnectionCheck",
+            "requestStaleLatencyCheck",
+            "requestThrottleDropStale",
+            "requestThrottleLimit",
+            "requestThrottleStallTime",
+        ],
+        "as in Apache's server, although its guide lists the key; to reject requests that have waited, set \
+         throttled_op_wait_time",
+    ),
 ];
 
 const APACHE_ONLY: &[&str] = &[
@@ -256,11 +368,9 @@ const APACHE_ONLY: &[&str] = &[
     "bitHashCacheSize",
     "commitProcessor.*",
     "disableAutoWatchReset",
-    "enableEagerACLCheck",
     "flushDelay",
     "follower.*",
     "forward_learner_requests_to_commit_processor_disabled",
-    "globalOutstandingLimit",
     "intBufferStartingSizeBytes",
     "jmx.*",
     "jute.maxbuffer.extrasize",
@@ -282,12 +392,10 @@ const APACHE_ONLY: &[&str] = &[
     "nio.numWorkerThreads",
     "nio.shutdownTimeout",
     "pathStats.*",
-    "quorum.cnxn.threads.size",
     "request.timeout",
     "serializeLastProcessedZxid.enabled",
     "serverCnxnFactory",
     "snapshotSizeFactor",
-    "tcpKeepAlive",
     "test.*",
     "testingonly.*",
     "watchManagerName",
@@ -359,6 +467,7 @@ mod tests {
     #[test]
     fn each_key_appears_in_only_one_list() {
         let mut all: Vec<_> = [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().collect();
+        all.extend(EXPLAINED.iter().flat_map(|(keys, _)| *keys));
         all.sort();
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }

@@ -26,7 +26,7 @@ use super::session::SessionConfig;
 use super::settings::Settings;
 use super::storage::StorageConfig;
 use super::tree::TreeConfig;
-use super::{Config, data_dir, listen, security};
+use super::{Config, data_dir, listen, protections, security};
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub fn load(source: &Source, overrides: &[(String, String)], machine: &Machine) 
 }
 
 /// Like [`load()`], but also reads the JVM flags that Apache's start scripts would use. They come from the environment
-/// (`SERVER_JVMFLAGS`, `JVMFLAGS`) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server, a
+/// (`JVMFLAGS`, `KAFKA_OPTS` and others) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server, a
 /// setting in `source` overrides a system property from these flags.
 pub fn load_with_environment(
     source: &Source,
@@ -73,10 +73,11 @@ pub fn load_with_environment(
         Source::File(path) => Some(path.as_path()),
         Source::Default | Source::Arguments { .. } => None,
     };
-    let flags = Flags::read(environment, file.and_then(Path::parent), &mut settings.notices);
+    let flags = Flags::read(environment, file.and_then(Path::parent), &mut settings.notices)?;
     for (key, value, place) in flags.settings() {
         settings.add(key, value, place);
     }
+    settings.properties = flags.system_properties();
     let mut member_lines = Vec::new();
     read_source(source, &mut settings, &mut member_lines)?;
     for (key, value) in overrides {
@@ -86,6 +87,7 @@ pub fn load_with_environment(
         settings.add(key, value, Location::CommandLine);
     }
     flags.check_protections(|wanted| settings.iter().any(|(key, _)| key == wanted))?;
+    protections::check(&settings)?;
     assemble(settings, member_lines, file, machine)
 }
 
@@ -210,7 +212,7 @@ fn assemble(
     basics.client_port(&settings)?;
     let Basics { storage, my_id, session, quorum, listen, secure_listen } = basics;
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
-    let security = security::load(&mut settings, secure_listen)?;
+    let security = security::load(&mut settings, secure_listen, quorum.is_some())?;
     let access = AccessConfig::read(&mut settings, &security)?;
     let http = HttpConfig::read(&mut settings, file)?;
     let audit = AuditConfig::read(&mut settings)?;
@@ -243,6 +245,7 @@ fn assemble(
         io,
         my_id,
         quorum,
+        tls_ports: settings.tls_ports,
         notices,
     })
 }

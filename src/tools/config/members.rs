@@ -93,7 +93,7 @@ impl MemberLines {
         zoo_cfg: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let has_overrides =
-            lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment));
+            lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment(_)));
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
@@ -159,7 +159,9 @@ impl MemberLines {
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.has_overrides => ConfigFiles::Static(file),
-            (Some(file), Some(dynamic)) if !matches!(dynamic.place, Location::CommandLine | Location::Environment) => {
+            (Some(file), Some(dynamic))
+                if !matches!(dynamic.place, Location::CommandLine | Location::Environment(_)) =>
+            {
                 ConfigFiles::Dynamic(file)
             }
             _ => ConfigFiles::None,

@@ -53,7 +53,10 @@ mod members;
 mod notices;
 pub mod properties;
 mod properties_file;
+mod protections;
 mod quorum;
+mod quorum_tls;
+mod sasl;
 mod secret;
 mod security;
 mod session;
@@ -61,7 +64,10 @@ mod settings;
 mod spelling;
 mod storage;
 mod stores;
+mod throttling;
+mod tls;
 mod tls_builder;
+mod tls_port;
 mod tree;
 
 use zoo_core::quorum::Membership;
@@ -86,11 +92,13 @@ pub use listen::{Host, Listen};
 pub use load::{ClientPort, Source, client_port, load, load_storage, load_with_environment};
 pub use notices::{Notice, NoticeKind, Notices};
 pub use quorum::{QuorumConfig, QuorumTuning};
+pub use sasl::{KRB5_CONFIG, SaslConfig};
 pub use secret::Secret;
 pub use security::{SecurityConfig, TlsConfig};
 pub use session::SessionConfig;
 pub use storage::{Autopurge, PurgeWhen, StorageConfig};
 pub use tls_builder::{TlsBuilder, TlsConfigError};
+pub use tls_port::{Refresh, TlsPort};
 pub use tree::TreeConfig;
 
 /// The effective configuration, after defaults, unit conversions and corrections.
@@ -122,6 +130,8 @@ pub struct Config {
     pub my_id: Option<i64>,
     /// The ensemble this server is to be part of; `None` for a single server.
     pub quorum: Option<QuorumConfig>,
+    /// All ports with TLS.
+    pub tls_ports: Vec<TlsPort>,
     /// Warnings for the operator.
     pub notices: Notices,
 }

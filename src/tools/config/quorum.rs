@@ -4,16 +4,18 @@ use std::path::{Path, PathBuf};
 
 use zoo_core::quorum::{HostPort, Member, Membership, PeerType};
 use zoo_core::zab;
+use zoo_runtime::server::peer_tls::PeerTls;
 
 use super::dynamic::{self, ConfigFiles};
 use super::ensemble::{self, MemberLine};
 use super::error::{ConfigError, ErrorKind};
 use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
+use super::quorum_tls;
 use super::settings::{Setting, Settings};
 
 /// Additional settings of an ensemble member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct QuorumConfig {
     /// All members.
     pub ensemble: Membership,
@@ -53,13 +55,18 @@ pub struct QuorumConfig {
     pub tuning: QuorumTuning,
     /// `db.autocreate`: whether a server with an empty data folder starts with an empty tree and may vote.
     pub db_autocreate: bool,
+    /// TLS between servers, if `sslQuorum` or `portUnification` is set.
+    pub tls: Option<PeerTls>,
 }
 
 impl QuorumConfig {
-    /// The quorum and election ports of this server that other machines may reach.
+    /// The quorum, election and observer master ports of this server that other machines may reach.
     pub fn exposed_ports(&self) -> Vec<u16> {
         let addresses = self.own.addresses.iter().flat_map(|address| [&address.quorum, &address.election]);
-        addresses.filter(|address| self.listen_on_all || !address.is_loopback()).map(|address| address.port).collect()
+        let exposed = addresses.filter(|address| self.listen_on_all || !address.is_loopback());
+        let mut ports: Vec<_> = exposed.map(|address| address.port).collect();
+        ports.extend(self.tuning.observer_master_port.filter(|_| !ports.is_empty() && self.own.is_participant()));
+        ports
     }
 }
 
@@ -85,6 +92,8 @@ pub struct QuorumTuning {
     pub leader_serves: bool,
     /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
+    /// `observerMasterPort`: the port on which followers accept observers.
+    pub observer_master_port: Option<u16>,
 }
 
 impl QuorumTuning {
@@ -105,10 +114,19 @@ impl QuorumTuning {
             notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
             leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
             history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
+            observer_master_port: read_observer_master_port(settings)?,
         };
         tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
         Ok(tuning)
     }
+}
+
+/// As in Apache, a number below 1 means that the key is not set.
+fn read_observer_master_port(settings: &mut Settings) -> Result<Option<u16>, ConfigError> {
+    const ADVICE: &str = "use a port from 1 to 65535, the same on all members";
+    let number = settings.int("observerMasterPort", ADVICE)?.filter(|&number| number > 0);
+    let Some((number, setting)) = number.zip(settings.text("observerMasterPort")) else { return Ok(None) };
+    u16::try_from(number).map(Some).map_err(|_| setting.refuse(format!("{number} is not a port"), ADVICE))
 }
 
 /// Keys that apply only to an ensemble. A standalone server reports them as ignored.
@@ -125,7 +143,9 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "leaderServes",
     "localSessionsEnabled",
     "localSessionsUpgradingEnabled",
+    "observerMasterPort",
     "oraclePath",
+    "portUnification",
     "quorumCnxnTimeoutMs",
     "quorumListenOnAllIPs",
     "sslQuorum",
@@ -142,7 +162,6 @@ struct QuorumKeys {
     local_sessions_upgrading: bool,
     oracle: Option<Setting>,
     listen_on_all: bool,
-    ssl_quorum: bool,
     tuning: QuorumTuning,
     db_autocreate: bool,
 }
@@ -184,7 +203,6 @@ impl QuorumKeys {
             local_sessions_upgrading,
             oracle,
             listen_on_all: settings.boolean("quorumListenOnAllIPs", false)?,
-            ssl_quorum: settings.boolean("sslQuorum", false)?,
             tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(zab.sync_limit))?,
             db_autocreate: settings.flag("db.autocreate", true),
         })
@@ -220,7 +238,6 @@ impl QuorumKeys {
                 "add its line on all servers, or correct the file myid in dataDir",
             );
         };
-        check_unprotected_quorum(settings, self.ssl_quorum)?;
         if let Some(setting) = &self.oracle {
             let problem = "is not supported, and without it two servers are no more available than one";
             return Err(ConfigError::new(
@@ -283,6 +300,7 @@ pub(super) fn read(
     let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
     let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));
     if is_alone {
+        quorum_tls::read(settings, None)?;
         notice_standalone(settings, lines);
         return Ok(Participation { quorum: None, own_address });
     }
@@ -292,6 +310,7 @@ pub(super) fn read(
         ensemble,
         last_seen: members.last_seen(multi_address)?,
         peer_type: own.peer_type,
+        tls: quorum_tls::read(settings, Some(&own))?,
         own,
         standalone_enabled: keys.standalone_enabled,
         config_files: members.files(settings, file),
@@ -331,26 +350,6 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
             settings.notice(NoticeKind::EnsembleOnly, &setting, "");
         }
     }
-}
-
-/// Rejects the settings that enable TLS or SASL between servers, because neither is supported. If the server ignored
-/// these settings, any host that can reach the quorum and election ports could act as a member.
-fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result<(), ConfigError> {
-    let key = if ssl_quorum {
-        "sslQuorum"
-    } else if settings.boolean("quorum.auth.enableSasl", false)? {
-        "quorum.auth.enableSasl"
-    } else {
-        return Ok(());
-    };
-    let setting = settings.text(key).expect("it was just read as true");
-    Err(ConfigError::new(
-        ErrorKind::Unprotected,
-        "is not supported yet, so anyone who can reach the quorum and election ports could act as a member",
-        "remove it on all servers, but only if no other host can reach these ports",
-    )
-    .key(&setting.key)
-    .at(Some(setting.place)))
 }
 
 /// Rejects contradictory `quorum.auth.*` settings, such as requiring SASL without enabling it. Apache's server rejects

@@ -13,6 +13,7 @@ use super::error::{ConfigError, ErrorKind, Location};
 use super::keys::{self, Effect};
 use super::notices::{Notice, NoticeKind};
 use super::spelling;
+use super::tls_port::TlsPort;
 
 /// One value and where it came from.
 #[derive(Clone, Debug)]
@@ -34,7 +35,11 @@ pub(super) struct Settings {
     /// The file that was read, if there was one.
     pub(super) file: Option<Location>,
     by_key: BTreeMap<String, Setting>,
+    /// The system properties from the JVM flags, whether they are settings or not.
+    pub(super) properties: BTreeMap<String, String>,
     pub(super) notices: Vec<Notice>,
+    /// The TLS ports that were set up so far.
+    pub(super) tls_ports: Vec<TlsPort>,
     read: BTreeSet<&'static str>,
 }
 
@@ -60,6 +65,21 @@ impl Settings {
     pub(super) fn text(&mut self, key: &'static str) -> Option<Setting> {
         self.read.insert(key);
         self.by_key.get(key).cloned()
+    }
+
+    /// The value that the system property `name` would have in Apache's server.
+    pub(super) fn property(&self, name: &str) -> Option<String> {
+        let setting = self.by_key.get(canonical(name)).map(|setting| &setting.value);
+        setting.or_else(|| self.properties.get(name)).cloned().or_else(|| {
+            let (user, home, folder) = zoo_runtime::rt::process::user();
+            match name {
+                "/" | "file.separator" => Some("/".to_owned()),
+                "user.name" => user,
+                "user.home" => home,
+                "user.dir" => folder,
+                _ => None,
+            }
+        })
     }
 
     /// Parses an integer strictly (`Integer.parseInt`).
@@ -95,7 +115,7 @@ impl Settings {
 
     /// Parses a number with Java's radix prefixes, like `Integer.getInteger` and `Long.getLong`. Falls back to
     /// `default` if the value is missing, invalid or outside `min..=max`.
-    fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
+    pub(super) fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
         let Some(setting) = self.text(key) else { return default };
         match decode(&setting.value).filter(|number| (min..=max).contains(number)) {
             Some(number) => number,
@@ -124,7 +144,10 @@ impl Settings {
 
     pub(super) fn notice(&mut self, kind: NoticeKind, setting: &Setting, text: impl Into<String>) {
         let notice = Notice { kind, key: setting.key.clone(), place: Some(setting.place.clone()), text: text.into() };
-        self.notices.push(notice);
+        // Several ports may read the same setting.
+        if !self.notices.contains(&notice) {
+            self.notices.push(notice);
+        }
     }
 
     /// Adds a notice for each key that has no effect on this server.
@@ -135,13 +158,14 @@ impl Settings {
                 Effect::Applied => continue,
                 // Java's syntax allows an empty key. Skip it, because the notice would have no key to show.
                 Effect::None(_) if key.is_empty() => continue,
+                _ if keys::explanation(key) == Some("") => continue,
                 Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,
                 Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
             };
             let text = match kind {
                 NoticeKind::Unknown => spelling::nearest(key)
                     .map_or_else(String::new, |meant| format!("ignored, unknown key; did you mean {meant}?")),
-                _ => String::new(),
+                _ => keys::explanation(key).map_or_else(String::new, |why| format!("ignored, {why}")),
             };
             let (key, place) = (setting.key.clone(), Some(setting.place.clone()));
             notices.push(Notice { kind, key, place, text });

@@ -25,7 +25,7 @@ use super::connections::{Activity, Connections, TrackedSocket};
 use super::context::Context;
 use super::exchange::{Interface, Peer, WithHeader};
 use super::options::Transport;
-use super::routes;
+use super::{panics, routes};
 
 /// Maximum size of a request line with its headers. It also bounds each connection's read buffer.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -187,7 +187,7 @@ async fn serve_http(
             let _handling = activity.handling();
             // Yield, or one connection with many pipelined requests would starve the other connections.
             tokio::task::yield_now().await;
-            let mut response = context.budget.admit(routes::respond(&context, &peer, request).await);
+            let mut response = context.budget.admit(panics::contain(routes::respond(&context, &peer, request)).await);
             if is_last {
                 response = response.with_header(CONNECTION, "close");
             }

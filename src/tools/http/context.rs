@@ -60,7 +60,7 @@ impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
             handshakes: Queue::default(),
-            exporter: Exporter::new(options.exports_process),
+            exporter: Exporter::new(options.exports_process, options.tls_ports.clone()),
             options,
             budget: Budget::default(),
             console: Console::default(),
@@ -129,7 +129,7 @@ impl Context {
             let reports = timeout(GATHER_TIMEOUT, inspector.gather(command)).await;
             let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
             let result = match reports.unwrap_or(Err(Unavailable::Unresponsive)) {
-                Ok(reports) => tokio::task::spawn_blocking(|| render(reports)).await.map_err(|_| Unavailable::Stopping),
+                Ok(reports) => tokio::task::spawn_blocking(|| render(reports)).await.map_err(|_| Unavailable::Failed),
                 Err(reason) => Err(reason),
             };
             // Ignore the result: the send fails only if the client has disconnected.

@@ -130,7 +130,8 @@ pub(super) fn method_not_allowed(allowed: &'static str) -> Response {
 
 /// The response if the server cannot report its status.
 pub(super) fn unavailable(reason: Unavailable) -> Response {
-    error_text(StatusCode::SERVICE_UNAVAILABLE, reason)
+    let is_bug = reason == Unavailable::Failed;
+    error_text(if is_bug { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::SERVICE_UNAVAILABLE }, reason)
 }
 
 /// Adds constant headers to a response.

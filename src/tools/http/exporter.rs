@@ -12,6 +12,7 @@ use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progr
 use zoo_runtime::rt::memory::{self, Memory};
 use zoo_runtime::rt::{clock, limits, process};
 use zoo_runtime::server::Inspection;
+use zoo_runtime::tls::Acceptor;
 
 /// The state that lasts from one scrape to the next.
 pub(super) struct Exporter {
@@ -19,15 +20,17 @@ pub(super) struct Exporter {
     memory: Memory,
     /// When the process started. `None` if the `process_*` metrics are disabled.
     started: Option<WallTime>,
+    tls_ports: Vec<(&'static str, Acceptor)>,
 }
 
 impl Exporter {
     /// Call this when the process starts, because the current time is reported as the start time of the process.
-    pub(super) fn new(exports_process: bool) -> Self {
+    pub(super) fn new(exports_process: bool, tls_ports: Vec<(&'static str, Acceptor)>) -> Self {
         Self {
             window: Mutex::new(Window::new(clock::now())),
             memory: Memory::find(),
             started: exports_process.then(clock::wall),
+            tls_ports,
         }
     }
 
@@ -68,7 +71,8 @@ impl Exporter {
             let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
             Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
         });
-        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()) };
+        let certificates = self.tls_ports.iter().map(|(name, acceptor)| (*name, acceptor.expiry())).collect();
+        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()), certificates };
         let families = prometheus::families(status, &data, &self.window(), clock::now());
         format.encode(&families)
     }

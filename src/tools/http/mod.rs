@@ -10,6 +10,8 @@
 //! | `accept` | accepts connections, with or without TLS, and speaks HTTP on them |
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
+//! | `access` | turns passwords and certificates into identities, by the rules of the client port |
+//! | `panics` | confines a panic to its request |
 //! | `health` | liveness and readiness probes |
 //! | `commands/` | Apache's admin commands |
 //! | `restorer` | the interface through which `restore` replaces the server's data |
@@ -20,6 +22,7 @@
 //! | `budget` | limits the memory of unsent responses |
 
 mod accept;
+mod access;
 mod budget;
 mod commands;
 mod connections;
@@ -30,9 +33,11 @@ mod exporter;
 mod health;
 mod metrics;
 pub mod options;
+mod panics;
 mod restorer;
 mod routes;
 mod runtime;
 
+pub use panics::survives_panic;
 pub use restorer::Restorer;
 pub use runtime::{HttpServer, Interface, StartError};

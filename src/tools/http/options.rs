@@ -1,11 +1,13 @@
 //! Options of the HTTP interfaces. `config` fills them from the operator's configuration.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::pipeline::auth;
+use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
 use zoo_runtime::server::audit;
 use zoo_runtime::tls::Acceptor;
@@ -17,8 +19,12 @@ pub struct Options {
     pub admin: Option<AdminPort>,
     /// The address of the Prometheus port; `None` if it is disabled.
     pub metrics: Option<SocketAddr>,
+    /// The same with HTTPS.
+    pub secure_metrics: Option<(SocketAddr, Acceptor)>,
     /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
     pub exports_process: bool,
+    /// The name and the keys of each TLS port, for the metric of their expiry.
+    pub tls_ports: Vec<(&'static str, Acceptor)>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.
@@ -27,6 +33,25 @@ pub struct Options {
     pub idle_timeout: Duration,
     /// The admin commands.
     pub commands: CommandOptions,
+    /// How the users of the admin commands and the console authenticate.
+    pub clients: ClientRules,
+    /// For tests: requests for paths below `/panic/` cause a panic.
+    pub has_panic_paths: bool,
+}
+
+/// The access rules of the client ports.
+#[derive(Clone, Debug, Default)]
+pub struct ClientRules {
+    /// Authentication and access control.
+    pub auth: auth::Options,
+    /// A client needs an identity in one of these schemes (`enforce.auth.schemes`), unless the set is empty.
+    pub enforced_schemes: BTreeSet<String>,
+    /// The users that may log in with SASL DIGEST-MD5. `None` if there are none.
+    pub sasl_users: Option<Users>,
+    /// How their names become `sasl` ids.
+    pub sasl_ids: zoo_runtime::server::principals::IdRules,
+    /// The TLS configuration of the client ports.
+    pub tls: Option<Acceptor>,
 }
 
 /// Who may run the admin command `snapshot` or `restore`.
@@ -52,8 +77,8 @@ pub struct CommandOptions {
     pub restore: Access,
     /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
     pub interval: Duration,
-    /// How the clients of `snapshot` and `restore` authenticate.
-    pub auth: auth::Options,
+    /// Whether the scheme `ip` uses the header `X-Forwarded-For` (`IPAuthenticationProvider.usexforwardedfor`).
+    pub trusts_forwarded_for: bool,
     /// The queue for the audit records of `snapshot` and `restore`, or `None` if auditing is off.
     pub audit: Option<Arc<audit::Queue>>,
     /// Where `snapshot?streaming=false` saves its file.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
+use zoo_runtime::admin::FourLetterCommand;
 
 use super::commands;
 use super::console;
@@ -18,6 +19,9 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         return empty(StatusCode::FORBIDDEN);
     }
     let path = request.uri().path().to_owned();
+    if context.options.has_panic_paths {
+        inject_panic(context, &path).await;
+    }
     match (peer.interface, path.as_str()) {
         (Interface::Admin, "/health/live") => health::live(context, &request),
         (Interface::Admin, "/health/ready") => health::ready(context, &request),
@@ -35,4 +39,12 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
             )
         }
     }
+}
+
+/// For tests: `/panic/worker` panics on a worker thread, and every path below `/panic/` then panics in the handler.
+async fn inject_panic(context: &Context, path: &str) {
+    if path == "/panic/worker" {
+        let _ = context.inspect::<()>(FourLetterCommand::Srvr, |_| panic!("injected into a worker")).await;
+    }
+    assert!(!path.starts_with("/panic/"), "injected into a handler");
 }

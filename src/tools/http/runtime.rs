@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use socket2::SockRef;
 use thiserror::Error;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 use super::accept::{self, Port};
 use super::context::Context;
@@ -20,6 +22,7 @@ use zoo_runtime::server::inspector::Inspector;
 
 use super::metrics;
 use super::options::{Options, Transport};
+use super::panics::set_survives_panic;
 use super::restorer::Restorer;
 
 /// Maximum number of connections that wait to be accepted on each port.
@@ -47,7 +50,7 @@ pub enum StartError {
 pub struct HttpServer {
     context: Arc<Context>,
     admin_url: Option<(&'static str, SocketAddr)>,
-    metrics_address: Option<SocketAddr>,
+    metrics_url: Option<(&'static str, SocketAddr)>,
     /// The HTTP thread and its stop signal. Dropping the sender stops the thread.
     running: Option<(thread::JoinHandle<()>, oneshot::Sender<()>)>,
 }
@@ -68,29 +71,31 @@ impl HttpServer {
             .max_blocking_threads(WORKERS_MAX)
             .thread_keep_alive(Duration::MAX)
             .thread_name("zoo-http-work")
+            .on_thread_start(|| set_survives_panic(true))
             .build()?;
-        let (mut admin_url, mut metrics_address) = (None, None);
+        let mut vital = JoinSet::new();
+        let (mut admin_url, mut metrics_url) = (None, None);
         let context = Arc::new(Context::new(options));
         for (interface, socket, transport) in sockets {
             let scheme = if matches!(transport, Transport::Secure(_)) { "https" } else { "http" };
             match interface {
                 Interface::Admin => admin_url = Some((scheme, socket.local_addr()?)),
-                Interface::Metrics => metrics_address = Some(socket.local_addr()?),
+                Interface::Metrics => metrics_url = Some((scheme, socket.local_addr()?)),
             }
             // Accepted connections inherit these sizes.
             SockRef::from(&socket).set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
             SockRef::from(&socket).set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
             let _in_runtime = runtime.enter();
             let port = Port { interface, listener: tokio::net::TcpListener::from_std(socket)?, transport };
-            runtime.spawn(accept::run(port, context.clone()));
+            vital.spawn_on(accept::run(port, context.clone()), runtime.handle());
         }
-        runtime.spawn(metrics::slide_window(context.clone()));
+        vital.spawn_on(metrics::slide_window(context.clone()), runtime.handle());
         if admin_url.is_some() {
-            runtime.spawn(super::console::keep_sampling(context.clone()));
+            vital.spawn_on(super::console::keep_sampling(context.clone()), runtime.handle());
         }
         let (stop, stopped) = oneshot::channel();
-        let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, stopped))?;
-        Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))
+        let thread = limits::spawn_thread("zoo-http", None, move || run(runtime, vital, stopped))?;
+        Ok(Some(Self { context, admin_url, metrics_url, running: Some((thread, stop)) }))
     }
 
     /// Connects the HTTP interfaces to a server that has started.
@@ -114,9 +119,9 @@ impl HttpServer {
         self.admin_url
     }
 
-    /// The address of the Prometheus port, if it is open.
-    pub const fn metrics_address(&self) -> Option<SocketAddr> {
-        self.metrics_address
+    /// The same for the Prometheus port. HTTPS is preferred if both are open.
+    pub const fn metrics_url(&self) -> Option<(&'static str, SocketAddr)> {
+        self.metrics_url
     }
 }
 
@@ -144,21 +149,33 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
             ),
         }
     }
-    if let Some(address) = options.metrics {
+    let secure = options.secure_metrics.clone().map(|(address, tls)| (address, Transport::Secure(tls)));
+    for (address, transport) in options.metrics.map(|address| (address, Transport::Plain)).into_iter().chain(secure) {
         let socket = listener::bind_for_tokio(address, BACKLOG);
         let socket = socket.map_err(|error| StartError::Bind(Interface::Metrics, error))?;
-        sockets.push((Interface::Metrics, socket, Transport::Plain));
+        sockets.push((Interface::Metrics, socket, transport));
     }
     Ok(sockets)
 }
 
-fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
+/// Runs until `stopped`. `vital` has the tasks without which the ports would stop working.
+fn run(runtime: Runtime, mut vital: JoinSet<()>, stopped: oneshot::Receiver<()>) {
     // Lower this thread's priority first, so that the worker threads inherit the low priority.
     limits::lower_priority();
     // Start one worker now, to prevent a later panic. Tokio panics if it has no worker and cannot start one, for
     // example because of a limit on threads or address space. Workers never exit, so starting one is enough.
     drop(runtime.spawn_blocking(|| ()));
-    let _ = runtime.block_on(stopped);
+    set_survives_panic(true);
+    let watch = async {
+        while let Some(ended) = vital.join_next().await {
+            if let Err(error) = ended {
+                set_survives_panic(false);
+                panic!("the HTTP interfaces cannot continue: {error}");
+            }
+        }
+        std::future::pending().await
+    };
+    let _ = runtime.block_on(or(stopped, watch));
     // Do not wait for the workers to finish. One of them may be formatting a large response, which would delay the
     // shutdown.
     runtime.shutdown_background();

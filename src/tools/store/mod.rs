@@ -1,5 +1,6 @@
 //! The places where an archive can be: a directory, or a prefix in an S3 bucket.
 
+mod download;
 mod s3;
 mod transport;
 
@@ -10,6 +11,8 @@ use std::sync::Arc;
 
 use zoo_core::storage::archive::Store;
 use zoo_runtime::rt::archive_folder::ArchiveFolder;
+
+pub use download::download;
 
 /// The address of an archive, as operators write it.
 #[derive(Clone, Debug, PartialEq, Eq)]

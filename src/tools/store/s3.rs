@@ -54,7 +54,7 @@ impl S3Store {
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
         let builder = AmazonS3Builder::from_env().with_bucket_name(&self.bucket).with_retry(retry);
         // Some services lack the request that removes many objects, and it would not keep their order anyway.
-        let s3 = builder.with_disable_bulk_delete(true).with_http_connector(Connector).build();
+        let s3 = builder.with_disable_bulk_delete(true).with_http_connector(Connector::ARCHIVE).build();
         let s3 = s3.map_err(|error| describe(&error))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build();
         let runtime = runtime.map_err(|error| error.to_string())?;

@@ -24,12 +24,18 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 const UPLOAD_SPEED_MIN: usize = 64 << 10;
 /// S3 closes a connection that is idle for 20 s.
 const IDLE_MAX: Duration = Duration::from_secs(15);
-/// No object is longer. It bounds the memory that a faulty store can take.
-const RESPONSE_LEN_MAX: usize = 1 << 30;
 
 /// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`.
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector {
+    /// Bounds the memory that a faulty server can take.
+    pub(super) response_len_max: usize,
+}
+
+impl Connector {
+    /// No object of an archive is longer.
+    pub(super) const ARCHIVE: Self = Self { response_len_max: 1 << 30 };
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
@@ -52,7 +58,7 @@ impl HttpConnector for Connector {
         let https = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth()).https_or_http();
         let https = https.enable_http1().wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new()).pool_idle_timeout(IDLE_MAX).build(https);
-        Ok(HttpClient::new(Transport { client, allows_http }))
+        Ok(HttpClient::new(Transport { client, allows_http, response_len_max: self.response_len_max }))
     }
 }
 
@@ -60,6 +66,7 @@ impl HttpConnector for Connector {
 struct Transport {
     client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
     allows_http: bool,
+    response_len_max: usize,
 }
 
 #[async_trait::async_trait]
@@ -73,16 +80,16 @@ impl HttpService for Transport {
         let response = timeout(SILENCE_MAX + upload_time, self.client.request(request)).await.map_err(|_| silent())?;
         // Every request of the archive can be repeated, so it does not matter whether the store has received it.
         let (head, body) = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?.into_parts();
-        Ok(HttpResponse::from_parts(head, collect(body).await?.into()))
+        Ok(HttpResponse::from_parts(head, collect(body, self.response_len_max).await?.into()))
     }
 }
 
-async fn collect(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+async fn collect(mut body: Incoming, len_max: usize) -> Result<Vec<u8>, HttpError> {
     let mut bytes = Vec::new();
     while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| silent())? {
         let frame = frame.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
         let Some(data) = frame.data_ref() else { continue };
-        if bytes.len() + data.len() > RESPONSE_LEN_MAX || bytes.try_reserve(data.len()).is_err() {
+        if bytes.len() + data.len() > len_max || bytes.try_reserve(data.len()).is_err() {
             return Err(failure(HttpErrorKind::Decode, "the response is too long"));
         }
         bytes.extend_from_slice(data);

@@ -1,4 +1,4 @@
-//! The server side of SASL DIGEST-MD5 (RFC 2831). It supports the subset of Java's `DigestMD5Server` that ZooKeeper
+//! SASL DIGEST-MD5 (RFC 2831). [`Account`] is the dialer between servers. The server side supports the subset of Java's `DigestMD5Server` that ZooKeeper
 //! uses: authentication only (`qop=auth`), one realm, and one authentication per connection.
 //!
 //! ```text
@@ -29,6 +29,58 @@ const SERVICE: &str = "zookeeper";
 /// Used both as the realm and as the host name in a digest-uri, as in Apache's `ZooKeeperSaslServer`. The real host
 /// name is not used, because clients reach a server under many names.
 const HOST: &str = "zk-sasl-md5";
+
+/// What a client authenticates to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Service {
+    protocol: &'static str,
+    host: &'static str,
+}
+
+impl Service {
+    const CLIENT: Self = Self { protocol: SERVICE, host: HOST };
+    /// The ports between servers.
+    pub const QUORUM: Self = Self { protocol: "zookeeper-quorum", host: "zk-quorum-sasl-md5" };
+}
+
+/// The user and password with which a server authenticates to its peers.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Account {
+    /// The user's name.
+    pub user: String,
+    /// It must never be logged.
+    pub password: String,
+}
+
+impl Account {
+    /// Returns the response to a peer's challenge, and the token with which the peer must prove that it knows the
+    /// password.
+    ///
+    /// # Errors
+    /// If the challenge is malformed.
+    pub fn respond(&self, challenge: &[u8], random: [u8; NONCE_BYTES]) -> Result<(Vec<u8>, Vec<u8>), Refused> {
+        let nonce = parse(challenge)?.remove("nonce").ok_or(Refused::Missing("nonce"))?;
+        let nonce = String::from_utf8(nonce).map_err(|_| Refused::Malformed("not UTF-8"))?;
+        let (Service { protocol, host }, own) = (Service::QUORUM, hex(&random));
+        let of = |method: &str| {
+            let a2 = format!("{method}:{protocol}/{host}");
+            digest(&self.user, host, &self.password, &nonce, own.as_bytes(), None, &a2)
+        };
+        let [user, nonce] = [&self.user, &nonce].map(|text| text.replace('\\', "\\\\").replace('"', "\\\""));
+        let response = format!(
+            "charset=utf-8,username=\"{user}\",realm=\"{host}\",nonce=\"{nonce}\",nc={NONCE_COUNT},cnonce=\"{own}\",\
+             digest-uri=\"{protocol}/{host}\",response={},qop=auth",
+            of("AUTHENTICATE")
+        );
+        Ok((response.into_bytes(), format!("rspauth={}", of("")).into_bytes()))
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Account").field("user", &self.user).finish_non_exhaustive()
+    }
+}
 
 /// The nonce count that a client must send. It is always 1, because a client authenticates only once.
 const NONCE_COUNT: &str = "00000001";
@@ -117,19 +169,39 @@ impl DigestMd5 {
         users: &Users,
         nonce: impl FnOnce() -> [u8; NONCE_BYTES],
     ) -> Result<Step, Refused> {
+        self.evaluate_for(Service::CLIENT, message, users, nonce)
+    }
+
+    /// Like [`Self::evaluate`], for any service.
+    ///
+    /// # Errors
+    /// If authentication fails.
+    pub fn evaluate_for(
+        &mut self,
+        Service { protocol, host }: Service,
+        message: &[u8],
+        users: &Users,
+        nonce: impl FnOnce() -> [u8; NONCE_BYTES],
+    ) -> Result<Step, Refused> {
         match std::mem::replace(self, Self::Over) {
             _ if message.len() > MESSAGE_BYTES_MAX => Err(Refused::TooLong(message.len())),
             Self::Begun => {
                 // A hexadecimal nonce needs no escaping.
                 let nonce = hex(&nonce());
-                let challenge = format!("realm=\"{HOST}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess");
+                let challenge = format!("realm=\"{host}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess");
                 *self = Self::Challenged(nonce);
                 Ok(Step::Challenge(challenge.into_bytes()))
             }
-            Self::Challenged(nonce) => check(message, &nonce, SERVICE, HOST, users),
+            Self::Challenged(nonce) => check(message, &nonce, protocol, host, users),
             Self::Over => Err(Refused::Over),
         }
     }
+}
+
+/// The user whose password `message` tries, before any check. `None` if it is not a response to a challenge.
+pub fn claimed_user(message: &[u8]) -> Option<String> {
+    let user = (message.len() <= MESSAGE_BYTES_MAX).then(|| parse(message).ok()?.remove("username"))??;
+    Some(String::from_utf8_lossy(&user).into_owned())
 }
 
 /// Checks the client's response to a challenge. `nonce` is the nonce that the server sent in that challenge.
@@ -163,6 +235,9 @@ fn check(message: &[u8], nonce: &str, service: &str, host: &str, users: &Users) 
     }
     let response = directives.get("response").ok_or(Refused::Missing("response"))?;
     let authzid = directives.get("authzid");
+    if service == Service::QUORUM.protocol {
+        is("authzid", &user)?;
+    }
     // Compute the digest for unknown users too, so that timing does not reveal which users exist.
     let password = users.0.get(&user);
     let of = |a2: &str| {

@@ -114,6 +114,7 @@ impl Bench {
                 session: self.session,
                 identities: &self.identities,
                 list_bytes_max: usize::MAX,
+                multi_read: read::MultiReadLimits::DEFAULT,
             };
             let options = &self.pipeline.options().auth;
             let err = answer(self.pipeline.view(), options, &mut self.watches, &requester, xid, op, body, &mut reply);

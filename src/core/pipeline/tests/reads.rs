@@ -169,9 +169,9 @@ fn multi_read_answers_each_operation_independently_and_sets_no_watch() {
 
 #[test]
 fn a_multi_read_is_bounded_by_the_children_that_it_lists() {
-    let paths: Vec<String> = (0..100).map(|number| format!("/{number}")).collect();
+    let paths: Vec<String> = (0..300).map(|number| format!("/{number}")).collect();
     let mut bench = bench_with(&paths.iter().map(String::as_str).collect::<Vec<_>>());
-    for (times, err) in [(2000, ErrorCode::OK), (3000, ErrorCode::SYSTEM_ERROR)] {
+    for (times, err) in [(800, ErrorCode::OK), (1000, ErrorCode::BAD_ARGUMENTS)] {
         let op = |_| MultiOp::GetChildren(PathWatchRequest { path: "/".into(), watch: false });
         let ops: Vec<_> = (0..times).map(op).collect();
         assert_eq!(bench.send(OpCode::MULTI_READ, |out| encode_multi(&ops, out)).err(), err);
@@ -188,9 +188,9 @@ fn a_multi_read_is_bounded_by_its_answer() {
         let ops: Vec<_> = (0..times).map(|_| op()).collect();
         bench.send(OpCode::MULTI_READ, |out| encode_multi(&ops, out))
     };
-    assert_eq!(read_times(8).err(), ErrorCode::OK);
-    let refused = read_times(read::MULTI_READ_BYTES_MAX / data.len() + 2);
-    assert_eq!(refused.err(), ErrorCode::SYSTEM_ERROR);
+    assert_eq!(read_times(63).err(), ErrorCode::OK);
+    let refused = read_times(64);
+    assert_eq!(refused.err(), ErrorCode::BAD_ARGUMENTS);
     assert!(refused.reply.expect("an answer").1.is_empty());
 }
 
@@ -296,6 +296,7 @@ fn set_watches_catches_up() {
         session: bench.session,
         identities: &bench.identities,
         list_bytes_max: usize::MAX,
+        multi_read: read::MultiReadLimits::DEFAULT,
     };
     let options = auth::Options::default();
     let view = bench.pipeline.view();
@@ -392,6 +393,7 @@ fn a_request_whose_long_watch_is_refused_fails() {
             session: bench.session,
             identities: &bench.identities,
             list_bytes_max: usize::MAX,
+            multi_read: read::MultiReadLimits::DEFAULT,
         };
         let (view, options) = (bench.pipeline.view(), auth::Options::default());
         let mut body = Vec::new();

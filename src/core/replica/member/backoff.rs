@@ -41,6 +41,10 @@ impl Backoff {
         doubled.min(options.zab().init_timeout())
     }
 
+    pub(super) const fn failed_joins(&self) -> u32 {
+        self.failed_joins
+    }
+
     /// Whether the others have had time to start, and to elect another candidate.
     pub(super) const fn has_tried_others(&self) -> bool {
         self.failed_joins >= PATIENT_JOINS

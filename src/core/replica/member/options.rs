@@ -34,6 +34,8 @@ pub struct EnsembleOptions {
     pub finalize_wait_ms: u64,
     /// `readonlymode.enabled`: whether this server serves read-only clients while it has no leader.
     pub read_only_mode: bool,
+    /// Whether `observerMasterPort` is set. If this server is an observer, it then joins through a follower.
+    pub has_observer_masters: bool,
     /// `localSessionsEnabled`: whether new sessions are local, that is, known only to the server that created them.
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an ephemeral znode.
@@ -63,6 +65,7 @@ impl EnsembleOptions {
             notification_max_ms: 60_000,
             finalize_wait_ms: 200,
             read_only_mode: false,
+            has_observer_masters: false,
             local_sessions: false,
             local_session_upgrading: false,
             history: HistoryOptions::default(),
@@ -107,6 +110,10 @@ impl MemberOptions {
 
     pub(super) const fn read_only_mode(&self) -> bool {
         self.options.read_only_mode
+    }
+
+    pub(super) const fn has_observer_masters(&self) -> bool {
+        self.options.has_observer_masters
     }
 
     pub(super) const fn packet_bytes_max(&self) -> usize {

@@ -286,6 +286,7 @@ impl World {
                     }
                 }
                 Action::Dial(dial, leader) => drop(self.dialling.insert(id, (dial, leader.0))),
+                Action::DialMasters(..) => panic!("no server has observer masters here"),
                 // Drop the packet if the leader has already closed the connection.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
                 Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),

@@ -137,6 +137,19 @@ pub fn recover(
     })
 }
 
+/// Returns a member's last zxid and its saved epochs. Unlike [`recover`], it builds no tree, so it takes little time
+/// and memory, and does not prove that a server could start with this data.
+///
+/// # Errors
+/// If the log or the epochs cannot be read.
+pub fn read_end(disk: &mut dyn Disk) -> Result<(Zxid, Epochs), StorageError> {
+    let index = LogIndex::read(disk)?;
+    let snapshot = candidates(disk, &index)?.snapshots.first().map_or(Zxid::ZERO, |(zxid, _)| *zxid);
+    let (tail, _) = index.replay(snapshot)?.skip_to_end(disk)?;
+    let last = tail.end.zxid.max(snapshot);
+    Ok((last, epochs::read_beside(disk, last, epochs::Log::Own)?.epochs))
+}
+
 /// Fails if [`super::salvage`] has set only a part of the files aside. Also fails if it has set all of a standalone
 /// server's files aside, because no leader would replace them.
 fn check_not_set_aside(disk: &mut dyn Disk, options: &Options) -> Result<(), StorageError> {

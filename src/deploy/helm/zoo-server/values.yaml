@@ -30,6 +30,14 @@ extraArgs: []
 superUser:
   existingSecret: ""
 
+# TLS between servers. The security guide explains it, in the section "Helm chart".
+tls:
+  # disabled, accepted, preferred or required. An upgrade may move only one step in this list.
+  mode: required
+  # By default the chart generates a CA and a certificate for ten years, and reads them back at each upgrade. Tools that
+  # use `helm template` cannot. Give them a Secret with the keys ca.crt and tls-combined.pem.
+  existingSecret: ""
+
 # Continuous archiving, so that any second can be restored. The backup guide explains it.
 backup:
   # Empty turns archiving off. Either s3://BUCKET/PREFIX, or a directory on a volume that all pods share (extraVolumes).

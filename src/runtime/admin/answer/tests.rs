@@ -68,6 +68,7 @@ fn monitor() -> MonitorStatus {
         local_sessions: 0,
         response_bytes: Some(ResponseBytes { last: 16, min: 16, max: 90 }),
         auth_failed: 0,
+        connection_drop_ppm: 0,
         uptime_ms: 28_784,
         open_files: Some(41),
         open_files_max: Some(20_000),

@@ -352,3 +352,16 @@ groups:
           description: >-
             The server drops records when their output is blocked or too slow, so that clients do not wait. Check the
             disk of the audit file, or the program that reads the standard output.
+
+  - name: zoo-server-security
+    rules:
+      - alert: ZooCertificateExpiresSoon
+        expr: zoo_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} has less than 14 days left."
+          description: >-
+            New connections fail after the certificate or its CA has expired. Replace it as the security guide describes.
+            If the file is already new, search the log for "cannot reload certificates", and check that the reload is on.

@@ -40,6 +40,8 @@ pub struct ScrapeData {
     /// The memory that the process may use, in bytes: the lowest of the machine's memory, the cgroup limits and the
     /// process's resource limits.
     pub memory_limit: Option<u64>,
+    /// The name of each TLS port, and when its certificate chain expires, in Unix time.
+    pub certificates: Vec<(&'static str, i64)>,
 }
 
 /// The role and counters of a server that has completed its startup.
@@ -118,6 +120,10 @@ pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
     families.extend(of_requests(&status.monitor));
     families.extend(of_counters(&status.monitor.metrics));
     families.extend(of_resources(data));
+    families.push(
+        gauge("zoo_certificate_expiry_timestamp_seconds", "When the certificate of a TLS port or its CA expires.")
+            .by("port", data.certificates.iter().map(|&(port, expiry)| (port, expiry as f64))),
+    );
     families.extend(status.io_backend.map(|backend| {
         gauge("zoo_io_backend_info", "Always 1. The label names the I/O backend.").by("backend", [(backend, true)])
     }));

@@ -26,9 +26,15 @@ pub(super) const FIRST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause between two lookups of every member's name.
 const REFRESH_PAUSE: Duration = Duration::from_secs(10);
 
-/// The address at which the peer of `stream` is seen. `None` for a loopback address, which may be a sidecar proxy's.
-pub(super) fn seen_at(stream: &Stream) -> Option<SocketAddr> {
-    Some(stream.peer()).filter(|peer| !peer.ip().is_loopback())
+/// Maximum number of learners' connections that may wait to be accepted.
+const LEARNERS_BACKLOG: u32 = 128;
+
+/// Delay between two attempts to open a port for learners, and after a failed accept.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// The address at which a peer is seen. `None` for a loopback address, which may be a sidecar proxy's.
+pub(super) fn seen_at(peer: SocketAddr) -> Option<SocketAddr> {
+    Some(peer).filter(|peer| !peer.ip().is_loopback())
 }
 
 /// Resolves the members' names again and again. An outage of DNS then finds this server with a recent address for each
@@ -125,6 +131,34 @@ impl Bind {
         Err(last)
     }
 
+    /// Opens the port named `port`, retrying until that succeeds. Then passes each connection to `accepted`, until this
+    /// future is dropped.
+    pub(super) async fn accept_learners(&self, resolver: &Resolver, port: &str, accepted: impl AsyncFn(Stream)) {
+        let mut is_logged = false;
+        let listener = loop {
+            match self.listen(resolver, LEARNERS_BACKLOG).await {
+                Ok(listener) => break listener,
+                Err(error) if std::mem::replace(&mut is_logged, true) => {
+                    tracing::debug!(target: "ensemble", %error, "still cannot open the {port} port, retrying");
+                }
+                Err(error) => {
+                    tracing::error!(target: "ensemble", %error, "cannot open the {port} port, retrying; learners cannot connect");
+                }
+            }
+            sleep(RETRY).await;
+        };
+        tracing::debug!(target: "ensemble", address = %listener.local_addr(), "the {port} port is open");
+        loop {
+            match listener.accept().await {
+                Ok(connection) => accepted(Stream::adopt(connection)).await,
+                Err(error) => {
+                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection, retrying");
+                    sleep(RETRY).await;
+                }
+            }
+        }
+    }
+
     /// The blocking variant of `resolve`.
     pub(super) fn resolve_blocking(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
@@ -143,23 +177,25 @@ fn all(port: u16) -> Vec<SocketAddr> {
 
 /// The addresses on which this server listens for quorum connections. `own` is its entry in the configuration.
 pub(super) fn quorum_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
-    binds(options, own, |address| &address.quorum)
+    binds(options, own, |address| address.quorum.clone())
+}
+
+/// The addresses of the observer master port: those of the quorum port, with another `port`.
+pub(super) fn observer_master_binds(options: &PeerOptions, own: Option<&Member>, port: u16) -> Vec<Bind> {
+    binds(options, own, |address| HostPort { host: address.quorum.host.clone(), port })
 }
 
 /// The addresses to bind for the election port. `own` is this server's entry in the configuration.
 pub(super) fn election_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
-    binds(options, own, |address| &address.election)
+    binds(options, own, |address| address.election.clone())
 }
 
-fn binds(options: &PeerOptions, own: Option<&Member>, of: impl Fn(&PeerAddress) -> &HostPort) -> Vec<Bind> {
-    let mut ports = Vec::new();
+fn binds(options: &PeerOptions, own: Option<&Member>, of: impl Fn(&PeerAddress) -> HostPort) -> Vec<Bind> {
     let mut binds = Vec::new();
     for address in own.into_iter().flat_map(|own| &own.addresses).map(of) {
-        if !options.listen_on_all {
-            binds.push(Bind::Host(address.clone()));
-        } else if !ports.contains(&address.port) {
-            ports.push(address.port);
-            binds.push(Bind::All(address.port));
+        let bind = if options.listen_on_all { Bind::All(address.port) } else { Bind::Host(address) };
+        if !binds.contains(&bind) {
+            binds.push(bind);
         }
     }
     binds

@@ -10,6 +10,8 @@
 //! A proxy in front of the leader cannot refuse a connection: it accepts and then closes it. So a connection that ends
 //! at once and without an answer is retried too, with the same first packet. The replica does not notice this.
 //!
+//! An observer may dial observer masters instead. Each round of attempts then tries all of them, in order.
+//!
 //! A connection attempt (dial) that was canceled or replaced produces no more events.
 
 use std::cell::{Cell, RefCell};
@@ -19,18 +21,20 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use zoo_core::ids::ServerId;
+use zoo_core::quorum::HostPort;
 use zoo_core::replica::Event;
 use zoo_core::replica::event::DialId;
 
 use super::PeerOptions;
 use super::address;
+use super::channel::Channel;
 use super::events::Events;
+use super::gate::Gate;
 use super::outbox::{Outbox, Overflow};
 use super::view::PeerView;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
-use crate::rt::socket::Stream;
 
 /// Limits how long the learner tries to connect to the leader. The pause between two attempts doubles until it reaches
 /// `dial_pause`. After this many pauses of that length, the learner gives up.
@@ -52,6 +56,7 @@ pub(super) struct LeaderConnection {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     events: Rc<Events>,
     dial: RefCell<Option<Dial>>,
     /// Delay between two reads from the leader. The replica sets it to apply back-pressure when this server falls
@@ -59,9 +64,49 @@ pub(super) struct LeaderConnection {
     pub(super) read_pause: Cell<Duration>,
 }
 
+/// The servers that one dial may connect to: the leader, or observer masters.
+#[derive(Clone)]
+pub(super) struct Route {
+    /// The servers in order, each with the address from which it votes.
+    pub(super) servers: Vec<(ServerId, Option<SocketAddr>)>,
+    /// For observer masters, the port that replaces their quorum ports.
+    pub(super) master_port: Option<u16>,
+}
+
+impl Route {
+    fn endpoints(&self, view: &PeerView) -> Vec<(HostPort, Option<SocketAddr>)> {
+        let mut endpoints = Vec::new();
+        for &(server, seen) in &self.servers {
+            for address in view.member(server).into_iter().flat_map(|member| member.addresses) {
+                let port = self.master_port.unwrap_or(address.quorum.port);
+                endpoints.push((HostPort { port, ..address.quorum }, seen));
+            }
+        }
+        endpoints
+    }
+
+    fn ids(&self) -> Vec<i64> {
+        self.servers.iter().map(|(server, _)| server.0).collect()
+    }
+
+    fn log_unreachable(&self, error: &io::Error) {
+        match (self.master_port, &self.ids()[..]) {
+            (None, &[leader]) => tracing::warn!(
+                target: "ensemble",
+                leader, %error, "the leader cannot be reached on its quorum port, looking for a leader again"
+            ),
+            (port, masters) => tracing::warn!(
+                target: "ensemble",
+                ?masters, port, %error, "no follower can be reached on observerMasterPort, looking for a leader again"
+            ),
+        }
+    }
+}
+
 struct Dial {
     id: DialId,
-    connection: Option<(Rc<Stream>, Rc<Outbox>)>,
+    route: Route,
+    connection: Option<(Rc<Channel>, Rc<Outbox>)>,
     /// A copy of all bytes sent, until the leader answers.
     unanswered: Option<Vec<u8>>,
 }
@@ -71,20 +116,29 @@ impl LeaderConnection {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         events: Rc<Events>,
     ) -> Rc<Self> {
-        Rc::new(Self { options, view, resolver, events, dial: RefCell::default(), read_pause: Cell::default() })
+        Rc::new(Self { options, view, resolver, gate, events, dial: RefCell::default(), read_pause: Cell::default() })
     }
 
-    /// Connects to `leader` and reports the result as an event. `seen` is the address from which the leader votes.
-    pub(super) fn dial(self: &Rc<Self>, id: DialId, leader: ServerId, seen: Option<SocketAddr>) {
+    /// Connects to a server of `route`, and reports the result as an event.
+    pub(super) fn dial(self: &Rc<Self>, id: DialId, route: Route) {
         let before = self.dial.borrow().as_ref().map(|dial| dial.id);
         if let Some(before) = before {
             self.hang_up(before);
         }
-        *self.dial.borrow_mut() = Some(Dial { id, connection: None, unanswered: Some(Vec::new()) });
+        *self.dial.borrow_mut() =
+            Some(Dial { id, route: route.clone(), connection: None, unanswered: Some(Vec::new()) });
         let this = self.clone();
-        spawn_local(async move { this.run(id, leader, seen).await });
+        spawn_local(async move { this.run(id, route).await });
+    }
+
+    /// Opens one more connection to the current leader, which belongs to the caller.
+    pub(super) async fn connect_again(&self) -> io::Result<Channel> {
+        let dial = self.dial.borrow().as_ref().map(|dial| (dial.id, dial.route.clone()));
+        let (id, route) = dial.ok_or(io::ErrorKind::NotConnected)?;
+        self.connect(id, &route).await
     }
 
     /// Closes the connection to the leader and discards that connection's unhandled events.
@@ -128,26 +182,27 @@ impl LeaderConnection {
         self.dial.borrow().as_ref().is_some_and(|dial| dial.id == id)
     }
 
-    async fn run(self: Rc<Self>, id: DialId, leader: ServerId, seen: Option<SocketAddr>) {
+    async fn run(self: Rc<Self>, id: DialId, route: Route) {
         let mut pauses = CLOSED_PAUSES_MS.into_iter().map(Duration::from_millis);
         loop {
-            let stream = match self.connect(id, leader, seen).await {
+            let stream = match self.connect(id, &route).await {
                 _ if !self.is_current(id) => return,
                 Ok(stream) => Rc::new(stream),
                 Err(error) => {
-                    tracing::warn!(
-                        target: "ensemble",
-                        leader = leader.0, %error,
-                        "the leader cannot be reached on its quorum port, looking for a leader again"
-                    );
+                    route.log_unreachable(&error);
                     return self.lost(id);
                 }
             };
-            tracing::debug!(target: "ensemble", leader = leader.0, address = %stream.peer(), "connected to the leader");
+            let address = stream.peer();
+            if route.master_port.is_some() {
+                tracing::info!(target: "ensemble", %address, "connected to an observer master");
+            } else {
+                tracing::debug!(target: "ensemble", %address, "connected to the leader");
+            }
             let opened = clock::now();
             self.attach(&stream);
             let error = self.read(id, &stream).await.err();
-            tracing::debug!(target: "ensemble", leader = leader.0, ?error, "the connection to the leader has ended");
+            tracing::debug!(target: "ensemble", %address, ?error, "the connection to the leader has ended");
             let is_unanswered =
                 self.dial.borrow().as_ref().is_some_and(|dial| dial.id == id && dial.unanswered.is_some());
             match pauses.next().filter(|_| is_unanswered && clock::now().since(opened) < CLOSED_AT_ONCE) {
@@ -158,7 +213,7 @@ impl LeaderConnection {
     }
 
     /// Makes `stream` the connection of the current dial. If it replaces another, it repeats what was sent there.
-    fn attach(&self, stream: &Rc<Stream>) {
+    fn attach(&self, stream: &Rc<Channel>) {
         let mut dial = self.dial.borrow_mut();
         let Some(dial) = dial.as_mut() else { return };
         let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
@@ -175,7 +230,7 @@ impl LeaderConnection {
     }
 
     /// Passes the leader's bytes to the replica, until the connection ends or the dial is canceled.
-    async fn read(&self, id: DialId, stream: &Stream) -> io::Result<()> {
+    async fn read(&self, id: DialId, stream: &Channel) -> io::Result<()> {
         loop {
             let mut bytes = Vec::new();
             let len = stream.read(&mut bytes).await?;
@@ -208,28 +263,34 @@ impl LeaderConnection {
 
     /// Connects to the leader. Every attempt resolves the host name again, because the leader's IP address may have
     /// changed.
-    async fn connect(&self, id: DialId, leader: ServerId, seen: Option<SocketAddr>) -> io::Result<Stream> {
-        let Some(member) = self.view.member(leader) else {
-            return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", leader.0)));
-        };
+    async fn connect(&self, id: DialId, route: &Route) -> io::Result<Channel> {
+        let endpoints = route.endpoints(&self.view);
+        if let (true, Some((server, _))) = (endpoints.is_empty(), route.servers.first()) {
+            return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", server.0)));
+        }
         let begun = clock::now();
         let mut last = None;
         let full_pause = self.options.dial_pause;
         let (mut pause, mut full_pauses) = (PAUSE_MIN.min(full_pause), 0);
         let mut limit = address::FIRST_TIMEOUT;
         while full_pauses < FULL_PAUSES_MAX {
-            for address in &member.addresses {
+            for (address, seen) in &endpoints {
                 let left = self.options.dial_budget.saturating_sub(clock::now().since(begun));
                 if left.is_zero() || !self.is_current(id) {
                     return Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
                 }
                 // Limit each attempt, so that an unresponsive address leaves time for the others and for a new lookup.
-                match address::connect(&self.resolver, &address.quorum, seen, left.min(limit)).await {
+                let attempt = async {
+                    let stream = address::connect(&self.resolver, address, *seen, left.min(limit)).await?;
+                    // Apache's leader answers a handshake only after it has loaded its data.
+                    self.gate.dial(stream, address, &[], left).await
+                };
+                match attempt.await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => {
                         tracing::debug!(
                             target: "ensemble",
-                            leader = leader.0, address = %address.quorum, %error, "cannot connect to the leader"
+                            %address, %error, "cannot connect to the leader"
                         );
                         last = Some(error);
                     }

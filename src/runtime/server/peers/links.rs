@@ -11,7 +11,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_lite::future::or;
 use zoo_core::replica::event::LinkId;
@@ -20,24 +19,21 @@ use zoo_core::replica::{Event, LearnerRank};
 use super::PeerOptions;
 use super::address::{self, Bind};
 use super::budget::{self, Queue};
+use super::channel::Channel;
 use super::events::{Events, Signal};
+use super::gate::Gate;
 use super::outbox::{Outbox, SendQueue};
 use super::view::PeerView;
-use crate::rt::executor::{sleep, spawn_local};
+use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 use crate::server::learner_stream::Start;
-
-/// Maximum number of connections to the quorum port that may wait to be accepted.
-const BACKLOG: u32 = 128;
-
-/// Delay between two attempts to open the port, and after a failed accept.
-const RETRY: Duration = Duration::from_millis(50);
 
 pub(super) struct Links {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     events: Rc<Events>,
     links: RefCell<BTreeMap<LinkId, Link>>,
     /// Closed links, which may still have something to send.
@@ -51,7 +47,7 @@ pub(super) struct Links {
 }
 
 struct Link {
-    stream: Rc<Stream>,
+    stream: Rc<Channel>,
     outbox: Rc<Outbox>,
 }
 
@@ -60,12 +56,14 @@ impl Links {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         events: Rc<Events>,
     ) -> Rc<Self> {
         Rc::new(Self {
             options,
             view,
             resolver,
+            gate,
             events,
             links: RefCell::default(),
             ending: RefCell::default(),
@@ -96,45 +94,25 @@ impl Links {
         }
     }
 
-    /// Opens the quorum port, retrying until that succeeds. Then accepts learner connections until this future is
-    /// dropped.
+    /// Accepts learners until this future is dropped.
     async fn accept(self: Rc<Self>, bind: Bind) {
-        let mut is_logged = false;
-        let listener = loop {
-            match bind.listen(&self.resolver, BACKLOG).await {
-                Ok(listener) => break listener,
-                Err(error) if is_logged => tracing::debug!(
-                    target: "ensemble",
-                    %error, "still cannot open the quorum port, retrying"
-                ),
-                Err(error) => {
-                    tracing::error!(
-                        target: "ensemble",
-                        %error, "cannot open the quorum port, retrying; followers cannot connect"
-                    );
-                    is_logged = true;
-                }
-            }
-            sleep(RETRY).await;
+        let accepted = async |stream| {
+            spawn_local(self.clone().set_up(stream));
+            // A link without a handshake opens at once. Wait until the replica has seen it. The replica can then close
+            // excess links before the next connection is accepted.
+            yield_now().await;
+            self.events.drained().await;
         };
-        tracing::debug!(target: "ensemble", address = %listener.local_addr(), "the quorum port is open");
-        loop {
-            match listener.accept().await {
-                Ok(accepted) => {
-                    self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Wait until the replica has seen this link. The replica can then close excess links before this
-                    // loop accepts another connection.
-                    self.events.drained().await;
-                }
-                Err(error) => {
-                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection, retrying");
-                    sleep(RETRY).await;
-                }
-            }
+        bind.accept_learners(&self.resolver, "quorum", accepted).await;
+    }
+
+    async fn set_up(self: Rc<Self>, stream: Stream) {
+        if let Some(channel) = self.gate.accept_learner(stream).await.filter(|_| self.is_open.get()) {
+            self.opened(Rc::new(channel));
         }
     }
 
-    fn opened(self: &Rc<Self>, stream: Rc<Stream>) {
+    fn opened(self: &Rc<Self>, stream: Rc<Channel>) {
         let id = LinkId(self.next.get());
         self.next.set(id.0.wrapping_add(1));
         tracing::debug!(target: "ensemble", link = id.0, peer = %stream.peer(), "a learner has connected");
@@ -153,7 +131,7 @@ impl Links {
     }
 
     /// Forwards a learner's bytes to the replica. Reads again only after the replica has taken the previous bytes.
-    async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Stream>) {
+    async fn read(self: Rc<Self>, id: LinkId, stream: Rc<Channel>) {
         loop {
             let mut bytes = Vec::new();
             let read = stream.read(&mut bytes).await;

@@ -5,23 +5,35 @@
 //! | `votes` | the election port: exchanges votes with all servers |
 //! | `links` | the quorum port: learners, while this server leads |
 //! | `leader` | the connection to the leader, while another server leads |
+//! | `relay` | the observer master port: observers, while this server follows |
+//! | `gate` | sets up each connection: TLS, the initial message and SASL |
+//! | `handshake`, `host_check` | TLS handshakes; whether a certificate names its host |
+//! | `unproved` | limits the connections that have not passed the gate |
+//! | `channel` | one connection, in plaintext or with TLS |
 //! | `outbox` | the send queue of one connection |
 //! | `budget` | shared limits for the send queues of learners |
 //! | `events` | incoming events that wait for the replica |
 //! | `address` | host names and ports |
 //! | `view` | the current members |
 //!
-//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. Instead, the
-//! replica detects silent peers, so that the same timeout logic also runs in the simulator.
+//! Bytes pass through unchanged; the protocol cores frame and decode them. Behind the gate, reads have no timeouts.
+//! The replica detects silent peers, so that the same timeout logic also runs in the simulator.
 
 mod address;
 mod budget;
+mod channel;
 mod events;
+mod gate;
+mod handshake;
+mod host_check;
 mod leader;
 mod links;
 mod outbox;
+mod relay;
+mod sasl;
 #[cfg(test)]
 mod tests;
+mod unproved;
 mod view;
 mod votes;
 
@@ -49,8 +61,10 @@ use crate::rt::executor::spawn_local;
 use crate::rt::listener::{BindError, Listener};
 use crate::rt::resolver::Resolver;
 use events::Events;
-use leader::LeaderConnection;
+use gate::Gate;
+use leader::{LeaderConnection, Route};
 use links::Links;
+use relay::Relays;
 use votes::VoteTransport;
 
 /// Delay between two attempts to open the election port.
@@ -68,6 +82,8 @@ pub(super) struct Peers {
     votes: Rc<VoteTransport>,
     links: Rc<Links>,
     leader: Rc<LeaderConnection>,
+    relays: Rc<Relays>,
+    observer_master_port: Option<u16>,
     resolver: Rc<Resolver>,
     streams: LearnerStreams,
 }
@@ -80,11 +96,23 @@ impl Peers {
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
         let (names, members) = (resolver.clone(), view.clone());
         spawn_local(async move { address::refresh_names(&names, &members).await });
+        let gate = Gate::new(options.clone(), view.clone(), resolver.clone());
+        let leader =
+            LeaderConnection::new(options.clone(), view.clone(), resolver.clone(), gate.clone(), events.clone());
         Self {
             my_id: options.my_id,
-            votes: VoteTransport::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
-            links: Links::new(options.clone(), view.clone(), resolver.clone(), events.clone()),
-            leader: LeaderConnection::new(options, view.clone(), resolver.clone(), events.clone()),
+            observer_master_port: options.observer_master_port,
+            votes: VoteTransport::start(
+                options.clone(),
+                view.clone(),
+                resolver.clone(),
+                gate.clone(),
+                events.clone(),
+                election_port,
+            ),
+            links: Links::new(options.clone(), view.clone(), resolver.clone(), gate.clone(), events.clone()),
+            relays: Relays::new(options, view.clone(), resolver.clone(), gate, leader.clone()),
+            leader,
             resolver,
             view,
             events,
@@ -165,7 +193,21 @@ impl Peers {
 
     /// Connects to the leader, as requested by [`Action::Dial`](zoo_core::replica::Action::Dial).
     pub(super) fn dial(&self, dial: DialId, leader: ServerId) {
-        self.leader.dial(dial, leader, self.votes.seen_at(leader));
+        self.leader.dial(dial, self.route(&[leader], None));
+    }
+
+    /// Connects to one of these followers, for [`Action::DialMasters`](zoo_core::replica::Action::DialMasters).
+    pub(super) fn dial_masters(&self, dial: DialId, masters: &[ServerId]) {
+        self.leader.dial(dial, self.route(masters, self.observer_master_port));
+    }
+
+    fn route(&self, servers: &[ServerId], master_port: Option<u16>) -> Route {
+        Route { servers: servers.iter().map(|&server| (server, self.votes.seen_at(server))).collect(), master_port }
+    }
+
+    /// Opens or closes the observer master port. It is open while this server serves as a follower.
+    pub(super) fn relay_observers(&self, is_following: bool) {
+        self.relays.listen(is_following);
     }
 
     /// Sends `bytes` to the leader, to carry out [`Action::ToLeader`](zoo_core::replica::Action::ToLeader).

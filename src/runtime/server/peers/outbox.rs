@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use zoo_core::time::Instant;
 
+use super::channel::Channel;
 use super::events::Signal;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, timeout, yield_now};
-use crate::rt::socket::Stream;
 use crate::server::learner_stream::{Piece, Start};
 
 /// Limits how many bytes of queued packets are joined into a single write system call.
@@ -47,7 +47,7 @@ enum Item {
 }
 
 pub(super) struct Outbox {
-    stream: Rc<Stream>,
+    stream: Rc<Channel>,
     queue: RefCell<VecDeque<Item>>,
     queue_bytes: Cell<usize>,
     pushed_bytes: Cell<u64>,
@@ -76,7 +76,7 @@ pub(in crate::server) struct SendQueue {
 pub(super) struct Overflow;
 
 impl Outbox {
-    pub(super) fn new(stream: Rc<Stream>, queue_bytes_max: usize) -> Rc<Self> {
+    pub(super) fn new(stream: Rc<Channel>, queue_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
             stream,
             queue: RefCell::default(),
@@ -185,7 +185,7 @@ impl Outbox {
                 break;
             }
         }
-        if !self.queue.borrow().is_empty() {
+        if !self.queue.borrow().is_empty() || self.stream.has_unsent() {
             self.is_writing.set(true);
             let outbox = self.clone();
             spawn_local(async move { outbox.write().await });
@@ -211,6 +211,9 @@ impl Outbox {
 
     /// Sends until the queue is empty or the connection ends.
     async fn write(self: Rc<Self>) {
+        if self.stream.flush().await.is_err() {
+            return self.discard_and_close();
+        }
         let mut reported_at = clock::now();
         loop {
             if let Some(bytes) = self.next_bytes() {

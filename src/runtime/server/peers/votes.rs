@@ -11,7 +11,7 @@
 //!   server behind it is down.
 //! - A peer can use only a bounded amount of memory, and the work for its input is proportional to the input's size.
 //!   Frames are at most 512 KiB. If one read returns many votes, only the newest [`BURST_MAX`] are processed.
-//! - Handshakes time out, and at most [`HANDSHAKES_MAX`] can be pending.
+//! - A peer's initial message has no effect until the peer has passed the [`Gate`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -30,17 +30,15 @@ use zoo_core::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, 
 
 use super::PeerOptions;
 use super::address::{self, Bind};
+use super::channel::Channel;
 use super::events::{Events, Signal};
+use super::gate::Gate;
 use super::view::PeerView;
 use crate::rt::clock;
-use crate::rt::executor::{sleep, spawn_local, timeout};
-use crate::rt::listener::{Accepted, Listener};
+use crate::rt::executor::{sleep, spawn_local, timeout, yield_now};
+use crate::rt::listener::Listener;
 use crate::rt::resolver::{self, Resolver};
 use crate::rt::socket::Stream;
-
-/// Maximum number of accepted connections whose handshake is pending. At the limit, a new connection evicts the oldest.
-/// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
-const HANDSHAKES_MAX: usize = 64;
 
 /// Maximum number of unknown peers, which are not in the configuration. At this limit, a new one evicts the oldest.
 /// They are accepted because a joining server must find and follow the leader before it is added to the configuration.
@@ -77,15 +75,15 @@ pub(super) struct VoteTransport {
     options: Rc<PeerOptions>,
     view: Rc<PeerView>,
     resolver: Rc<Resolver>,
+    gate: Rc<Gate>,
     events: Rc<Events>,
     /// The open ports.
     ports: RefCell<Vec<Port>>,
     /// The configured listen addresses. After they change, a background task updates `ports` to match.
     binds: RefCell<Vec<Bind>>,
     peers: RefCell<BTreeMap<ServerId, Peer>>,
-    /// Connections whose handshake is not yet complete, oldest first. Each has a sequence number from `next_handshake`.
-    handshakes: RefCell<VecDeque<(u64, Rc<Stream>)>>,
-    next_handshake: Cell<u64>,
+    /// The sequence number of the next peer from outside the configuration.
+    next_sequence: Cell<u64>,
 }
 
 struct Port {
@@ -131,7 +129,7 @@ impl Peer {
 }
 
 struct Connection {
-    stream: Stream,
+    stream: Channel,
     to_send: Signal,
     opened: Instant,
 }
@@ -150,6 +148,7 @@ impl VoteTransport {
         options: Rc<PeerOptions>,
         view: Rc<PeerView>,
         resolver: Rc<Resolver>,
+        gate: Rc<Gate>,
         events: Rc<Events>,
         listeners: Vec<Listener>,
     ) -> Rc<Self> {
@@ -160,12 +159,12 @@ impl VoteTransport {
             options,
             view,
             resolver,
+            gate,
             events,
             ports: RefCell::default(),
             binds: RefCell::new(binds),
             peers,
-            handshakes: RefCell::default(),
-            next_handshake: Cell::new(0),
+            next_sequence: Cell::new(1),
         });
         votes.open(listeners);
         votes
@@ -177,7 +176,7 @@ impl VoteTransport {
 
     /// The address at the other end of the connection with server `id`.
     pub(super) fn seen_at(&self, id: ServerId) -> Option<SocketAddr> {
-        address::seen_at(&self.peers.borrow().get(&id)?.connection.as_ref()?.stream)
+        address::seen_at(self.peers.borrow().get(&id)?.connection.as_ref()?.stream.peer())
     }
 
     /// Starts accepting election connections on these listeners.
@@ -395,7 +394,7 @@ impl VoteTransport {
         for ((seen, limit), address) in passes.flat_map(|pass| addresses.iter().map(move |address| (pass, address))) {
             let seen = seen.or_else(|| last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
             match address::connect(&self.resolver, address, seen, limit).await {
-                Ok(stream) => match self.send_handshake(to, stream).await {
+                Ok(stream) => match self.send_handshake(to, address, stream).await {
                     Ok(result) => return Ok(result),
                     Err(error) => last = error,
                 },
@@ -406,24 +405,26 @@ impl VoteTransport {
     }
 
     /// Sends the handshake to server `to`. The connection stays open only if this server's id is larger than `to`.
-    async fn send_handshake(self: &Rc<Self>, to: ServerId, stream: Stream) -> io::Result<DialOutcome> {
+    async fn send_handshake(self: &Rc<Self>, to: ServerId, host: &HostPort, stream: Stream) -> io::Result<DialOutcome> {
         let mut hello = Vec::new();
         self.options.hello(self.view.own().as_ref()).encode(&mut hello);
-        match timeout(self.options.connect_timeout, stream.write_all(&hello)).await {
-            Some(written) => written?,
-            None => return Err(io::ErrorKind::TimedOut.into()),
-        }
+        let channel = self.gate.dial(stream, host, &hello, self.options.handshake_timeout).await?;
         if to > self.options.my_id {
+            timeout(DIAL_BACK_PAUSE, channel.finish()).await.transpose()?;
             return Ok(DialOutcome::Announced);
         }
-        self.connected(to, stream, Vec::new());
+        self.connected(to, channel);
         Ok(DialOutcome::Connected)
     }
 
     async fn accept(self: Rc<Self>, listener: Listener) {
         loop {
             match listener.accept().await {
-                Ok(accepted) => self.accepted(accepted),
+                Ok(accepted) => {
+                    spawn_local(self.clone().set_up(Stream::adopt(accepted)));
+                    // A flood of connections must not starve the replica.
+                    yield_now().await;
+                }
                 Err(error) => {
                     tracing::warn!(target: "ensemble", %error, "cannot accept an election connection, retrying");
                     sleep(ACCEPT_PAUSE).await;
@@ -432,47 +433,14 @@ impl VoteTransport {
         }
     }
 
-    fn accepted(self: &Rc<Self>, accepted: Accepted) {
-        let number = self.next_handshake.get();
-        self.next_handshake.set(number + 1);
-        let stream = Rc::new(Stream::adopt(accepted));
-        let mut handshakes = self.handshakes.borrow_mut();
-        if handshakes.len() >= HANDSHAKES_MAX
-            && let Some((_, oldest)) = handshakes.pop_front()
-        {
-            oldest.shutdown();
+    async fn set_up(self: Rc<Self>, stream: Stream) {
+        if let Some((channel, hello)) = self.gate.accept_voter(stream).await {
+            self.on_handshake(hello, channel);
         }
-        handshakes.push_back((number, stream.clone()));
-        let votes = self.clone();
-        spawn_local(async move {
-            let mut bytes = Vec::new();
-            let hello = timeout(votes.options.handshake_timeout, read_hello(&stream, &mut bytes)).await;
-            votes.handshakes.borrow_mut().retain(|(other, _)| *other != number);
-            match hello {
-                None => {
-                    tracing::debug!(
-                        target: "ensemble",
-                        peer = %stream.peer(), "handshake on the election port timed out, closing connection"
-                    )
-                }
-                // Health checks and proxies connect without sending anything.
-                Some(Err(_)) if bytes.is_empty() => {}
-                Some(Err(error)) => {
-                    tracing::warn!(
-                        target: "ensemble",
-                        peer = %stream.peer(), %error, "invalid handshake on the election port, closing connection"
-                    );
-                }
-                Some(Ok(hello)) => match Rc::try_unwrap(stream) {
-                    Ok(stream) => votes.on_handshake(hello, stream, bytes),
-                    Err(_) => panic!("only the handshake may hold a reference to the stream"),
-                },
-            }
-        });
     }
 
-    /// Handles a peer's handshake. `rest` holds the bytes received after it.
-    fn on_handshake(self: &Rc<Self>, hello: Hello, stream: Stream, rest: Vec<u8>) {
+    /// Handles a peer's handshake.
+    fn on_handshake(self: &Rc<Self>, hello: Hello, stream: Channel) {
         let (from, my_id) = (hello.server, self.options.my_id);
         if from == my_id {
             tracing::warn!(
@@ -490,14 +458,14 @@ impl VoteTransport {
             return;
         }
         if from > my_id {
-            self.connected(from, stream, rest);
+            self.connected(from, stream);
             return;
         }
         // A peer with a smaller id connects only to ask this server to dial back, so close the new connection. Also
         // close any existing connection to this peer, because it may already be broken on the peer's side.
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();
-        (peer.seen_at, peer.redial_at) = (address::seen_at(&stream), Instant::default());
+        (peer.seen_at, peer.redial_at) = (address::seen_at(stream.peer()), Instant::default());
         drop(stream);
         peer.announced = hello.addresses.into_iter().map(|(host, port)| HostPort { host, port }).collect();
         if let Some(connection) = peer.connection.take() {
@@ -537,12 +505,13 @@ impl VoteTransport {
             connection.stream.shutdown();
             connection.to_send.set();
         }
-        peers.insert(id, Peer { sequence: self.next_handshake.get(), ..Peer::default() });
+        peers
+            .insert(id, Peer { sequence: self.next_sequence.replace(self.next_sequence.get() + 1), ..Peer::default() });
         true
     }
 
     /// Registers an established connection and closes the previous one.
-    fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
+    fn connected(self: &Rc<Self>, id: ServerId, stream: Channel) {
         stream.set_peer_timeout(self.options.connect_timeout.max(Duration::from_secs(2)));
         tracing::debug!(target: "ensemble", server = id.0, peer = %stream.peer(), "election connection established");
         let connection = Rc::new(Connection { stream, to_send: Signal::default(), opened: clock::now() });
@@ -550,7 +519,7 @@ impl VoteTransport {
             let mut peers = self.peers.borrow_mut();
             let peer = peers.entry(id).or_default();
             peer.is_unreachable_logged = false;
-            peer.last_address = address::seen_at(&connection.stream);
+            peer.last_address = address::seen_at(connection.stream.peer());
             if let Some(older) = peer.connection.replace(connection.clone()) {
                 older.stream.shutdown();
                 older.to_send.set();
@@ -569,7 +538,7 @@ impl VoteTransport {
         let (votes, writing) = (self.clone(), connection.clone());
         spawn_local(async move { votes.write(id, writing).await });
         let votes = self.clone();
-        spawn_local(async move { votes.read(id, connection, rest).await });
+        spawn_local(async move { votes.read(id, connection).await });
     }
 
     fn is_member(&self, id: ServerId) -> bool {
@@ -609,7 +578,8 @@ impl VoteTransport {
         }
     }
 
-    async fn read(self: Rc<Self>, id: ServerId, connection: Rc<Connection>, mut bytes: Vec<u8>) {
+    async fn read(self: Rc<Self>, id: ServerId, connection: Rc<Connection>) {
+        let mut bytes = Vec::new();
         loop {
             let burst = match self.forward_votes(id, &mut bytes).await {
                 Ok(burst) => burst,
@@ -688,20 +658,6 @@ impl VoteTransport {
         }
         if peer.unsent.is_some() {
             self.dial(id, peer);
-        }
-    }
-}
-
-/// Reads a complete handshake. Later bytes stay in `bytes`.
-async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
-    loop {
-        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        if let Some((hello, len)) = Hello::read(bytes).map_err(invalid)? {
-            bytes.drain(..len);
-            return Ok(hello);
-        }
-        if stream.read(bytes).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 use zoo_core::ids::ServerId;
 use zoo_core::pipeline::CONFIG_PATH;
 use zoo_core::quorum::{HostPort, Membership};
-use zoo_core::replica::message::{Part, QueryKind, QueryResult, ToShard};
+use zoo_core::replica::message::{Part, QueryKind, QueryResult, ServingState, ToShard};
 use zoo_core::replica::{Action, Replica};
 use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::core::Command;
@@ -147,6 +147,9 @@ impl Output {
                 if shard == 0 {
                     self.stopwatch.role_changed(*serving_state, clock::now());
                     self.audit(Recorder::role_ended);
+                    self.peers
+                        .iter()
+                        .for_each(|peers| peers.relay_observers(*serving_state == ServingState::Following));
                 }
                 self.announce(version);
             }
@@ -234,6 +237,10 @@ impl Output {
             Action::Dial(dial, leader) => {
                 self.stopwatch.elected(clock::now());
                 peers.dial(dial, leader);
+            }
+            Action::DialMasters(dial, masters) => {
+                self.stopwatch.elected(clock::now());
+                peers.dial_masters(dial, &masters);
             }
             Action::ToLeader(dial, bytes) => peers.to_leader(dial, bytes),
             Action::HangUp(dial) => peers.hang_up(dial),

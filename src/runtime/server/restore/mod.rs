@@ -14,5 +14,5 @@ mod upload;
 
 pub use error::RestoreError;
 pub use pending::{Pending, Source, discard_upload, pending};
-pub use stopped::{Contents, StoppedFolder, limits, save_joining};
+pub use stopped::{Contents, StoppedFolder, limits, read_end, save_joining};
 pub use upload::{Finished, Staging, finish, stage};

@@ -103,6 +103,14 @@ impl<'a> StoppedFolder<'a> {
     }
 }
 
+/// The last zxid and the saved epochs of the stopped member with these options. Loads no znodes.
+///
+/// # Errors
+/// If a server uses the folder, or the log or the epochs are damaged.
+pub fn read_end(options: &Options) -> Result<(Zxid, Epochs), RestoreError> {
+    Ok(recovery::read_end(&mut *storage_folder::open(options)?.disk)?)
+}
+
 /// Makes the member with these options wait for the timeline that begins in this `epoch`. Its folder must have no data.
 ///
 /// # Errors

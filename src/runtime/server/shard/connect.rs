@@ -7,7 +7,7 @@ use zoo_core::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, Pas
 use zoo_core::wire::jute::{Reader, put_frame};
 use zoo_core::wire::op::OpCode;
 
-use crate::admin::metrics::Counter;
+use crate::admin::metrics::{Counter, Measure};
 
 use super::State;
 use super::connection::{Phase, Resuming};
@@ -37,6 +37,17 @@ impl State {
                 peer = %connection.peer, "client does not accept read-only mode, closing connection"
             );
             return Flow::Close;
+        }
+        if let Some(throttle) = &options.connection_throttle {
+            let Some(deficit) = throttle.admit(request.session != SessionId::NONE, now) else {
+                self.stats.metrics.add(Counter::ConnectionsRejected, 1);
+                tracing::debug!(
+                    target: "client",
+                    peer = %connection.peer, "too many connect requests (connection_throttle_tokens), closing connection"
+                );
+                return Flow::Close;
+            };
+            self.stats.metrics.record(Measure::ConnectionTokenDeficit, deficit);
         }
         connection.phase = Phase::Connecting;
         connection.has_read_only = request.read_only.is_some();

@@ -29,7 +29,7 @@ use std::task::Waker;
 use smallvec::SmallVec;
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::latency::Tally;
-use zoo_core::pipeline::auth::{self, digest_md5::DigestMd5};
+use zoo_core::pipeline::auth;
 use zoo_core::pipeline::read;
 use zoo_core::replica::message::{ConnectionId, ShardItem};
 use zoo_core::time::{Instant, WallTime};
@@ -40,10 +40,12 @@ use zoo_core::wire::op::OpCode;
 use crate::admin::metrics::Counter;
 use crate::rt::socket::Stream;
 use crate::server::back_pressure::BackPressure;
+use crate::server::guesses::Ticket;
 
 use super::deferred::DeferredOutput;
 use super::identities::Identities;
 use super::memory_usage::MemoryUsage;
+use super::sasl_exchange::Exchange;
 use super::stats::ShardStats;
 use super::tls_output::TlsOutput;
 
@@ -190,7 +192,9 @@ pub(super) struct Connection {
     pub(super) has_read_only: bool,
     pub(super) identities: Identities,
     /// The state of the SASL exchange. `None` until the client begins one.
-    pub(super) sasl: Option<Box<DigestMd5>>,
+    pub(super) sasl: Option<Box<Exchange>>,
+    /// Set while the next request is a login that waits for its turn.
+    pub(super) login: Option<Box<Ticket>>,
     /// The connection's TLS state, or `None` for a plaintext connection.
     pub(super) tls: Option<Box<TlsOutput>>,
     /// The unanswered requests, in arrival order. See [`Connection::queue`].
@@ -203,6 +207,8 @@ pub(super) struct Connection {
     memory: Rc<MemoryUsage>,
     /// The arrival time of the request that is held back until the lease is renewed. `None` if no request is held back.
     pub(super) awaits_lease_since: Option<Instant>,
+    /// The end of the last pause that the server's load did not cause. `throttled_op_wait_time` ignores the time before.
+    pub(super) excused_until: Instant,
     /// Whether reading from this connection is paused because a shard-wide limit has been reached.
     pub(super) waits_for_space: bool,
     /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
@@ -270,12 +276,14 @@ impl Connection {
             has_read_only: false,
             identities,
             sasl: None,
+            login: None,
             tls: None,
             queue: VecDeque::new(),
             queue_bytes: 0,
             waiting_reads: 0,
             memory,
             awaits_lease_since: None,
+            excused_until: now,
             waits_for_space: false,
             is_suspended: false,
             waits_with_long_read: false,

@@ -286,6 +286,7 @@ impl State {
                 approximate_data_bytes: self.version.approximate_data_size(),
                 uptime_ms: clock::now().since(info.started).as_millis() as u64,
                 open_files_max: limits::open_files().ok().map(|limit| limit.soft),
+                connection_drop_ppm: shard.options.connection_throttle.as_ref().map_or(0, |own| own.drop_ppm()),
                 ..MonitorStatus::default()
             };
         }

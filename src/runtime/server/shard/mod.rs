@@ -22,6 +22,7 @@
 //! messages before it answers requests ([`Shard::catch_up`]).
 
 mod changed_paths;
+mod client_names;
 mod command_waiters;
 mod connect;
 mod connection;
@@ -33,6 +34,7 @@ mod identities;
 mod input_buffer;
 mod lease;
 mod list_query;
+mod logins;
 mod memory_usage;
 mod multi_limiter;
 mod postponed;
@@ -42,11 +44,13 @@ mod read_meter;
 mod request;
 mod response_scheduler;
 mod sasl;
+mod sasl_exchange;
 mod serve;
 pub(super) mod slots;
 mod stats;
 mod status_reports;
 mod summary;
+mod throttling;
 mod tls_connection;
 mod tls_output;
 mod tls_scheduler;
@@ -84,6 +88,7 @@ use crate::rt::executor::{detect_wait, sleep, spawn_local};
 use crate::rt::inbox::{Closed, Receiver, Sender};
 use crate::rt::listener::Accepted;
 
+use super::guesses::Guesses;
 use super::health_monitor::HealthMonitor;
 use super::listings::Listings;
 use super::messages::ToReplicaInbox;
@@ -143,6 +148,8 @@ pub(super) enum ToShardInbox {
     Text(u32, Bytes),
     /// A query of the HTTP interfaces, and the channel for its result.
     Inspect(FourLetterCommand, oneshot::Sender<StatusReports>),
+    /// Close this percentage of the client connections, and report their number.
+    ShedConnections(u8, oneshot::Sender<u64>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
@@ -153,6 +160,8 @@ pub(super) struct SharedState {
     pub(super) by_shard: Vec<AtomicU64>,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
+    /// The password attempts on the client ports and the admin port.
+    pub(super) guesses: Arc<Guesses>,
     /// Set by `stmk` and reported by `gtmk`. It has no other effect.
     pub(super) trace_mask: AtomicI64,
     /// Rejected connections.
@@ -245,9 +254,12 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<HandshakeScheduler>,
+    client_names: client_names::NameCheck,
     /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
     /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
+    /// Checks Kerberos tickets, which needs the keytab and the replay cache on the disk.
+    kerberos: std::cell::OnceCell<Rc<crate::rt::workers::Workers>>,
 }
 
 struct Inbox {
@@ -325,7 +337,9 @@ pub(super) async fn run(
         to_replica,
         inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_BATCH_MAX), main: None }),
         handshakes: Rc::default(),
+        client_names: client_names::NameCheck::default(),
         copiers: Semaphore::new(COPIERS_MAX),
+        kerberos: std::cell::OnceCell::new(),
     });
     let (ticking, sending) = (shard.clone(), shard.clone());
     spawn_local(async move { ticking.tick().await });
@@ -373,6 +387,9 @@ impl Shard {
                 ToShardInbox::LeaseRenewed => self.on_lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.reply_to_waiters(ticket, text),
                 ToShardInbox::Inspect(command, reply) => self.state.borrow_mut().inspect(self, command, reply),
+                ToShardInbox::ShedConnections(percent, reply) => {
+                    _ = reply.send(self.state.borrow_mut().close_some(percent))
+                }
             }
         }
         self.inbox.borrow_mut().messages = messages;
@@ -764,8 +781,11 @@ impl State {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
             if connection.phase == Phase::Open {
-                if connection.waits_for_disk() || connection.poll_liveness_without_lease(now) {
-                    // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
+                if connection.waits_for_disk()
+                    || connection.poll_liveness_without_lease(now)
+                    || connection.login.is_some()
+                {
+                    // Count the client as alive: its pings stay unread while it waits for the disk, the lease or a login.
                     connection.last_active = now;
                 } else if connection.back_pressure().poll_unread_heartbeat(|| connection.poll_new_data()) {
                     // Back-pressure keeps the shard from reading this socket. New data has arrived on it, so count the

@@ -29,15 +29,19 @@ use super::input_buffer::InputBuffer;
 use super::prefetch::prefetch;
 use super::response_scheduler::{OVERRUN_MAX, ResponseScheduler, cycle_cost, large_len};
 use super::serve::Flow;
+use super::throttling::is_throttled;
 use super::{Shard, State};
 
 /// The shard checks the clock again after at most this many requests. Checking the clock costs about a tenth as much as
-/// handling a request.
+/// handling a request. It checks after every login, which must hash and sort identities.
 const UNTIMED_MAX: u32 = 16;
 
 /// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
 /// name, so it can be very long.
 const SCHEME_LOGGED_MAX: usize = 32;
+
+/// A list may be this long, however little memory the server has.
+const LIST_BYTES_MIN: usize = 16 << 20;
 
 /// Size of a frame's length prefix.
 const LEN: usize = 4;
@@ -63,7 +67,7 @@ impl Shard {
             if connection.phase == Phase::New
                 && let Some(command) = FourLetterCommand::parse(*head)
             {
-                let Some(argument) = argument_of(command, &rest[LEN..]) else { break Flow::Read };
+                let Some(argument) = argument_of(&self.options, command, &rest[LEN..]) else { break Flow::Read };
                 consumed += LEN + argument.len();
                 state.handle_four_letter(self, slot, command, argument);
                 continue;
@@ -91,10 +95,10 @@ impl Shard {
                 break Flow::Pause;
             }
             let op = op_of(frame);
-            let is_long = op.is_some_and(read::is_long);
-            // After an authentication request, check whether this connection has used up its time slice. Such a request
-            // is slow, because the server must hash and sort identities.
-            let is_auth = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
+            let (is_long, is_auth) = (op.is_some_and(read::is_long), matches!(op, Some(OpCode::AUTH | OpCode::SASL)));
+            if is_auth && self.delays_login(connection, frame) {
+                break Flow::AwaitLogin;
+            }
             has_long |= is_long;
             untimed += if is_long || is_auth { UNTIMED_MAX } else { 1 };
             if let Some(flow) = pace_read(connection, &mut state.scheduler, &state.version, (slot, frame), is_long) {
@@ -151,9 +155,10 @@ impl Shard {
 }
 
 /// Returns the argument of a four-letter command, or `None` if it has not arrived completely. Only `stmk` takes an
-/// argument. For all other commands, the result is an empty slice.
-fn argument_of(command: FourLetterCommand, rest: &[u8]) -> Option<&[u8]> {
-    rest.get(..if command == FourLetterCommand::Stmk { STMK_ARGUMENT_LEN } else { 0 })
+/// argument. For all other commands the result is empty, and also for a command that the whitelist lacks.
+fn argument_of<'a>(options: &ShardOptions, command: FourLetterCommand, rest: &'a [u8]) -> Option<&'a [u8]> {
+    let has_argument = command == FourLetterCommand::Stmk && options.whitelist.allows(command);
+    rest.get(..if has_argument { STMK_ARGUMENT_LEN } else { 0 })
 }
 
 /// Returns `Pause` or `Close` if the connection's next request must not be handled now, and `None` otherwise.
@@ -198,10 +203,10 @@ fn pace_read(
     None
 }
 
-/// The size limit for a list of children or ephemerals. All shards may build one at the same time, so the limit is a
+/// The size limit for a list of children or ephemerals, and for a `multiRead`. All shards may build one at the same time, so the limit is a
 /// shard's share of the memory for unsent responses.
 fn list_bytes_max(options: &ShardOptions) -> usize {
-    options.buffered_bytes_max.clamp(read::MULTI_READ_BYTES_MAX, OUT_MAX_BYTES)
+    options.buffered_bytes_max.clamp(LIST_BYTES_MIN, OUT_MAX_BYTES)
 }
 
 /// The opcode of a frame; `None` if the header is malformed.
@@ -280,9 +285,7 @@ impl State {
         if matches!(header.op, OpCode::AUTH | OpCode::SASL) {
             return self.log_in(options, slot, header, body);
         }
-        if !options.enforced_schemes.is_empty()
-            && !connection.identities.iter().any(|id| options.enforced_schemes.contains(id.scheme.as_ref()))
-        {
+        if !auth::is_admitted(&connection.identities, &options.enforced_schemes) {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer,
@@ -294,6 +297,10 @@ impl State {
             connection.phase = Phase::Closing;
             self.count_sent(slot);
             return Flow::Close;
+        }
+        if options.throttled_op_wait.is_some_and(|limit| is_throttled(connection, header.op, now, limit)) {
+            self.answer_throttled(slot, header.xid);
+            return Flow::Read;
         }
         if header.op == OpCode::PING && connection.queue().is_empty() {
             let start = connection.out.len();
@@ -338,6 +345,7 @@ impl State {
             session: connection.session,
             identities: &connection.identities,
             list_bytes_max: list_bytes_max(options),
+            multi_read: options.multi_read,
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         let start = out.len();
@@ -387,21 +395,34 @@ impl State {
     /// Handles an `auth` or SASL request, and then sends the missed events that the client may now see.
     #[cold]
     fn log_in(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
+        let (ticket, known) = (connection.login.take(), connection.identities.len());
         let flow = match header.op {
             OpCode::AUTH => self.authenticate(options, slot, header, body),
             _ => self.sasl(options, slot, header, body),
         };
         if let (Flow::Read, Some(connection)) = (flow, self.connections.get_mut(slot)) {
+            if let Some(ticket) = ticket.filter(|_| connection.identities.len() > known) {
+                ticket.succeeded();
+            }
+            self.send_missed_events(options, slot);
+        }
+        flow
+    }
+
+    /// Sends the events that a new identity lets the client see.
+    pub(super) fn send_missed_events(&mut self, options: &ShardOptions, slot: u32) {
+        if let Some(connection) = self.connections.get_mut(slot) {
             let requester = read::Requester {
                 watcher: Self::watcher(slot),
                 session: connection.session,
                 identities: &connection.identities,
                 list_bytes_max: list_bytes_max(options),
+                multi_read: options.multi_read,
             };
             read::send_missed_events(&self.version, &options.auth, &mut self.watches, &requester, &mut connection.out);
             Self::mark_dirty(connection, &mut self.dirty);
         }
-        flow
     }
 
     /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with

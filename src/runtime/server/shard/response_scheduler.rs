@@ -176,9 +176,9 @@ pub(super) fn cycle_cost(len: usize, err: ErrorCode) -> usize {
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
-    // A `multiRead` that was rejected as too large fills the whole cycle. Its error response is short, but the shard
+    // A list or a `multiRead` that was rejected as too large fills the whole cycle. Its error response is short, but the shard
     // did the expensive reads before rejecting it.
-    if err == ErrorCode::SYSTEM_ERROR { CYCLE_BYTES } else { 0 }
+    if matches!(err, ErrorCode::SYSTEM_ERROR | ErrorCode::BAD_ARGUMENTS) { CYCLE_BYTES } else { 0 }
 }
 
 /// If the response to the request in `frame` may be large, estimates its size in bytes. Otherwise returns `None`.

@@ -29,11 +29,15 @@ pub(super) enum Flow {
     Pause,
     /// Wait for the lease to be renewed.
     AwaitLease,
+    /// Wait until the next request may try its password.
+    AwaitLogin,
     /// Let other tasks run before handling the rest of the buffer.
     Yield,
     /// Wait for a later cycle (see `response_scheduler.rs`). The next response may be large, and the shard has reached
     /// its limit of response bytes for this cycle.
     AwaitCycle,
+    /// Wait until a helper thread has checked a Kerberos token.
+    AwaitKerberos,
     /// Close the connection.
     Close,
 }
@@ -74,8 +78,18 @@ impl Shard {
                     slice_end = next_time_slice(slice_end, has_waited, clock::now()).await;
                     continue;
                 }
+                Flow::AwaitLogin => {
+                    self.wait_for_login(slot, input.len()).await;
+                    slice_end = clock::now() + TIME_SLICE;
+                    continue;
+                }
                 Flow::Yield => {
                     slice_end = next_time_slice(slice_end, false, clock::now()).await;
+                    continue;
+                }
+                Flow::AwaitKerberos => {
+                    // Boxed, so that the task of every connection stays small.
+                    Box::pin(self.check_kerberos_token(slot, input.len())).await;
                     continue;
                 }
                 Flow::AwaitCycle => {
@@ -182,21 +196,27 @@ impl Shard {
     /// client's pings. They also prevent a deadlock with a client that sends all its requests before it reads a
     /// response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_tls: bool, input: &mut InputBuffer) {
-        if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
+        let is_overloaded = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|connection| {
             connection.set_read_ahead(input.len());
-        }
+            connection.waits_for_disk()
+        });
         self.wait_while(slot, |own| own.is_paused() && !own.reads_ahead()).await;
         let resumed = async {
             self.wait_while(slot, Connection::is_paused).await;
             None
         };
         let read = async { Some(self.read_some(slot, stream, is_tls, input.tail()).await) };
-        match resumed.or(read).await {
+        let read = resumed.or(read).await;
+        let is_excused = !is_overloaded || read.is_some();
+        match read {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.record_input(slot, len),
             // The stream has ended or the read has failed. Ignore that for now, so that the requests already received
             // are answered first. The next read will report the same result again.
             Some(_) => self.wait_while(slot, Connection::is_paused).await,
+        }
+        if is_excused && let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
+            connection.excused_until = clock::now();
         }
     }
 

@@ -176,6 +176,7 @@ impl Shard {
                 return Err("the client closed the connection".to_owned());
             }
             if !own.is_handshaking() {
+                self.client_names.check(tls.client_names, own, stream.peer().ip()).await?;
                 return Ok(Negotiated::Tls(session.expect("the TLS session was set above")));
             }
         }

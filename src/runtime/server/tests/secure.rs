@@ -1,15 +1,20 @@
 //! Tests TLS against complete servers, from the client's side.
 
 use super::*;
-use crate::server::options::TlsOptions;
+use crate::server::options::{ClientNames, TlsOptions};
 use crate::tls::{Acceptor, Protocol, tests as tls};
 
 fn start(folder: &std::path::Path, acceptor: Acceptor, handshakes_max: u32) -> Server {
     let mut options = watched(folder);
     options.secure_listen = options.listen;
     options.shard.tick_ms = 80;
-    options.shard.tls =
-        Some(TlsOptions { acceptor, port_unification: false, handshakes_max, handshake_timeout: TIMEOUT });
+    options.shard.tls = Some(TlsOptions {
+        acceptor,
+        port_unification: false,
+        handshakes_max,
+        handshake_timeout: TIMEOUT,
+        client_names: ClientNames::Ignored,
+    });
     Server::start(options).expect("starts")
 }
 

@@ -64,6 +64,11 @@ impl<'a> Recovery<'a> {
 
     /// Locks and reads the folder of a member that has data.
     fn open(&self) -> Result<(StoppedFolder<'a>, Contents), Failure> {
+        self.check_has_data()?;
+        StoppedFolder::open(self.options).map_err(|error| self.failed(error))
+    }
+
+    fn check_has_data(&self) -> Result<(), Failure> {
         let storage = &self.config.storage;
         check_no_discard(self.config)?;
         if !discard::has_content(&config::folder(&storage.data_dir)) {
@@ -82,8 +87,7 @@ impl<'a> Recovery<'a> {
                 Some(&config.storage.data_dir.display()),
                 Some("run `zoo-server import ZOO_CFG` first"),
             )
-        })?;
-        StoppedFolder::open(self.options).map_err(|error| self.failed(error))
+        })
     }
 
     fn show(&self) -> Result<(), Failure> {
@@ -91,6 +95,8 @@ impl<'a> Recovery<'a> {
         timeline::check_none_pending(self.options, None)?;
         let (_lock, contents) = self.open()?;
         print_line(&report::choice(self.config, &self.args.config, &contents));
+        // The process ends now. Freeing each znode would take a third of the command's time.
+        std::mem::forget(contents);
         Ok(())
     }
 
@@ -146,8 +152,9 @@ impl<'a> Recovery<'a> {
         }
         let mut promised = first.epoch();
         // Data that cannot be read is no obstacle, because it is set aside.
-        if let Ok((_lock, Contents { tree, epochs, .. })) = self.open() {
-            let own = tree.view().zxid();
+        if self.check_has_data().is_ok()
+            && let Ok((own, epochs)) = restore::read_end(self.options)
+        {
             if own >= first {
                 let problem = format!("this member's data ends at {own}, so it is not from before {first}");
                 return Err(self.refusal(&problem, "if it is the chosen survivor or has joined already, just start it"));

@@ -31,6 +31,10 @@ TLS (-client-configuration, the properties and CLIENT_JVMFLAGS work as in zkCli)
   -client-configuration FILE     properties such as zookeeper.client.secure=true, zookeeper.ssl.trustStore.location
   -D KEY=VALUE                   one such property
 
+Kerberos (with the ticket from kinit; KRB5CCNAME and KRB5_CONFIG apply):
+  --kerberos                     log in to the service zookeeper/HOST, with HOST as in -server
+  --kerberos-service NAME        the same with another service, or with a whole principal such as zk/_HOST@REALM
+
 Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (with several commands, the last one), and 127 if there is no such command.
 
 JSON: with --json, each command writes one line, an object with its name in \"command\". If it failed, the object has \"error\":
@@ -78,6 +82,8 @@ pub(super) struct Invocation {
     pub(super) quiet: bool,
     pub(super) json: bool,
     pub(super) tls: TlsArgs,
+    /// The servers' Kerberos service, if the shell logs in with a ticket.
+    pub(super) kerberos: Option<String>,
     /// The command to run. If it is empty, the shell is interactive.
     pub(super) command: Vec<String>,
 }
@@ -94,6 +100,7 @@ impl Invocation {
             quiet: false,
             json: false,
             tls: TlsArgs::default(),
+            kerberos: None,
             command: Vec::new(),
         };
         let mut words = words.iter();
@@ -142,6 +149,8 @@ impl Invocation {
             "waitforconnection" => self.wait_for_connection = true,
             "q" | "quiet" => self.quiet = true,
             "json" => self.json = true,
+            "kerberos" => _ = self.kerberos.get_or_insert_with(|| "zookeeper".to_owned()),
+            "kerberos-service" => self.kerberos = Some(value()?.to_owned()),
             "tls" => self.tls.tls = true,
             "cacert" => self.tls.cacert = Some(value()?.into()),
             "cert" => self.tls.cert = Some(value()?.into()),

@@ -307,6 +307,7 @@ fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Fail
         .connect_timeout(invocation.timeout)
         .allow_read_only(invocation.read_only)
         .tls(invocation.tls.connector()?)
+        .kerberos(invocation.kerberos.clone())
         .listener(move |event| listener.show_event(event));
     Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
 }

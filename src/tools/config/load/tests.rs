@@ -312,7 +312,7 @@ fn out_of_range_values_are_adjusted_as_in_apache() {
 fn ignored_keys_are_reported_once() {
     let config = with(
         "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
-         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
+         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\ncontrollerPort=7000",
     )
     .load()
     .unwrap();
@@ -323,8 +323,8 @@ fn ignored_keys_are_reported_once() {
             "zoo.cfg:11: forceSync: writes are acknowledged before they are durable: a power failure loses acknowledged \
              writes",
             "ignored, this server does not provide this protection: fips-mode",
-            "ignored, not supported yet: metricsProvider.httpsPort, observerMasterPort",
-            "ignored on a standalone server: commitLogCount, leaderServes, sslQuorum",
+            "ignored, not supported yet: controllerPort",
+            "ignored on a standalone server: commitLogCount, leaderServes, observerMasterPort, sslQuorum",
             "ignored, does not apply to this server: flushDelay",
             "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",
             "ignored, unknown key: noSuchKey",
@@ -437,8 +437,8 @@ fn ensemble_keys_take_effect() {
 fn unsafe_or_unsupported_ensemble_settings_are_rejected() {
     for (my_id, lines, words) in [
         ("4", "", "myid is 4, but no server.N line"),
-        ("1", "sslQuorum=true", "sslQuorum: is not supported yet, so anyone"),
-        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: is not supported yet"),
+        ("1", "sslQuorum=true", "sslQuorum: TLS needs a private key"),
+        ("1", "quorum.auth.enableSasl=true", "quorum.auth.enableSasl: needs a JAAS file"),
         ("1", "oraclePath=/o", "oraclePath: is not supported"),
         ("1", "electionAlg=1", "1 is not supported"),
     ] {

@@ -73,9 +73,8 @@ fn unusable_jaas_configurations_are_rejected() {
     let key = "java.security.auth.login.config";
     assert!(error(&[(key, "/nowhere/jaas.conf")]).contains("/nowhere/jaas.conf cannot be read"));
     let (_folder, path) = jaas("Server {\n com.sun.security.auth.module.Krb5LoginModule required\n useKeyTab=true; };");
-    let refused = config(&[(key, &path)]).unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::Unprotected);
-    assert!(refused.to_string().contains("Krb5LoginModule; use DIGEST-MD5") && refused.advice.contains("GSSAPI"));
+    let refused = error(&[(key, &path)]);
+    assert!(refused.contains("has no principal") || refused.contains("cannot load libgssapi_krb5"), "{refused}");
     let (_folder, path) = jaas("Server {\n M required\n a=; };");
     let place = Some(Location::Line { file: PathBuf::from(&path), line: 3 });
     assert_eq!(config(&[(key, &path)]).unwrap_err().place, place);
@@ -95,14 +94,13 @@ fn enforced_auth_schemes_must_be_configured() {
 }
 
 #[test]
-fn super_users_and_unknown_auth_providers_are_identified() {
+fn super_users_are_read_and_unknown_auth_providers_are_refused() {
     let config = config(&[
         ("superUser", "a"),
         ("superUser.2", "b"),
         ("letAnySaslUserDoX", "any"),
         ("X509AuthenticationProvider.superUser", "CN=root"),
         ("authProvider.x509", "org.apache.zookeeper.server.auth.X509AuthenticationProvider"),
-        ("authProvider.2", "com.example.Own"),
     ])
     .unwrap();
     let security = &config.security;
@@ -110,9 +108,7 @@ fn super_users_and_unknown_auth_providers_are_identified() {
     assert_eq!(security.any_sasl_user.as_deref(), Some("any"));
     assert_eq!(security.x509_super_user.as_deref(), Some("CN=root"));
     assert!(security.x509_scheme && !security.sasl_scheme);
-    let lines = config.notices.lines();
-    assert!(lines.iter().any(|line| line.contains("com.example.Own") && line.contains("cannot load")), "{lines:?}");
-    assert!(config.notices.is_unprotected());
+    assert!(error(&[("authProvider.2", "com.example.Own")]).contains("cannot load the Java class \"com.example.Own\""));
 }
 
 #[test]
@@ -192,9 +188,7 @@ fn unusable_tls_settings_are_rejected() {
     for (more, words) in [
         (&[][..], "secureClientPort: TLS needs a private key, and ssl.keyStore.location is not set"),
         (&[keys], "clients are asked for a certificate, and ssl.trustStore.location is not set"),
-        (&[keys, trust, ("ssl.crl", "true")], "ssl.crl: revocation lists are not supported"),
         (&[keys, trust, ("ssl.ocsp", "true")], "ssl.ocsp: OCSP is not supported"),
-        (&[keys, trust, ("ssl.clientHostnameVerification", "true")], "client host names is not supported"),
         (&[keys, trust, ("ssl.context.supplier.class", "a.B")], "cannot load the Java class \"a.B\""),
         (&[keys, trust, ("ssl.authProvider", "own")], "cannot load the Java class \"own\""),
         (

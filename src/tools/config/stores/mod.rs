@@ -110,7 +110,8 @@ pub(super) fn read_pem_pair([certificates, key]: [&Path; 2], password: &str) -> 
     pem::decode(&both, password, Purpose::Keys)
 }
 
-fn bytes(path: &Path) -> Result<Vec<u8>, StoreError> {
+/// Reads a file of a bounded size.
+pub(super) fn bytes(path: &Path) -> Result<Vec<u8>, StoreError> {
     if fs::metadata(path)?.len() > BYTES_MAX {
         return Err(StoreError::TooLarge);
     }

@@ -1,7 +1,9 @@
-//! Decides who may run the commands that have a side effect, such as `stat_reset`, `snapshot` and `restore`.
+//! Decides who may run the commands `snapshot` and `restore`.
+
+use std::net::IpAddr;
 
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST, ORIGIN, REFERER};
+use hyper::header::AUTHORIZATION;
 use zoo_core::pipeline::{acl, auth};
 use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
@@ -10,24 +12,11 @@ use zoo_runtime::server::Inspection;
 use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};
+use crate::http::access::{self, LoginError, Password};
 use crate::http::console::has_known_host;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
 use crate::http::options::Access;
-
-/// Whether a browser sends this request on behalf of a page from another site. The check uses `Sec-Fetch-Site`,
-/// `Origin` and `Referer`. Clients other than browsers send none of these headers, so their requests never count as
-/// cross-site.
-pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
-    if let Some(site) = headers.get("sec-fetch-site") {
-        return site != "same-origin" && site != "none";
-    }
-    // Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses. Without that header, compare the host in
-    // `Origin` or `Referer` with the `Host` header.
-    let Some(page) = headers.get(ORIGIN).or_else(|| headers.get(REFERER)) else { return false };
-    let host = page.as_bytes().split(|&byte| byte == b'/').nth(2);
-    host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())
-}
 
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
 /// the ACLs of its znodes. Returns the recorder that writes the command's audit records.
@@ -42,9 +31,13 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
 ) -> reply::Result<AdminRecorder> {
     let commands = &context.options.commands;
-    let access = if command == Command::Restore { commands.restore } else { commands.snapshot };
-    let options = commands.auth.clone();
-    let identities = identities(context, headers, peer);
+    let access = match command {
+        Command::Restore => commands.restore,
+        Command::ShedConnections => Access::RootAcl,
+        _ => commands.snapshot,
+    };
+    let options = context.options.clients.auth.clone();
+    let identities = identities(context, headers, peer).await;
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
         AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);
@@ -70,21 +63,41 @@ pub(super) async fn authorize(
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
 ///
 /// The schemes `ip` and `x509` use the connection's address or certificate, so the header needs no secret. Both are
-/// rejected if the request came through a proxy, because all users of the proxy would share its identity.
+/// rejected if the request came through a proxy, because all users of the proxy would share its identity. The
+/// operator can declare the proxy's `X-Forwarded-For` trustworthy, for `ip`.
 ///
 /// `ip` is also rejected if the `Host` header does not name this server. Such a request may come from an attacker's web
 /// page that uses DNS rebinding.
-fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
+async fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();
-    let (address, options) = (peer.address.ip(), &context.options.commands.auth);
-    let identities = match words[..] {
-        [b"digest", credentials] => auth::authenticate("digest", credentials, address, options).ok(),
-        [b"ip" | b"x509", ..] if is_proxied(headers) => return Err(Refusal::Proxied),
-        [b"ip", ..] if !has_known_host(context, headers) => return Err(Refusal::UnknownHost),
-        [b"ip"] | [b"ip", _] => Some(vec![auth::ip_identity(address)]),
-        [b"x509"] | [b"x509", _] => peer.certificate_subject.as_ref().map(|name| auth::x509_identities(name, options)),
-        _ => None,
-    };
-    identities.ok_or(Refusal::NotAuthenticated)
+    match words[..] {
+        [b"digest", credentials] => Ok(access::log_in(context, peer, Password::Digest(credentials)).await?),
+        [b"ip"] | [b"ip", _] => {
+            let forwarded = forwarded_for(headers).filter(|_| context.options.commands.trusts_forwarded_for);
+            let address = forwarded.or_else(|| (!is_proxied(headers)).then(|| peer.address.ip()));
+            let identity = auth::ip_identity(address.ok_or(Refusal::Proxied)?);
+            if has_known_host(context, headers) { Ok(vec![identity]) } else { Err(Refusal::UnknownHost) }
+        }
+        [b"x509", ..] if is_proxied(headers) => Err(Refusal::Proxied),
+        [b"x509"] | [b"x509", _] if peer.certificate_subject.is_some() => {
+            access::certificate_identities(&context.options.clients, peer).ok_or(Refusal::UntrustedCertificate)
+        }
+        _ => Err(Refusal::NotAuthenticated),
+    }
+}
+
+/// The last address in `X-Forwarded-For`. The nearest proxy has added it, and the client may have written the others.
+fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+    headers.get_all("x-forwarded-for").iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+}
+
+impl From<LoginError> for Refusal {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Rejected => Self::NotAuthenticated,
+            LoginError::TooMany => Self::TooManyPasswords,
+            LoginError::Unavailable(reason) => reason.into(),
+        }
+    }
 }

@@ -4,9 +4,10 @@
 //! |---|---|
 //! | `queries` | the commands that report the status or reset statistics |
 //! | `observers` | the statistics of observers since their last reset |
-//! | `access` | rejects cross-site requests, and authorizes `snapshot` and `restore` |
+//! | `access` | authorizes `snapshot` and `restore` |
 //! | `rate_limit` | the interval between two snapshots or restores |
 //! | `snapshot`, `restore` | send and replace the whole tree |
+//! | `shed` | closes client connections |
 //! | `reply` | the HTTP responses |
 //! | `state` | what the commands remember between requests |
 
@@ -16,6 +17,7 @@ mod queries;
 mod rate_limit;
 mod reply;
 mod restore;
+mod shed;
 mod snapshot;
 pub(super) mod state;
 
@@ -26,6 +28,7 @@ use hyper::{Method, StatusCode};
 use zoo_runtime::admin::command::{self, Command};
 
 use self::reply::Refusal;
+use super::console::may_be_forged;
 use super::context::Context;
 use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
 
@@ -53,8 +56,10 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
     let Some(command) = Command::parse(name) else {
         return reply::refusal(StatusCode::OK, name, &format!("Unknown command: {name}"));
     };
-    if command.has_effect() && access::is_cross_site(request.headers()) {
-        return reply::refusal(StatusCode::FORBIDDEN, name, "Cross-site requests cannot run this command");
+    if command.has_effect() && may_be_forged(context, request.headers()) {
+        let error = "Cross-site requests cannot run this command. Use curl, or follow the link in the list of commands. \
+                     A browser must use the server's IP address or a name in admin.console.hosts";
+        return reply::refusal(StatusCode::FORBIDDEN, name, error);
     }
     run(context, peer, command, request).await.unwrap_or_else(|refusal| refusal.response(name))
 }
@@ -69,6 +74,8 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
             refusal => refusal,
         };
         transfer(context, peer, command, request).await.map_err(adjust)
+    } else if command == Command::ShedConnections {
+        shed::run(context, peer, request).await
     } else if request.method() == Method::POST {
         Ok(method_not_allowed("GET, HEAD"))
     } else {

@@ -77,7 +77,9 @@ fn body(context: &Context, command: Command, inspection: Inspection) -> String {
         Command::ZabState => report::zab_state(status, options.client_address.as_ref()),
         // These commands have no output fields. The two reset commands took effect while the status was collected.
         Command::Ruok | Command::ConnectionStatReset | Command::StatReset => Fields::new(),
-        Command::Restore | Command::SetTraceMask | Command::Snapshot => panic!("{command:?} has its own handler"),
+        Command::Restore | Command::SetTraceMask | Command::ShedConnections | Command::Snapshot => {
+            panic!("{command:?} has its own handler")
+        }
     })
 }
 

@@ -22,8 +22,13 @@ pub(super) enum Refusal {
     /// The server does not report its status in time.
     Unresponsive,
     TooLarge,
+    /// The command has panicked.
+    Failed,
     NoCredentials,
     NotAuthenticated,
+    TooManyPasswords,
+    /// The admin port trusts the certificate, but the client port does not.
+    UntrustedCertificate,
     /// The request came through a proxy, so its address or certificate does not identify the user.
     Proxied,
     /// The request uses the `ip` authentication scheme, but its `Host` header does not name this server. An attacker's
@@ -43,6 +48,17 @@ impl Refusal {
             Self::TooLarge => (StatusCode::SERVICE_UNAVAILABLE, "The response would not fit in memory"),
             Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),
             Self::NotAuthenticated => (StatusCode::UNAUTHORIZED, "Not authenticated"),
+            Self::Failed => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "Internal error, please report this bug with the server's log")
+            }
+            Self::TooManyPasswords => (
+                StatusCode::TOO_MANY_REQUESTS,
+                "Your address has tried too many passwords for this user; try again in a few seconds",
+            ),
+            Self::UntrustedCertificate => (
+                StatusCode::UNAUTHORIZED,
+                "Not authenticated: the scheme x509 needs a certificate that the TLS client port accepts (ssl.trustStore)",
+            ),
             Self::Proxied => (
                 StatusCode::UNAUTHORIZED,
                 "Not authenticated: the schemes ip and x509 do not work through a proxy. Use digest",
@@ -75,6 +91,7 @@ impl From<Unavailable> for Refusal {
             Unavailable::Starting | Unavailable::Stopping => Self::NotServing,
             Unavailable::Unresponsive => Self::Unresponsive,
             Unavailable::TooLarge => Self::TooLarge,
+            Unavailable::Failed => Self::Failed,
         }
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
         result
     });
     forward(request.into_body(), sender, context.options.idle_timeout).await;
-    Ok(match worker.await.map_err(|_| Refusal::NotServing)? {
+    Ok(match worker.await.map_err(|_| Refusal::Failed)? {
         Ok(zxid) => reply::ok(COMMAND.success(fields!["last_zxid" => zxid.0])),
         Err(error) => reply::refusal(StatusCode::INTERNAL_SERVER_ERROR, COMMAND.name(), &error),
     })

@@ -13,12 +13,13 @@ use zoo_core::wire::acl::Id;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::ClientPort;
 
-use super::options::Options;
 use super::origin;
 use super::reply::{Failure, Reply, ok, read_form};
 use super::state::lock;
+use crate::http::access::{self, LoginError, Password};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, is_proxied};
+use crate::http::options::ClientRules;
 
 /// The name of the HTTP header that carries the user's login token.
 const TOKEN: &str = "x-zoo-login";
@@ -29,7 +30,7 @@ const LOGIN_BYTES_MAX: usize = 4096;
 /// Returns the user's identities. Fails if the client port would reject a client with these identities.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
     let identities = identities(context, peer, request)?;
-    if !is_sufficient(&context.options.console, &identities) {
+    if !auth::is_admitted(&identities, &context.options.clients.enforced_schemes) {
         let message = "This server requires clients to authenticate. Log in to see znodes.";
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message));
     }
@@ -38,16 +39,16 @@ pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Re
 
 /// `GET identity`: who the user is, and how the user can log in.
 pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Reply {
-    let (options, identities) = (&context.options.console, identities(context, peer, request)?);
+    let (rules, identities) = (&context.options.clients, identities(context, peer, request)?);
     let name = |id: &Id<'_>| match id.id.split_once(':') {
         Some((user, _hash)) if id.scheme == "digest" => json!({ "scheme": id.scheme, "name": user }),
         _ => json!({ "scheme": id.scheme, "name": id.id }),
     };
-    let schemes = [("digest", options.auth.digest_enabled), ("sasl", options.sasl_users.is_some())];
+    let schemes = [("digest", rules.auth.digest_enabled), ("sasl", rules.sasl_users.is_some())];
     Ok(ok(&json!({
         "identities": identities.iter().map(name).collect::<Vec<_>>(),
         "schemes": schemes.iter().filter(|(_, is_enabled)| *is_enabled).map(|(name, _)| name).collect::<Vec<_>>(),
-        "mayWrite": options.policy.may_write,
+        "mayWrite": context.options.console.policy.may_write,
     })))
 }
 
@@ -55,27 +56,25 @@ pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Rep
 /// contains a token.
 pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> Reply {
     connection_identities(context, peer, &request)?;
-    let (options, address) = (&context.options.console, peer.address.ip());
-    if !lock(&context.console.logins).admit(address, clock::now()) {
-        let message = "There were too many logins from your address. Wait a few seconds and try again.";
-        return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_LOGINS", message));
-    }
     let form = read_form(request, LOGIN_BYTES_MAX).await?;
     let (scheme, user, password) = (form.get("scheme")?, form.get("user")?, form.get("password")?);
-    let proved = match (scheme.as_str(), &options.sasl_users) {
-        ("digest", _) => {
-            auth::authenticate("digest", format!("{user}:{password}").as_bytes(), address, &options.auth).ok()
-        }
-        ("sasl", Some(users)) if users.has_password(&user, &password) => {
-            Some(auth::sasl_identities(&user, &options.auth))
-        }
-        _ => None,
+    let proved = match scheme.as_str() {
+        "digest" => access::log_in(context, peer, Password::Digest(format!("{user}:{password}").as_bytes())).await,
+        "sasl" => access::log_in(context, peer, Password::Sasl { user: &user, password: &password }).await,
+        _ => Err(LoginError::Rejected),
     };
-    let Some(identities) = proved else {
-        tracing::warn!(target: "http", peer = %peer.address, "console login failed");
-        return Err(Failure::forbidden("LOGIN_FAILED", "The user or the password is wrong."));
-    };
-    Ok(ok(&json!({ "token": lock(&context.console.logins).open(address, identities, clock::now()) })))
+    let identities = proved.map_err(|error| match error {
+        LoginError::Rejected => {
+            tracing::warn!(target: "http", peer = %peer.address, "console login failed");
+            Failure::forbidden("LOGIN_FAILED", "The user or the password is wrong.")
+        }
+        LoginError::TooMany => {
+            let message = "Your address has tried too many passwords for this user. Wait a few seconds and try again.";
+            Failure::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_LOGINS", message)
+        }
+        LoginError::Unavailable(reason) => reason.into(),
+    })?;
+    Ok(ok(&json!({ "token": lock(&context.console.logins).open(peer.address.ip(), identities, clock::now()) })))
 }
 
 /// `POST logout`. It requires only the login's token.
@@ -83,11 +82,6 @@ pub(super) fn logout(context: &Context, request: &Request) -> Reply {
     let token = request.headers().get(TOKEN).ok_or_else(|| Failure::invalid("The request has no login."))?;
     lock(&context.console.logins).close(token.as_bytes());
     Ok(ok(&json!({})))
-}
-
-fn is_sufficient(options: &Options, identities: &[Id<'_>]) -> bool {
-    let enforced = &options.enforced_schemes;
-    enforced.is_empty() || identities.iter().any(|id| enforced.contains(id.scheme.as_ref()))
 }
 
 /// The identities that the connection provides (IP address and certificate), plus those of the user's login if the
@@ -103,21 +97,20 @@ fn identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<I
 }
 
 fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
-    let options = &context.options.console;
-    if !options.policy.may_browse {
+    if !context.options.console.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
     // Fail early if no status sample is available, so that the user sees the real reason. `origin::check` reads this
     // server's host names from the latest sample. Without a sample, it would report a misleading `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
-    admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
+    admit(&context.options.clients, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
 }
 
 /// Applies the rules of the client ports to a connection, and returns its identities. If `is_proxy` is set, the
 /// connection's address and certificate are ignored, because they belong to the proxy and not to its users.
 pub(super) fn admit(
-    options: &Options,
+    rules: &ClientRules,
     ports: &[ClientPort],
     peer: &Peer,
     is_proxy: bool,
@@ -131,25 +124,21 @@ pub(super) fn admit(
                        znodes there either. Connect to the client port's address, for example through an SSH tunnel.";
         return Err(Failure::forbidden("CLIENT_PORT_UNREACHABLE", message));
     }
-    let tls = options.client_tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
-    // The client's certificate grants an identity only if the client port would trust it too. The admin port has
-    // already checked the certificate, but against a separate trust store.
-    let subject = peer.certificate_subject.as_ref();
-    let subject = subject.filter(|_| !is_proxy && tls.is_some_and(|tls| tls.trusts(&peer.certificates)));
+    let tls = rules.tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
+    let certified = access::certificate_identities(rules, peer).filter(|_| !is_proxy && tls.is_some());
     if !ports.iter().any(|port| port.accepts_plaintext) {
         let Some(tls) = tls else {
             let message =
                 "The client port requires TLS, so the console shows znodes only over HTTPS (admin.forceHttps).";
             return Err(Failure::forbidden("TLS_REQUIRED", message));
         };
-        if tls.requires_certificate() && subject.is_none() {
+        if tls.requires_certificate() && certified.is_none() {
             let message = "The client port requires a certificate. Your browser must present one that ssl.trustStore \
                            trusts, and the admin port must ask for it (admin.needClientAuth).";
             return Err(Failure::forbidden("CERTIFICATE_REQUIRED", message));
         }
     }
     let mut identities = if is_proxy { Vec::new() } else { vec![auth::ip_identity(peer.address.ip())] };
-    let proved = subject.into_iter().flat_map(|subject| auth::x509_identities(subject, &options.auth));
-    proved.for_each(|id| auth::add_identity(&mut identities, id));
+    certified.into_iter().flatten().for_each(|id| auth::add_identity(&mut identities, id));
     Ok(identities)
 }

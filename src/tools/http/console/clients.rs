@@ -124,7 +124,7 @@ async fn list(
             let result = inspector.list(&query).await?;
             let reports = inspector.gather(TREE_ONLY).await?;
             let worker = tokio::task::spawn_blocking(move || render(result, &reports.finish().version));
-            Ok(ok(&worker.await.map_err(|_| Unavailable::Stopping)??))
+            Ok(ok(&worker.await.map_err(|_| Unavailable::Failed)??))
         };
         drop(reply.send(timeout(LIST_QUERY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
         sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX)).await;

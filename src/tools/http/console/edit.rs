@@ -59,7 +59,7 @@ pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Re
         let _guard = guard;
         timeout(EDIT_TIMEOUT, perform(stream, op, &body)).await.unwrap_or_else(|_| Err(outcome_unknown()))
     });
-    let response = session.await.map_err(|_| Unavailable::Stopping)??;
+    let response = session.await.map_err(|_| Unavailable::Failed)??;
     let created = is_create(op).then(|| Reader::new(&response).ustring().ok()).flatten();
     Ok(ok(&json!({ "created": created })))
 }

@@ -46,7 +46,7 @@ use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
 
 pub use self::options::{Endpoint, Options, Policy};
-pub(super) use self::origin::has_known_host;
+pub(super) use self::origin::{has_known_host, may_be_forged};
 pub(super) use self::sampler::keep_sampling;
 pub(super) use self::state::Console;
 

@@ -1,28 +1,15 @@
 //! The startup options of the console.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use zoo_core::ids::ServerId;
-use zoo_core::pipeline::auth;
-use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
-use zoo_runtime::tls::Acceptor;
 
-/// The console's own settings, plus the access rules of the client ports. The console applies the same rules to its
-/// users.
+/// The options of the console.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The console's own settings, from the keys `admin.console.*`.
     pub policy: Policy,
-    /// Authentication and access control.
-    pub auth: auth::Options,
-    /// A user must be authenticated with one of these schemes (`enforce.auth.schemes`). If the set is empty, no scheme
-    /// is required.
-    pub enforced_schemes: BTreeSet<String>,
-    /// The users that may log in with SASL DIGEST-MD5. `None` if SASL is not configured.
-    pub sasl_users: Option<Users>,
-    /// The TLS configuration of the client ports.
-    pub client_tls: Option<Acceptor>,
     /// The maximum size of a request, in bytes (`jute.maxbuffer`).
     pub request_bytes_max: usize,
 }

@@ -48,6 +48,10 @@ impl From<Unavailable> for Failure {
             Unavailable::Unresponsive => ("UNRESPONSIVE", "This server is overloaded or stuck."),
             Unavailable::TooLarge => ("TOO_LARGE", "The response would not fit in memory."),
             Unavailable::Stopping => ("STOPPING", "This server is shutting down."),
+            Unavailable::Failed => {
+                let message = "Internal error. Please report this bug with the server's log.";
+                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, "ERROR", message);
+            }
         };
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
     }

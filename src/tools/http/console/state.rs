@@ -24,7 +24,7 @@ pub(in crate::http) struct Console {
     pub(super) edits: Arc<Queue<()>>,
 }
 
-/// Locks `mutex` and ignores poisoning. That is safe, because a panic ends the process.
+/// Locks `mutex` and ignores poisoning. The locks guard only samples and logins, which stay usable after a panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@
 //! These are unit tests because the end-to-end test, `tests/admin/test_console.py`, cannot cover this logic. It would
 //! need several machines, many addresses or hours of run time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use super::Endpoint;
 use super::access::admit;
 use super::ensemble::{Evidence, MemberState};
 use super::history::{History, Range, Sample, interval};
-use super::logins::{ATTEMPT_BURST, ATTEMPT_PERIOD, IDLE_MAX, LOGINS_MAX, Logins};
-use super::options::{Options, Policy};
+use super::logins::{IDLE_MAX, LOGINS_MAX, Logins};
 use super::overview::verdict;
 use super::peers::{OwnPorts, ProbeOutcome, Probed, Target};
 use super::probe::ProbeError;
 use super::report::{Report, Role};
 use crate::http::exchange::{Interface, Peer};
+use crate::http::options::ClientRules;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -162,14 +162,6 @@ fn probes_use_listed_addresses_and_guess_only_on_separate_hosts() {
 
 #[test]
 fn the_tree_is_only_as_reachable_as_the_client_port() {
-    let options = Options {
-        policy: Policy::default(),
-        auth: auth::Options::default(),
-        enforced_schemes: BTreeSet::new(),
-        sasl_users: None,
-        client_tls: None,
-        request_bytes_max: 0,
-    };
     let identities = |listen: &str, from: &str, local: &str, is_proxy| {
         let port = ClientPort { address: (ip(listen), 2181).into(), accepts_plaintext: true, accepts_tls: false };
         let peer = Peer {
@@ -180,7 +172,7 @@ fn the_tree_is_only_as_reachable_as_the_client_port() {
             is_secure: false,
             certificate_subject: None,
         };
-        admit(&options, &[port], &peer, is_proxy).ok()
+        admit(&ClientRules::default(), &[port], &peer, is_proxy).ok()
     };
     let remote = Some(vec![auth::ip_identity(ip("10.0.0.9"))]);
     assert_eq!(identities("::", "10.0.0.9", "10.0.0.1", false), remote);
@@ -201,7 +193,4 @@ fn logins_are_limited_and_expire() {
     assert!(logins.find(first.as_bytes(), attacker, at(3)).is_none());
     assert!(logins.find(token.as_bytes(), user, at(3)).is_some(), "a flood displaces only its own logins");
     assert!(logins.find(token.as_bytes(), user, at(3) + IDLE_MAX).is_none());
-
-    let mut admitted = |now| (0..100).filter(|host| logins.admit(ip(&format!("2001:db8::{host}")), now)).count();
-    assert_eq!([admitted(at(9)), admitted(at(9) + ATTEMPT_PERIOD)], [ATTEMPT_BURST as usize, 1]);
 }

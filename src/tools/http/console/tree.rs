@@ -48,7 +48,7 @@ async fn read(
     request: &Request,
     render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
 ) -> Reply {
-    let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
+    let (identities, options) = (access::authorize(context, peer, request)?, context.options.clients.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseExpired;
     let reply = context.inspect(TREE_ONLY, move |mut inspection| {
         // If this server is not serving or its lease has expired, its copy of the ACLs may be outdated. Refuse the

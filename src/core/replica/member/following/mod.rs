@@ -4,6 +4,7 @@ mod backlog;
 mod digests;
 mod divergence;
 mod forwarding;
+mod masters;
 mod reconfig;
 mod state;
 mod uplink;

@@ -10,6 +10,7 @@ use super::backlog::Backlog;
 use super::digests::Digests;
 use super::divergence;
 use super::forwarding::Forwarding;
+use super::masters;
 use super::reconfig::{self, Reconfiguration};
 use super::uplink::Uplink;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
@@ -83,11 +84,12 @@ impl Following {
     pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options, leader: ServerId, is_observer: bool) -> Self {
         let (now, epochs) = (cx.now(), cx.disk.epochs());
         let (dial, pause) = (cx.carryover.next_dial_id(), cx.backoff.pause_before_dial(cx.options));
+        let masters = if is_observer { masters::choose(cx, leader) } else { Vec::new() };
         Self {
             zab: Learner::new(options, now, is_observer, leader, epochs.accepted, epochs.current, cx.common.log_end()),
             phase: Phase::Synchronizing { by: "DIFF" },
             since: now,
-            uplink: Uplink::connect(cx.common, dial, leader, pause, cx.options.packet_bytes_max()),
+            uplink: Uplink::connect(cx.common, dial, (leader, masters), pause, cx.options.packet_bytes_max()),
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             offered: None,
@@ -404,11 +406,19 @@ impl Following {
             LearnerAction::TouchesWanted => self.zab.touches(&cx.common.pipeline_mut().take_touched()),
             LearnerAction::Abandon { why, want_snapshot: true } => return Err(self.request_snapshot(cx, &why)),
             LearnerAction::Abandon { why, .. } if self.zab.relation() == Some(Relation::Diverged) => {
-                return Err(divergence::decline(&self.zab, cx, why));
+                return Err(self.decline(cx, why));
             }
             LearnerAction::Abandon { why, .. } => return Err(StepDown::because(why)),
         }
         Ok(())
+    }
+
+    /// An Apache observer master answers from its own data, which may lag behind this observer's. That proves nothing.
+    fn decline(&self, cx: &mut Context<'_>, why: String) -> StepDown {
+        if self.uplink.leads_to_master() && self.zab.has_apache_leader() {
+            return StepDown::because("the observer master is behind this observer");
+        }
+        divergence::decline(&self.zab, cx, why)
     }
 
     fn save_epochs(&self, cx: &mut Context<'_>, accepted: Option<Epoch>, current: Option<Epoch>) {

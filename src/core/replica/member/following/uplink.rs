@@ -18,6 +18,8 @@ pub(super) struct Uplink {
     dial: DialId,
     /// When to connect to the leader, if a backoff delays the attempt. `None` once the attempt has started.
     dial_at: Option<Instant>,
+    /// The observer masters to dial instead of the leader, if any.
+    masters: Vec<ServerId>,
     reader: PacketReader,
     /// The snapshot that is being received. While this is set, bytes from the leader are read as snapshot data instead
     /// of packets.
@@ -33,21 +35,36 @@ impl Uplink {
     pub(super) fn connect(
         common: &mut Common,
         dial: DialId,
-        leader: ServerId,
+        (leader, masters): (ServerId, Vec<ServerId>),
         pause: Option<Duration>,
         packet_bytes_max: usize,
     ) -> Self {
-        if pause.is_none() {
-            common.emit(Action::Dial(dial, leader));
-        }
-        Self {
+        let uplink = Self {
             dial,
+            masters,
             dial_at: pause.map(|pause| common.now().instant + pause),
             reader: PacketReader::new(packet_bytes_max),
             receiving: None,
             received: None,
             out: Vec::new(),
+        };
+        if pause.is_none() {
+            uplink.dial(common, leader);
         }
+        uplink
+    }
+
+    fn dial(&self, common: &mut Common, leader: ServerId) {
+        common.emit(if self.leads_to_master() {
+            Action::DialMasters(self.dial, self.masters.clone())
+        } else {
+            Action::Dial(self.dial, leader)
+        });
+    }
+
+    /// Whether the peer is an observer master.
+    pub(super) const fn leads_to_master(&self) -> bool {
+        !self.masters.is_empty()
     }
 
     /// Whether an event with this id belongs to this connection.
@@ -63,7 +80,7 @@ impl Uplink {
     /// Connects to the leader once the backoff delay has passed.
     pub(super) fn tick(&mut self, common: &mut Common, leader: ServerId) {
         if self.dial_at.take_if(|at| common.now().instant >= *at).is_some() {
-            common.emit(Action::Dial(self.dial, leader));
+            self.dial(common, leader);
         }
     }
 

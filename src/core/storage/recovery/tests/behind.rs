@@ -50,6 +50,7 @@ fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
 fn go_on(disk: &mut SimDisk, expected: &[String]) {
     for start in 0..3 {
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("recovery succeeds");
+        assert_eq!(read_end(&mut disk.clone()).expect("the end is readable").0, found.tree.view().zxid());
         let Recovered { mut tree, log, .. } = found;
         assert_eq!(log.repairs.behind_snapshot.is_some(), start == 0, "start {start}");
         assert_eq!(contents(tree.view()).len(), expected.len() + start);
@@ -85,6 +86,7 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
     for operations in 0.. {
         let mut disk = old.restart();
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("recovery succeeds");
+        assert_eq!(read_end(&mut disk.clone()).expect("the end is readable").0, found.tree.view().zxid());
         disk.cut_power_after(disk.operations() + operations);
         let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {

@@ -59,6 +59,7 @@ fn assert_loads(sample: &Sample) {
     let mut disk = disk_of(sample);
     let options = Options { is_member: true, ..Options::default() };
     let recovered = recover(&mut disk, &options, &mut |_| {}).expect("the sample loads");
+    assert_eq!(read_end(&mut disk.clone()).expect("the end is readable").0, recovered.tree.view().zxid());
     let view = recovered.tree.view();
     assert_eq!((recovered.snapshot, view.zxid()), (Some(sample.snapshot), sample.last));
     assert_eq!(recovered.digest_mismatches, (0, None));

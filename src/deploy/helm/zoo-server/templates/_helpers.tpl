@@ -12,6 +12,15 @@
 {{ .Values.superUser.existingSecret | default (printf "%s-super" (include "zoo-server.fullname" .)) }}
 {{- end }}
 
+{{/* `helm upgrade --reuse-values` leaves out `tls` if the release is older than that value. */}}
+{{- define "zoo-server.tlsMode" -}}
+{{ (.Values.tls | default dict).mode | default "disabled" }}
+{{- end }}
+
+{{- define "zoo-server.tlsSecretName" -}}
+{{ (.Values.tls | default dict).existingSecret | default (printf "%s-tls" (include "zoo-server.fullname" .)) }}
+{{- end }}
+
 {{/* Selects the servers and the hooks. */}}
 {{- define "zoo-server.releaseSelector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
@@ -98,6 +107,19 @@ terminationMessagePolicy: FallbackToLogsOnError
   "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
   "metricsProvider.httpPort" 7000
 -}}
+{{- $mode := include "zoo-server.tlsMode" . }}
+{{- if ne $mode "disabled" }}
+{{- /* All pods share one certificate, and a pod that is not yet a member has no reliable PTR name. */}}
+{{- $fixed = mergeOverwrite $fixed (dict
+  "sslQuorum" (ne $mode "accepted" | toString)
+  "portUnification" (ne $mode "required" | toString)
+  "sslQuorumReloadCertFiles" "true"
+  "ssl.quorum.keyStore.location" "/quorum-tls/tls-combined.pem"
+  "ssl.quorum.trustStore.location" "/quorum-tls/ca.crt"
+  "ssl.quorum.trustStore.type" "PEM"
+  "ssl.quorum.clientHostnameVerification" "false"
+) }}
+{{- end }}
 {{- $backup := .Values.backup | default dict }}
 {{- if $backup.store }}
 {{- range $key := list "store" "keep" "interval" "hold" }}

@@ -1,6 +1,15 @@
+{{- $mode := include "zoo-server.tlsMode" . }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (include "zoo-server.fullname" .) }}
+{{- $steps := dict "disabled" 0 "accepted" 1 "preferred" 2 "required" 3 }}
+{{- $installed := dig "data" "tlsMode" "disabled" . }}
+{{- if not (has (sub (get $steps $mode) (get $steps $installed) | int) (list -1 0 1)) }}
+{{- fail (printf "tls.mode: a change from %s to %s would split the ensemble; upgrade one step at a time, in the order disabled, accepted, preferred, required" $installed $mode) }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
+  tlsMode: {{ $mode }}
   name: {{ include "zoo-server.fullname" . }}
   namespace: {{ .Release.Namespace }}
   labels:

@@ -96,10 +96,16 @@ spec:
             # Because /conf is read-only, the server saves the membership in /data, where it outlives the pod.
             - {name: conf, mountPath: /conf, readOnly: true}
             - {name: data, mountPath: /data}
+            {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
+            - {name: quorum-tls, mountPath: /quorum-tls, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: chart, configMap: {name: {{ include "zoo-server.fullname" . }}}}
         - {name: conf, emptyDir: {}}
+        {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
+        - {name: quorum-tls, secret: {secretName: {{ include "zoo-server.tlsSecretName" . }}}}
+        {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:

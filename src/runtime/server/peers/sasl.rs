@@ -1,0 +1,204 @@
+//! SASL between servers, like Apache's `SaslQuorumAuthLearner` and `SaslQuorumAuthServer`. It only authenticates: later
+//! traffic is neither signed nor encrypted.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+use zoo_core::pipeline::auth::digest_md5::{self, DigestMd5, NONCE_BYTES, Service, Step, Users};
+use zoo_core::time::Instant;
+
+use super::channel::Channel;
+use super::view::PeerView;
+use crate::rt::executor::timeout;
+use crate::rt::kerberos::{Accepted, Acceptor, Initiator, Login, TOKEN_BYTES_MAX};
+use crate::rt::workers::Workers;
+use crate::rt::{clock, process};
+use crate::server::peer_sasl::{Check, PeerSasl, Proof};
+use crate::server::principals::Principal;
+
+/// A `QuorumAuthPacket` has this magic, a status, the length of its token and the token.
+const MAGIC: [u8; 8] = [0x5f, 0x24, 0x35, 0x01, 0x35, 0x01, 0xed, 0xcc];
+const HEADER_LEN: usize = 16;
+const IN_PROGRESS: i32 = 0;
+const SUCCESS: i32 = 1;
+const ERROR: i32 = -1;
+
+pub(super) struct Sasl {
+    options: PeerSasl,
+    view: Rc<PeerView>,
+    /// Separate threads, so that a KDC that hangs does not delay the dialers that already have a ticket.
+    dialing: Rc<Workers>,
+    accepting: Rc<Workers>,
+}
+
+impl Sasl {
+    pub(super) fn new(options: PeerSasl, view: Rc<PeerView>) -> Self {
+        Self { options, view, dialing: Workers::new("zoo-kdc", 1), accepting: Workers::new("zoo-kerberos", 1) }
+    }
+
+    /// The dialer's part. It succeeds only if the acceptor has proved its identity too.
+    pub(super) async fn prove(&self, channel: &Channel, host: &str) -> io::Result<()> {
+        match &self.options.proof {
+            None => Ok(()),
+            Some(Proof::Password(account)) => {
+                let who = format!("the user {:?}", account.user);
+                let challenge = ask(channel, &[], IN_PROGRESS, &who).await?;
+                let (response, proof) = account.respond(&challenge, process::random_bytes()).map_err(denied)?;
+                if ask(channel, &response, SUCCESS, &who).await? == proof {
+                    return Ok(());
+                }
+                Err(denied(format!("expected proof that the peer knows the password of {who}, found a wrong rspauth")))
+            }
+            Some(Proof::Ticket { login, service }) => {
+                let (login, service) = (login.clone(), with_host(service, &self.principal_host(host)));
+                let who = format!("the ticket for {service}");
+                let started = self.dialing.run(move || Initiator::start(&login, &service)).await?;
+                let (initiator, token) = started.map_err(|error| denied(format!("cannot get {who}: {error}")))?;
+                let offer = ask(channel, &token, IN_PROGRESS, &who).await?;
+                ask(channel, &initiator.choose(&offer).map_err(denied)?, SUCCESS, &who).await.map(drop)
+            }
+        }
+    }
+
+    /// The host in the principal of the member at `host`. Apache takes the last of a member's addresses.
+    fn principal_host(&self, host: &str) -> String {
+        let mut members = self.view.members().into_iter().filter_map(|id| self.view.member(id));
+        let member = members.find(|member| member.addresses.iter().any(|address| address.quorum.host == host));
+        member.as_ref().and_then(|member| member.addresses.last()).map_or(host, |last| &last.quorum.host).to_lowercase()
+    }
+
+    /// The acceptor's part.
+    pub(super) async fn check(&self, channel: &Channel, deadline: Instant) -> io::Result<()> {
+        if !self.options.is_required && !is_requested(channel, deadline).await {
+            return Ok(());
+        }
+        let result = match &self.options.check {
+            Check::Password(users) => check_password(channel, users).await,
+            Check::Ticket { login, own } => self.check_ticket(channel, login, own).await,
+        };
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            // The rejection matters more than a failure to report it.
+            let _ = send(channel, ERROR, Some(&[])).await;
+        }
+        result
+    }
+
+    async fn check_ticket(&self, channel: &Channel, login: &Login, own: &[String]) -> io::Result<()> {
+        let mut acceptor = Acceptor::default();
+        loop {
+            let (token, keys) = (receive(channel).await?.1, login.clone());
+            let step = self.accepting.run(move || acceptor.step(&keys, &token)).await?;
+            let service = login.principal.as_deref().unwrap_or_default();
+            match step.map_err(|error| denied(format!("expected a valid ticket for {service}, found: {error}")))? {
+                Accepted::Challenge(next, challenge) => {
+                    acceptor = next;
+                    send(channel, IN_PROGRESS, Some(&challenge)).await?;
+                }
+                Accepted::Proved { principal, authzid } => {
+                    if !authzid.is_empty() && authzid != principal.as_bytes() {
+                        let found = String::from_utf8_lossy(&authzid[..authzid.len().min(256)]);
+                        return Err(denied(format!("expected the authzid {principal:?}, found {found:?}")));
+                    }
+                    authorize(&principal, own, &self.view.hosts())?;
+                    return send(channel, SUCCESS, None).await;
+                }
+            }
+        }
+    }
+}
+
+/// Whether the dialer starts SASL. Its first byte tells. A dialer without SASL may also close or stay silent.
+async fn is_requested(channel: &Channel, deadline: Instant) -> bool {
+    let mut bytes = Vec::new();
+    // A failed connection fails again at the next read.
+    let _ = timeout(deadline.since(clock::now()) / 2, channel.read(&mut bytes)).await;
+    let is_sasl = bytes.first() == MAGIC.first();
+    channel.unread(bytes);
+    is_sasl
+}
+
+async fn check_password(channel: &Channel, users: &Users) -> io::Result<()> {
+    let mut exchange = DigestMd5::default();
+    loop {
+        let token = receive(channel).await?.1;
+        match exchange.evaluate_for(Service::QUORUM, &token, users, process::random_bytes::<NONCE_BYTES>) {
+            Ok(Step::Challenge(challenge)) => send(channel, IN_PROGRESS, Some(&challenge)).await?,
+            Ok(Step::Proved { token, .. }) => return send(channel, SUCCESS, Some(&token)).await,
+            Err(refused) => {
+                let user = digest_md5::claimed_user(&token).unwrap_or_default();
+                return Err(denied(format!(
+                    "expected the password of one of the users {users:?}, found the user {user:?}: {refused}"
+                )));
+            }
+        }
+    }
+}
+
+/// Admits only a principal that differs from one of `own` in nothing but its host, which must be a member's.
+fn authorize(principal: &str, own: &[String], hosts: &BTreeSet<String>) -> io::Result<()> {
+    let own = || own.iter().filter_map(|own| Principal::parse(own));
+    if let Some(Principal { name, host: Some(host), realm }) = Principal::parse(principal)
+        && hosts.contains(host)
+        && own().any(|own| (own.name, own.realm) == (name, realm))
+    {
+        return Ok(());
+    }
+    let expected: BTreeSet<_> = own().map(|own| format!("{}/HOST@{}", own.name, own.realm)).collect();
+    Err(denied(format!("expected a principal in {expected:?} with HOST in {hosts:?}, found {principal:?}")))
+}
+
+fn with_host(service: &str, host: &str) -> String {
+    match service.split_once("/_HOST") {
+        Some((name, realm)) if realm.is_empty() || realm.starts_with('@') => format!("{name}/{host}{realm}"),
+        _ => service.to_owned(),
+    }
+}
+
+/// Sends the dialer's token, and returns the token of the answer, which must have the status `expected`.
+async fn ask(channel: &Channel, token: &[u8], expected: i32, who: &str) -> io::Result<Vec<u8>> {
+    send(channel, IN_PROGRESS, Some(token)).await?;
+    match receive(channel).await {
+        Ok((status, token)) if status == expected => Ok(token),
+        Ok((ERROR, _)) => Err(denied(format!("the peer has rejected {who}; its log says why"))),
+        Ok((status, _)) => Err(denied(format!("expected the SASL status {expected}, found {status}"))),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            Err(denied("expected a SASL answer, found a closed connection; check the peer's quorum.auth.enableSasl"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn send(channel: &Channel, status: i32, token: Option<&[u8]>) -> io::Result<()> {
+    let len = token.map_or(-1, |token| token.len() as i32);
+    let packet = [&MAGIC[..], &status.to_be_bytes(), &len.to_be_bytes(), token.unwrap_or_default()].concat();
+    channel.write_all(&packet).await
+}
+
+/// Returns the status and the token of the next packet. Later bytes stay in `channel`.
+async fn receive(channel: &Channel) -> io::Result<(i32, Vec<u8>)> {
+    let mut bytes = Vec::new();
+    loop {
+        if channel.read(&mut bytes).await? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        if !bytes.iter().zip(MAGIC).all(|(byte, magic)| *byte == magic) {
+            return Err(denied("expected SASL, found another message; check the peer's quorum.auth.* settings"));
+        }
+        let Some(header) = bytes.first_chunk::<HEADER_LEN>() else { continue };
+        let [status, len] = [2, 3].map(|field| i32::from_be_bytes(header.as_chunks().0[field]));
+        let len = usize::try_from(len).unwrap_or(0);
+        if len > TOKEN_BYTES_MAX {
+            return Err(denied(format!("expected a SASL token of at most {TOKEN_BYTES_MAX} bytes, found {len}")));
+        }
+        if bytes.len() >= HEADER_LEN + len {
+            channel.unread(bytes.split_off(HEADER_LEN + len));
+            return Ok((status, bytes.split_off(HEADER_LEN)));
+        }
+    }
+}
+
+fn denied(problem: impl Display) -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, problem.to_string())
+}

@@ -1,0 +1,1 @@
+from tests.admin.conftest import start_admin  # noqa: F401

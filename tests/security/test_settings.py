@@ -1,0 +1,71 @@
+"""Settings of real installations either protect the server, or keep it from starting."""
+
+import http.client
+
+import pytest
+
+from tests.admin.exposition import metrics_keys
+from tests.clients.credentials import sasl_keys
+from tests.lib.client import OK, Client
+from tests.lib.commands import zoo_server
+from tests.lib.servers import free_port
+from tests.lib.tls import client_context, store, tls_keys
+from tests.lib.web import fetch
+from tests.security.test_guesses import sasl_login
+
+SASL_REQUIRED = -124
+
+
+def check(new_server, keys, **environment):
+    server = new_server(keys)
+    server.write_config()
+    done = zoo_server("run", server.config_file, "--check", env=environment)
+    return done.returncode, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("variable", ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"])
+def test_flags_require_sasl(start_server, tmp_path, variable):
+    keys = sasl_keys(tmp_path) | {"sessionRequireClientSASLAuth": "true"}
+    flags = " ".join(f"-D{'' if key.startswith('java.') else 'zookeeper.'}{key}={value}" for key, value in keys.items())
+    server = start_server(environment={variable: f"-Xmx1g {flags}"})
+    assert Client(server).get("/").err == SASL_REQUIRED
+    assert sasl_login(server, "jack", "secret") == OK
+
+
+def test_harmless_keys_pass_the_check(new_server):
+    explained = {"requireClientAuthScheme": "sasl", "jaasLoginRenew": 3600000, "quorum.auth.learner.loginContext": "QuorumLearner",
+                 "quorum.auth.server.loginContext": "QuorumServer", "tcpKeepAlive": "true", "clientTcpKeepAlive": "true",
+                 "enableEagerACLCheck": "true", "netty.server.earlyDropSecureConnectionHandshakes": "true"}
+    silent = {"ssl.sslProvider": "JDK", "quorum.cnxn.threads.size": 20}
+    code, output = check(new_server, explained | silent)
+    assert code == 0, output
+    assert all(f"{key}: ignored" in output for key in explained) and not any(key in output for key in silent), output
+
+
+def test_missing_protections_are_refused(new_server):
+    for keys, flags, text in [
+        ({"sessionRequireClientSaslAuth": "true"}, "", "write sessionRequireClientSASLAuth"),
+        ({"enforce.auth.enabled": "yes"}, "", "write exactly enforce.auth.enabled=true"),
+        ({"authProvider.1": "com.example.StrictProvider"}, "", "cannot load the Java class"),
+        ({"metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+          "metricsProvider.httpsPort": 7443}, "", "TLS needs a private key"),
+        ({"admin.enableServer": "true", "admin.forceHttps": "true", "ssl.quorum.ocsp": "true"}, "", "OCSP is not supported"),
+        (tls_keys() | {"ssl.ocsp": "true"}, "", "OCSP is not supported"),
+        (tls_keys() | {"ssl.keyStore.type": "BCFKS"}, "", "BCFKS"),
+        ({}, "-Dzookeeper.sslQuorum=true", "KAFKA_OPTS: sslQuorum: has no effect as a flag"),
+    ]:
+        code, output = check(new_server, keys, KAFKA_OPTS=flags)
+        assert code == 2 and text in output, output
+
+
+def test_metrics_over_https(start_server):
+    port = free_port()
+    server = start_server(metrics_keys() | {"metricsProvider.httpPort": None, "metricsProvider.httpsPort": port,
+                                            "metricsProvider.ssl.keyStore.location": store("server.pem"),
+                                            "metricsProvider.ssl.trustStore.location": store("ca.pem")})
+    assert b"znode_count" in fetch(server, "/metrics", port=port, tls=client_context("client.pem")).body
+    for tls in None, client_context(), client_context("untrusted.pem"):
+        with pytest.raises((OSError, http.client.BadStatusLine)):
+            fetch(server, "/metrics", port=port, tls=tls)
+    summary = zoo_server("run", server.config_file, "--check").stdout
+    assert f":{port} (HTTPS)" in summary and ":7000" not in summary, summary
