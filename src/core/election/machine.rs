@@ -458,6 +458,7 @@ impl Election {
             .chain(self.last_seen.iter().flat_map(|next| next.participants()))
             .map(|member| member.id)
             .collect();
+        self.votes.retain(|voter, _| self.voters.contains(voter));
         self.text = committed.to_text();
         self.membership = committed;
         self.restart_if_voter_changed(had_vote)

@@ -36,6 +36,7 @@ impl Election {
         assert!(proposal.election_epoch == round, "the proposal {proposal:?} is not of round {round}");
         for (voter, vote) in &self.votes {
             assert!(vote.election_epoch == round, "round {round} counts {vote:?} of server {}", voter.0);
+            assert!(self.voters.contains(voter), "the vote of server {} counts, but it is no voter", voter.0);
         }
         if let Some(own) = self.votes.get(&self.options.my_id) {
             assert!(own == proposal, "this server counts its vote as {own:?}, but sends {proposal:?}");

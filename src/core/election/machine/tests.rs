@@ -503,6 +503,19 @@ fn a_new_voter_is_told_the_established_epoch() {
 }
 
 #[test]
+fn the_votes_of_proposed_voters_end_with_the_proposal() {
+    let of_version =
+        |voters, version| Arc::new(Membership { version, ..Membership::clone(&plain(voters, 5 - voters)) });
+    let mut election = Election::new(options(4, of_version(3, 1)));
+    election.set_membership(at(0), of_version(3, 1), Some(of_version(5, 2)));
+    election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
+    election.handle(at(1), ServerId(5), &notification_of(Looking, 1, 5, 1));
+    assert_eq!(election.votes().len(), 2);
+    election.set_membership(at(2), of_version(3, 3), None);
+    assert!(election.votes().is_empty());
+}
+
+#[test]
 fn a_server_leads_if_its_peers_follow_it_in_its_current_round() {
     let mut election = looking(3);
     for from in [1, 2] {

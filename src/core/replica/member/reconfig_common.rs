@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::context::{Context, Step, StepDown};
-use crate::ids::{Epoch, ServerId};
+use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{self, Membership};
 use crate::storage::epochs::EpochChange;
@@ -80,9 +80,9 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 /// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
 /// configuration was committed, so the caller treats it as only proposed.
 ///
-/// The files win if an operator has written them: they once had this configuration, or the member has served and they
-/// have no version. They also win if the addresses differ, because the data is then from another ensemble, whose
-/// servers this one must not contact.
+/// The files win if an operator has written them: they once had this configuration, or they have no version. They
+/// also win if the addresses differ, because the data is then from another ensemble, whose servers this one must not
+/// contact.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.common.pipeline().view().znode(CONFIG_PATH)?.data()?)?;
@@ -90,8 +90,7 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         return None;
     }
     let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
-    let is_edited =
-        version <= cx.disk.epochs().configuration || newest.version == 0 && cx.disk.epochs().current > Epoch(0);
+    let is_edited = version <= cx.disk.epochs().configuration || newest.version == 0;
     if source == DataSource::Disk && (is_edited || newest.has_moved(cx.options.my_id(), &recovered)) {
         tracing::warn!(
             target: "ensemble",

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{SessionId, Zxid};
 use crate::replica::message::ConnectionId;
-use crate::session::Sessions;
+use crate::session::{PARTLY_CLOSED_MS, Sessions};
 use crate::time::Instant;
 use crate::wire::header::Xid;
 
@@ -57,9 +57,10 @@ impl CloseQueue {
     /// Whether all closing work is done: no `closeSession` request is waiting, and no session is partly closed.
     ///
     /// A clean shutdown waits until partly closed sessions are fully closed, because the operator may roll back to
-    /// Apache next. Apache's server would keep those sessions alive instead of closing them.
+    /// Apache next. Apache's server would keep those sessions alive instead of closing them. One that a former leader left
+    /// may not be in the queue yet.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
-        self.requesters.is_empty() && !self.queue.iter().any(|session| sessions.is_partly_closed(*session))
+        self.requesters.is_empty() && sessions.iter().all(|(_, timeout_ms)| timeout_ms != PARTLY_CLOSED_MS)
     }
 
     /// Returns whether a session may bypass the queue and close at once. `ephemerals` is the number of its ephemeral
@@ -162,6 +163,15 @@ impl CloseQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_session_that_a_former_leader_left_partly_closed_delays_a_shutdown() {
+        let mut sessions = Sessions::new(2000, SessionId(1));
+        sessions.add(SessionId(7), 4000, None, Instant(0));
+        assert!(CloseQueue::default().is_drained(&sessions));
+        sessions.add(SessionId(8), PARTLY_CLOSED_MS, None, Instant(0));
+        assert!(!CloseQueue::default().is_drained(&sessions));
+    }
 
     #[test]
     fn closes_share_a_budget_until_the_first_is_published() {

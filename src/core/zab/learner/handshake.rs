@@ -128,16 +128,22 @@ impl Learner {
         AbandonReason::protocol("the leader's history does not contain this member's".to_owned())
     }
 
-    /// Saves a lineage that is right at every step of the synchronization, which a crash may interrupt. Call this before
-    /// the log changes. Unless the history is shared, the ids are unknown until the leader's history is complete.
-    pub(super) fn prepare_lineage(&mut self) {
+    /// Saves a lineage that is right at every step of the synchronization, which a crash may interrupt. Unless the history is
+    /// shared, the ids are unknown until the leader's history is complete.
+    ///
+    /// Returns whether a save is pending. It may fail, so the log must not change before it is complete.
+    pub(super) fn prepare_lineage(&mut self) -> bool {
         let is_shared = self.relation == Some(Relation::Shared);
         let shared = self.options.lineage.last_shared_epoch(self.position(), &self.leaders_lineage);
-        if self.adopt_lineage(if is_shared { self.leaders_lineage.clone() } else { Lineage::default() }) {
+        let has_changed = self.adopt_lineage(if is_shared { self.leaders_lineage.clone() } else { Lineage::default() });
+        // The caller may be saving that an empty member is recovering.
+        let must_save = has_changed || self.options.trust == Trust::Empty;
+        if must_save {
             let current = (is_shared && shared < self.current).then_some(shared);
             self.current = current.unwrap_or(self.current);
             self.act(LearnerAction::SaveEpochs { accepted: None, current });
         }
+        must_save
     }
 
     /// Replaces the lineage, and returns whether it has changed.

@@ -161,6 +161,8 @@ pub enum LearnerPhase {
     SavingAccepted,
     /// The learner waits for DIFF, TRUNC or SNAP.
     AwaitPlan,
+    /// The lineage is being saved, before the records of a DIFF are logged.
+    SavingLineage,
     /// The log is being truncated.
     Truncating,
     /// A snapshot is being received from the leader.
@@ -184,7 +186,10 @@ pub enum LearnerPhase {
 impl LearnerPhase {
     /// Whether packets are queued until a disk operation completes.
     const fn is_blocked(self) -> bool {
-        matches!(self, Self::Truncating | Self::Installing | Self::SavingHistory | Self::SavingCurrent)
+        matches!(
+            self,
+            Self::SavingLineage | Self::Truncating | Self::Installing | Self::SavingHistory | Self::SavingCurrent
+        )
     }
 }
 
@@ -204,6 +209,8 @@ pub struct Learner {
     leaders_lineage: Lineage,
     /// How this server's history relates to the leader's. `None` until LEADERINFO has arrived.
     relation: Option<Relation>,
+    /// The truncation or installation that waits until the lineage is saved.
+    after_save: Option<LearnerAction>,
     leaders_capabilities: Capabilities,
     /// When the last packet arrived or the last disk operation completed.
     last_received: Instant,
@@ -273,6 +280,7 @@ impl Learner {
             epoch: Epoch(0),
             leaders_lineage: Lineage::default(),
             relation: None,
+            after_save: None,
             leaders_capabilities: Capabilities::NONE,
             last_received: now,
             last_keepalive: now,
@@ -433,10 +441,12 @@ impl Learner {
         }
     }
 
-    /// Tells the learner that these epochs are now durable.
+    /// Tells the learner that these epochs are now durable, and that no other save is pending.
     pub fn epochs_saved(&mut self, now: Instant, accepted: Epoch, current: Epoch) {
         match self.phase {
             LearnerPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
+            LearnerPhase::SavingLineage => self.unblocked(now, LearnerPhase::Synchronizing),
+            LearnerPhase::Truncating | LearnerPhase::Installing => self.actions.extend(self.after_save.take()),
             LearnerPhase::SavingCurrent if current >= self.epoch => self.current_is_saved(now),
             _ => {}
         }

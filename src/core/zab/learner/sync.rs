@@ -39,7 +39,6 @@ impl Learner {
                 Err(self.decline())
             }
             PacketType::SNAP => {
-                self.prepare_lineage();
                 self.phase = LearnerPhase::ReceivingSnapshot;
                 self.base = zxid;
                 self.send_keepalive(INSTALLING);
@@ -60,8 +59,8 @@ impl Learner {
                 Err(AbandonReason::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
             PacketType::DIFF => {
-                self.prepare_lineage();
-                self.phase = LearnerPhase::Synchronizing;
+                self.phase =
+                    if self.prepare_lineage() { LearnerPhase::SavingLineage } else { LearnerPhase::Synchronizing };
                 self.adopt(self.last_logged);
                 Ok(())
             }
@@ -70,14 +69,18 @@ impl Learner {
                 Err(AbandonReason::gap(why))
             }
             PacketType::TRUNC => {
-                self.prepare_lineage();
-                self.phase = LearnerPhase::Truncating;
                 self.base = zxid;
-                self.act(LearnerAction::Truncate { to: zxid });
+                self.rebuild(LearnerPhase::Truncating, LearnerAction::Truncate { to: zxid });
                 Ok(())
             }
             kind => Err(AbandonReason::protocol(format!("received {kind:?} instead of DIFF, TRUNC or SNAP"))),
         }
+    }
+
+    /// Enters `phase`, and changes the log with `action` once the lineage is saved.
+    fn rebuild(&mut self, phase: LearnerPhase, action: LearnerAction) {
+        self.phase = phase;
+        if self.prepare_lineage() { self.after_save = Some(action) } else { self.act(action) }
     }
 
     /// Accepts the local log up to `zxid` as part of the leader's history.
@@ -112,8 +115,7 @@ impl Learner {
     pub fn snapshot_received(&mut self, now: Instant) {
         if self.phase == LearnerPhase::ReceivingSnapshot {
             self.last_received = now;
-            self.phase = LearnerPhase::Installing;
-            self.act(LearnerAction::InstallSnapshot { zxid: self.base });
+            self.rebuild(LearnerPhase::Installing, LearnerAction::InstallSnapshot { zxid: self.base });
         }
     }
 

@@ -165,6 +165,43 @@ fn a_candidate_that_does_not_list_the_learners_epoch_is_the_last_choice() {
     }
 }
 
+/// The save may fail. The log would then have records that the saved lineage describes wrongly.
+#[test]
+fn the_log_changes_only_after_the_lineage_is_saved() {
+    let own = lineage(zxid(3, 1), 4, 40);
+    let leaders = own.continued(StateSummary { current: Epoch(4), last: zxid(4, 8) }, EPOCH, 50);
+    for (kind, at, change) in [
+        (PacketType::DIFF, zxid(4, 8), append(zxid(4, 8))),
+        (PacketType::TRUNC, zxid(4, 6), LearnerAction::Truncate { to: zxid(4, 6) }),
+        (PacketType::SNAP, zxid(4, 7), LearnerAction::InstallSnapshot { zxid: zxid(4, 7) }),
+    ] {
+        let options = Options { lineage: own.clone(), ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), EPOCH, Epoch(4), zxid(4, 7));
+        learner.connected(NOW);
+        learner.packet(NOW, info_of(5, Some(&leaders)));
+        learner.packet(NOW, packet(kind, at));
+        learner.snapshot_received(NOW);
+        let before = feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8))]);
+        assert!(before.contains(&LearnerAction::SaveEpochs { accepted: None, current: None }), "{kind:?}");
+        assert!(!before.contains(&change), "{kind:?}");
+        learner.epochs_saved(NOW, EPOCH, Epoch(4));
+        assert_eq!(actions(&mut learner).first(), Some(&change));
+    }
+}
+
+/// An Apache leader sends no lineage, but its snapshot makes the member save that it is recovering.
+#[test]
+fn an_empty_learner_installs_a_snapshot_only_after_its_pending_saves() {
+    let options = Options { trust: Trust::Empty, ..options() };
+    let mut learner = Learner::new(options, NOW, false, ServerId(1), EPOCH, Epoch(0), Zxid::ZERO);
+    learner.connected(NOW);
+    feed(&mut learner, [leader_info(START), packet(PacketType::SNAP, zxid(4, 7))]);
+    learner.snapshot_received(NOW);
+    assert_eq!(actions(&mut learner), [LearnerAction::SaveEpochs { accepted: None, current: None }]);
+    learner.epochs_saved(NOW, EPOCH, Epoch(0));
+    assert_eq!(actions(&mut learner), [LearnerAction::InstallSnapshot { zxid: zxid(4, 7) }]);
+}
+
 #[test]
 fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
     for (observer, kind) in [(false, PacketType::FOLLOWERINFO), (true, PacketType::OBSERVERINFO)] {

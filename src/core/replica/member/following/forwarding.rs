@@ -118,6 +118,14 @@ impl Forwarding {
             || common.pipeline().has_moved_from(write.session, write.connection.owner())
     }
 
+    /// Handles the leader's notice that a session has moved to another server.
+    pub(super) fn handle_moved(&mut self, common: &mut Common, session: SessionId) {
+        if let Some(owner) = common.pipeline().local_owner(session) {
+            clients::notify_moved(common, ConnectionId::of(owner));
+            self.waiting.note_moved(session);
+        }
+    }
+
     /// Sends the leader a `sync` that no client requested. The request carries `session` as its session id.
     pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
         request_sync(zab, session);
@@ -170,7 +178,11 @@ impl Forwarding {
         let waiting = self.waiting.take_front(&followed.header);
         let answered = waiting.as_ref().map(PendingRequest::connection);
         if let Some(waiting) = waiting {
-            waiting.reply(common, followed);
+            if self.waiting.is_ambiguous(&followed.header) {
+                common.reply(waiting.connection(), ReplyKind::Close);
+            } else {
+                waiting.reply(common, followed);
+            }
             self.answer_ready(common, session);
         }
         clients::close_ended(common, followed.closed, answered);

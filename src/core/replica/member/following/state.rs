@@ -22,7 +22,7 @@ use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::{rebuild, reconfig_common, trust};
-use crate::replica::message::{ConnectionId, EnsembleReport, ServingState};
+use crate::replica::message::{EnsembleReport, ServingState};
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
@@ -30,7 +30,7 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
-use crate::zab::{self, Learner, LearnerAction};
+use crate::zab::{self, Learner, LearnerAction, LearnerPhase};
 
 /// While its backlog is large, the learner pauses this long after each 256 KiB that it reads from the leader. It still
 /// reads a few megabytes per second, so it sees pings and notices a closed connection.
@@ -48,7 +48,7 @@ pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
 pub(crate) struct Following {
-    zab: Learner,
+    pub(in crate::replica::member) zab: Learner,
     phase: Phase,
     since: Instant,
     uplink: Uplink,
@@ -138,7 +138,14 @@ impl Following {
 
     /// Stops following the leader if a new configuration changes the leader or this server's role. Does nothing until
     /// that configuration has been saved.
+    ///
+    /// Also stops if the leader's history does not fit on the disk. The keepalives would otherwise keep a leader in
+    /// office that has no quorum (L4).
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+        let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
+        if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
+            return Err(StepDown::because("no disk space for the leader's history"));
+        }
         if self.reconfiguration.is_stepping_down() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
     }
 
@@ -193,10 +200,6 @@ impl Following {
 
 /// Methods that only read the state of this role.
 impl Following {
-    pub(crate) const fn zab(&self) -> &Learner {
-        &self.zab
-    }
-
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self.phase, Phase::Serving { .. })
     }
@@ -253,12 +256,6 @@ impl Following {
         self.zab.tick(common.now().instant);
     }
 
-    /// Called when this process resumes after a suspension. Requests a new lease if one is due, so that clients need
-    /// not wait for the next tick.
-    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
-        self.zab.renew_lease(now);
-    }
-
     /// Handles an event of the current connection to the leader. Ignores other events, such as late ones from earlier
     /// connections.
     pub(crate) fn handle_leader_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
@@ -312,15 +309,9 @@ impl Following {
         if self.is_serving() && trust::current(cx) == Trust::Complete {
             self.zab.ack_up_to_date();
         }
-        self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
-    }
-
-    pub(crate) fn handle_truncated(&mut self, now: Instant, end: Zxid) {
-        self.zab.truncated(now, end);
-    }
-
-    pub(crate) fn handle_installed(&mut self, now: Instant, zxid: Zxid) {
-        self.zab.snapshot_installed(now, zxid);
+        if cx.disk.is_idle() {
+            self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
+        }
     }
 
     /// Resumes the work that was waiting for the configurations to be saved.
@@ -398,11 +389,7 @@ impl Following {
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.common, &mut self.zab, session, valid);
             }
-            LearnerAction::SessionMoved { session } => {
-                if let Some(owner) = cx.common.pipeline().local_owner(session) {
-                    clients::notify_moved(cx.common, ConnectionId::of(owner));
-                }
-            }
+            LearnerAction::SessionMoved { session } => self.forwarding.handle_moved(cx.common, session),
             LearnerAction::TouchesWanted => self.zab.touches(&cx.common.pipeline_mut().take_touched()),
             LearnerAction::Abandon { why, want_snapshot: true } => return Err(self.request_snapshot(cx, &why)),
             LearnerAction::Abandon { why, .. } if self.zab.relation() == Some(Relation::Diverged) => {

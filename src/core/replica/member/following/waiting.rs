@@ -12,8 +12,11 @@
 //!
 //! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
 //! SESSION_MOVED. If that error matches a new request, the learner closes the connection without a response.
+//!
+//! Likewise, a request on a session's new server can look like one of its old connection here. So once the leader has
+//! reported the move, that connection is closed instead of answered.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use foldhash::fast::FixedState;
 
@@ -170,6 +173,8 @@ pub(super) struct PendingQueues {
     queues: HashMap<SessionId, VecDeque<PendingRequest>, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
+    /// The sessions that have left this server for another.
+    moved: HashSet<SessionId, FixedState>,
 }
 
 impl PendingQueues {
@@ -244,6 +249,16 @@ impl PendingQueues {
         front
     }
 
+    /// Notes that the session has left this server, until [`Self::forget`].
+    pub(super) fn note_moved(&mut self, session: SessionId) {
+        self.moved.insert(session);
+    }
+
+    /// Whether the transaction may belong to a request on another server. The end of the session is the same for both.
+    pub(super) fn is_ambiguous(&self, header: &TxnHeader) -> bool {
+        header.op != OpCode::CLOSE_SESSION && self.moved.contains(&header.session)
+    }
+
     /// Whether this session has a queue of requests that wait for their responses.
     pub(super) fn has_pending(&self, session: SessionId) -> bool {
         self.queues.contains_key(&session)
@@ -260,6 +275,7 @@ impl PendingQueues {
     /// Removing a request would therefore match later packets to the wrong requests.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.queues.remove(&session);
+        self.moved.remove(&session);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::lineage::Lineage;
+use crate::storage::epochs::EpochChange;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::quorum::StateSummary;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
@@ -291,4 +292,29 @@ fn the_server_with_the_odd_tree_takes_a_snapshot_even_if_it_leads() {
         assert!((1..=3).all(|id| has_old_data(&world, id)), "{odd}: {:?}", world.serving_states());
         assert!(!world.serving_states().contains(&ServingState::Looking), "{odd}");
     }
+}
+
+/// Another timeline may have an epoch with the same number, and more records before it.
+#[test]
+fn a_former_leader_of_an_empty_epoch_takes_records_of_the_epoch_before() {
+    let mut world = World::with("participant", pipeline::Options::default());
+    world.up.clear();
+    [2, 3].into_iter().for_each(|id| start(&mut world, id, epochs_of(1, Some(10))));
+    world.run(5_000);
+    assert_eq!(member(&world.servers[&3]).history().last_processed(), Zxid::new(Epoch(2), 0));
+    world.up.remove(&2);
+    world.run(30_000);
+    member(&world.servers[&3]).history().clone().push(Zxid::new(Epoch(1), 4), Bytes::new());
+}
+
+#[test]
+fn a_shutdown_saves_what_is_committed_behind_other_saves() {
+    let mut world = World::new();
+    world.run(2_000);
+    world.open_session(3);
+    let (now, replica) = (world.now(), world.servers.get_mut(&1).unwrap());
+    let (_, cx) = split(replica);
+    cx.disk.save_epochs(cx.common, EpochChange::default());
+    replica.prepare_to_stop(now);
+    assert_eq!(member(replica).disk().pending_epochs().committed, Zxid::new(Epoch(1), 1));
 }

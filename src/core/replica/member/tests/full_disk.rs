@@ -99,6 +99,21 @@ fn a_leader_with_a_full_disk_keeps_leading_if_the_others_lack_a_quorum() {
 }
 
 #[test]
+fn a_learner_that_cannot_save_the_history_does_not_keep_a_leader_in_office() {
+    let mut world = led();
+    let session = world.open_session(3);
+    let (dial, ..) = world.links.remove(&1).unwrap();
+    world.create(3, session, 1, "/missed");
+    world.space(1, 0, true);
+    world.events.push_back((1, Event::LeaderLost(dial)));
+    world.run(6_000);
+    assert!(matches!(member(&world.servers[&1]).role(), Role::Following(following) if !following.is_serving()));
+    world.up.remove(&2);
+    world.run(60_000);
+    assert_ne!(world.serving_states()[2], ServingState::Leading);
+}
+
+#[test]
 fn leader_changes_back_off_when_all_disks_are_full() {
     let mut world = led();
     for id in 1..=3 {

@@ -337,19 +337,19 @@ fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
         let replica = replica_with(1, &Arc::new(Membership::parse_text(own).unwrap()), options, now, tree);
         member(&replica).configurations().last_seen().map(|newer| newer.version)
     };
-    let own = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
+    let own = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=100000000";
     assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
     assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=y:1:2\nversion=500000000"), None, "not made by a reconfig");
-    let own = "server.1=0.0.0.0:1:2\nserver.2=b:1:2";
+    let own = "server.1=0.0.0.0:1:2\nserver.2=b:1:2\nversion=100000000";
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
 }
 
 #[test]
-fn a_hand_written_member_list_wins_over_the_data_of_a_member_that_has_served() {
+fn a_hand_written_member_list_wins_over_the_data() {
     for (version, current, configuration, is_proposed) in
-        [("0", 5, 0, false), ("0", 0, 0, true), ("100000000", 5, 0, true), ("100000000", 5, 0x5_0000_0001, false)]
+        [("0", 5, 0, false), ("0", 0, 0, false), ("100000000", 5, 0, true), ("100000000", 5, 0x5_0000_0001, false)]
     {
         let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let now = World::new().now();

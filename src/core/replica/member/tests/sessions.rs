@@ -132,6 +132,24 @@ fn moving_a_session_to_another_member_closes_its_old_connection() {
     }
 }
 
+/// Some clients restart their xids on each connection.
+#[test]
+fn an_old_connection_does_not_get_the_response_for_the_new_one() {
+    for (role, second) in [("participant", 2), ("participant", 3), ("observer", 2)] {
+        let mut world = World::of_three(role);
+        let session = world.open_session(1);
+        // The old connection's request is still on its way to the leader.
+        let link = world.links.remove(&1).unwrap();
+        world.send_old_write(1, session);
+        world.links.insert(1, link);
+        world.come(second, session);
+        let (body, _) = creation(session, 2, "/new", b"");
+        world.ask(second, ShardItem::Write(Write::single(SECOND, session, 2, OpCode::CREATE, &body)), body);
+        assert!(world.servers[&1].published_version().znode("/new").is_some());
+        assert_eq!(world.replies_to(1, CONNECTION).collect::<Vec<_>>(), [&ReplyKind::Close], "{role}, {second}");
+    }
+}
+
 #[test]
 fn a_resumed_session_sees_the_write_of_its_old_connection() {
     for role in ["participant", "observer"] {
