@@ -352,7 +352,8 @@ impl Ledger {
         if let Some(to) = disk_state.truncating.take().filter(|to| last <= *to) {
             disk_state.truncate(to)?;
         }
-        if let Some(zxid) = disk_state.installing.take().filter(|zxid| base == *zxid && disk_state.base != *zxid) {
+        let has_changed = base != disk_state.base || last == base && last < disk_state.durable;
+        if let Some(zxid) = disk_state.installing.take().filter(|zxid| base == *zxid && has_changed) {
             disk_state.install(zxid)?;
         }
         if last < disk_state.durable {

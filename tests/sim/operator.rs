@@ -22,6 +22,9 @@ use crate::plan::{Intervention, Plan, Sabotage, WIPED_FOR};
 use crate::server::{Crash, Process, SHUTDOWN_MAX};
 use crate::world::{Due, Mend, World};
 
+/// How far the wall clocks advance during an intervention.
+const INTERVENTION_MS: i64 = 3_600_000;
+
 /// A copy of a server's data, as a snapshot of its device would take it, and what the simulator knows about it.
 #[derive(Clone)]
 pub struct Volume {
@@ -104,6 +107,8 @@ impl World {
         self.judge_clients();
         self.clients = self.clients.iter().map(|client| client.successor(&mut self.random)).collect();
         change(self);
+        // The work takes longer than the clocks differ (A6).
+        self.servers.iter_mut().for_each(|server| server.clock.wall_shift_ms += INTERVENTION_MS);
         if self.ledger.is_edited() {
             // Votes carry the earlier member list, and no two lists may be in use at once (A3).
             self.network.old_votes.clear();

@@ -21,6 +21,8 @@ pub const PROGRESS_WRITES: u64 = 3;
 /// The number of writes that every client must complete if some disks are full. The number is high so that the writes
 /// exceed the space that the logs have already reserved on those disks.
 pub const PROGRESS_WRITES_FULL: u64 = 60;
+/// The virtual time for that many writes. A client with a slow link mixes them with many reads.
+const PROGRESS_WITHIN_FULL: u64 = 3 * PROGRESS_WITHIN;
 
 /// The most records that a server may log without a snapshot, as a multiple of the snapshot interval. It is above 1
 /// because several snapshots in a row may fail when a leader steps down or a disk is full.
@@ -213,9 +215,9 @@ pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl F
     }
     let goals: Vec<u64> = world.clients.iter().map(|client| client.writes_done + writes).collect();
     world.clients.iter_mut().for_each(|client| client.is_steady = true);
-    let is_done = world.run_until(PROGRESS_WITHIN, |world| {
-        world.clients.iter().zip(&goals).all(|(client, goal)| client.writes_done >= *goal)
-    });
+    let within = if writes == PROGRESS_WRITES_FULL { PROGRESS_WITHIN_FULL } else { PROGRESS_WITHIN };
+    let is_done = world
+        .run_until(within, |world| world.clients.iter().zip(&goals).all(|(client, goal)| client.writes_done >= *goal));
     if !is_done && is_owed(world) {
         let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();
         let done: Vec<u64> =

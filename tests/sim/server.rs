@@ -1110,7 +1110,8 @@ impl World {
                     panic!("no other program changes the files of a running server, and the scrub is off")
                 }
                 Report::Closed => {
-                    if process.shutdown == Some(true) {
+                    // A save waits for the records before it, which a full disk may never take.
+                    if process.shutdown == Some(true) && (process.saving.is_empty() || !process.is_full) {
                         self.ledger.disk_states[server].stopped();
                         self.stats.stops += 1;
                     }
