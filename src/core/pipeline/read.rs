@@ -194,7 +194,7 @@ impl MultiReadLimits {
 }
 
 /// A `multiRead` lists no more children once it has listed this many. They take much longer than the same bytes of data.
-const MULTI_READ_CHILDREN_MAX: usize = 256 << 10;
+const MULTI_READ_CHILDREN_MAX: usize = 224 << 10;
 
 /// A longer `multiRead` adds up its data before it copies any. Copying 64 MiB in vain would delay other clients.
 const UNSIZED_OPS_MAX: usize = 16;
