@@ -136,6 +136,21 @@ def test_the_users_of_kafkas_plain_login_module_count(start_server, tmp_path):
     assert identities(client) == {"sasl": "kafka"}
 
 
+def test_ids_that_depend_on_the_default_realm_need_the_library(new_server, tmp_path):
+    (tmp_path / "libgssapi_krb5.so.2").touch()  # hides the real one
+    keys = sasl_keys(tmp_path, 'Server { org.apache.zookeeper.server.auth.DigestLoginModule required "user_bob@A"="b"; };')
+
+    def start(config):
+        return new_server(keys | config, environment={"LD_LIBRARY_PATH": str(tmp_path)})
+    code, output = start(REMOVE_BOTH).fails_to_start()
+    assert code == 2 and "bob@A depends on the default realm" in output and "libgssapi-krb5-2" in output, output
+    for config, expected in ({}, "bob@A"), (REMOVE_BOTH | {"security.auth_to_local": "RULE:[1:$1] DEFAULT"}, "bob"):
+        (server := start(config)).start()
+        client = Client(server)
+        assert ask(client, digest_md5(ask(client, b""), "bob@A", "b"))
+        assert identities(client) == {"sasl": expected}
+
+
 def test_the_binary_needs_no_kerberos_library():
     libraries = run(["ldd", zoo_binary()])
     assert "libc.so" in libraries and "krb5" not in libraries

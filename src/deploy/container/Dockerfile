@@ -14,9 +14,10 @@ RUN cargo build --release --locked --bin zoo-server && cp target/release/zoo-ser
 
 FROM ${RUNTIME_IMAGE}
 
-# Health checks that were written for the official image use these tools.
+# Health checks that were written for the official image use these tools. Kerberos needs libgssapi-krb5-2.
 RUN apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates curl netcat-openbsd wget \
+    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
+        ca-certificates curl libgssapi-krb5-2 netcat-openbsd wget \
     && apt-get clean \
     && rm -rf /var/lib/apt/lists/*
 

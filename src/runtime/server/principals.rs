@@ -54,6 +54,12 @@ impl IdRules {
         }
         id
     }
+
+    /// Whether the id of `user` depends on which realm is the default.
+    pub fn needs_default_realm(&self, user: &str) -> bool {
+        let id = |realm: Option<&str>| Self { default_realm: realm.map(str::to_owned), ..self.clone() }.id_of(user);
+        Principal::parse(user).is_some_and(|principal| id(Some(principal.realm)) != id(None))
+    }
 }
 
 /// A mapping, or the rule `DEFAULT`.

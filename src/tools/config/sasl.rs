@@ -19,6 +19,8 @@ use super::settings::{Setting, Settings};
 
 const FILE_KEY: &str = "java.security.auth.login.config";
 
+const INSTALL: &str = "install libgssapi-krb5-2 or krb5-libs";
+
 /// The prefix of the JAAS options that define users, as in `user_bob="secret"`.
 const USER_PREFIX: &str = "user_";
 
@@ -55,6 +57,14 @@ pub(super) fn load(settings: &mut Settings, is_member: bool) -> Result<(Option<U
     let (passwords, kerberos) = clients(settings, jaas.as_ref())?;
     let has_principals = kerberos.is_some() || passwords.iter().flatten().any(|(user, _)| user.contains('@'));
     let ids = id_rules(settings, has_principals)?;
+    if let (Some(jaas), Some(passwords)) = (&jaas, &passwords)
+        && let Some(user) = passwords.keys().find(|user| ids.needs_default_realm(user))
+    {
+        kerberos::check_installed().map_err(|error| {
+            let problem = format!("the id of the user {user} depends on the default realm of Kerberos: {error}");
+            jaas.setting.refuse(problem, format!("{INSTALL}, or map the user with a RULE in security.auth_to_local"))
+        })?;
+    }
     let peers = peers(settings, jaas.as_ref(), is_member)?;
     Ok((passwords.map(Users::new), SaslConfig { kerberos, ids, peers, pending_krb5_conf }))
 }
@@ -223,9 +233,8 @@ impl Jaas {
     fn login(&self, section: &str) -> Result<Option<Login>, ConfigError> {
         let module = self.modules(section)?.iter().find(|module| module.class.ends_with("Krb5LoginModule"));
         let Some(LoginModule { options, .. }) = module else { return Ok(None) };
-        kerberos::check_installed().map_err(|error| {
-            self.refuse(section, &format!("needs Kerberos: {error}"), "install libgssapi-krb5-2 or krb5-libs")
-        })?;
+        kerberos::check_installed()
+            .map_err(|error| self.refuse(section, &format!("needs Kerberos: {error}"), INSTALL))?;
         let is_true = |key: &str| options.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let keytab = options.get("keyTab").map_or("/etc/krb5.keytab", |path| path.trim_start_matches("file:"));
         let login = Login {
