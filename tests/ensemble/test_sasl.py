@@ -1,10 +1,13 @@
 """SASL between servers, with DIGEST-MD5 and GSSAPI."""
 
 import contextlib
+import itertools
 import re
 import socket
 import struct
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -13,6 +16,7 @@ from tests.ensemble.secured import Authority, survives_the_loss_of_each_member
 from tests.lib.client import Client
 from tests.lib.kdc import REALM, Kdc, gssapi_exchange
 from tests.lib.wait import wait_for
+from tests.security.test_guesses import BURST, PERIOD, WARNING
 
 MAGIC = bytes.fromhex("5f2435013501edcc")
 MEMBER = "zkquorum/127.0.0.1"
@@ -21,6 +25,7 @@ MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
 DIGEST = (f'QuorumServer {{ {MODULE} user_peer="secret"; }}; Server {{ {MODULE} user_jack="j"; }};'
           f'QuorumLearner {{ {MODULE} username="peer" password="secret"; }};')
 MECHANISMS = ["digest", pytest.param("gssapi", marks=pytest.mark.kdc)]
+MOSTLY_DIGEST = ["digest", pytest.param("gssapi", marks=[pytest.mark.kdc, pytest.mark.full])]
 
 
 def step_keys(step):
@@ -56,9 +61,9 @@ def with_sasl(new_ensemble, new_kdc, tmp_path, monkeypatch):
 class Probe:
     """A peer with the id 3, which is a member's, on the quorum port or the election port of `target`."""
 
-    def __init__(self, ensemble, target, port):
+    def __init__(self, ensemble, target, port, source="127.0.0.1"):
         self.is_voter = port == "election"
-        self.socket = socket.create_connection(("127.0.0.1", ensemble.network.ports[target][1 + self.is_voter]), timeout=20)
+        self.socket = socket.create_connection(("127.0.0.1", ensemble.network.ports[target][1 + self.is_voter]), 20, (source, 0))
         self.file = self.socket.makefile("rb")
         if self.is_voter:
             address = f"127.0.0.1:{ensemble.network.ports[3][2]}".encode()
@@ -69,6 +74,9 @@ class Probe:
         magic, status, length = struct.unpack(">8sii", self.file.read(16))
         assert magic == MAGIC
         return None if status == -1 else self.file.read(max(length, 0))
+
+    def log_in(self, *account):
+        return self.ask(digest_md5(self.ask(b""), *account, uri=b"zookeeper-quorum/zk-quorum-sasl-md5"))
 
     def is_answered(self):
         """Votes, or asks to follow."""
@@ -93,7 +101,7 @@ def test_cve_2018_8012_a_peer_without_the_password_gets_no_vote_and_no_data(with
     def joins(*account):
         probe = Probe(ensemble, leader, port)
         if account:
-            probe.ask(digest_md5(probe.ask(b""), *account, uri=b"zookeeper-quorum/zk-quorum-sasl-md5"))
+            probe.log_in(*account)
         return probe.is_answered()
 
     assert not joins()
@@ -101,6 +109,32 @@ def test_cve_2018_8012_a_peer_without_the_password_gets_no_vote_and_no_data(with
     logs(ensemble, leader, r'127\.0\.0\.1:\d+.*expected the password of .*peer.*found the user .*jack')
     assert joins("peer", "secret", "peer")
     assert "secret" not in ensemble[leader].log(0)
+
+
+@pytest.mark.parametrize("source", ["127.0.0.1", pytest.param("127.0.0.2", marks=pytest.mark.full)])
+def test_guesses_are_limited_and_keep_no_member_out(with_sasl, source):
+    """Both ports and all user names share the limit. The guesser is at the members' address, or at another."""
+    ensemble = with_sasl("digest", config={"quorumCnxnTimeoutMs": 60_000})
+    leader = ensemble.start([1, 2])
+    is_over, count = threading.Event(), itertools.count()
+
+    def guess(port):
+        while not is_over.is_set():
+            probe = Probe(ensemble, leader, port, source)
+            with probe.socket, probe.file:
+                assert probe.log_in(f"user{next(count)}", "wrong") is None
+
+    ports, begin = ["quorum", "election"] * 2, time.monotonic()
+    with ThreadPoolExecutor(len(ports)) as pool:
+        guessers = [pool.submit(guess, port) for port in ports]
+        try:
+            logs(ensemble, leader, WARNING)
+            ensemble.start([3])
+        finally:
+            is_over.set()
+        for guesser in guessers:
+            guesser.result()
+    assert next(count) <= BURST + (time.monotonic() - begin) / PERIOD + 1
 
 
 @pytest.mark.kdc
@@ -160,7 +194,7 @@ def test_members_start_without_the_kdc_and_elect_after_their_tickets_have_expire
 
 @pytest.mark.parametrize("kinds", [("zoo",) * 3, pytest.param(("zoo", "apache", "zoo"), marks=[pytest.mark.apache, pytest.mark.full])],
                          ids="-".join)
-@pytest.mark.parametrize("mechanism", ["digest", pytest.param("gssapi", marks=[pytest.mark.kdc, pytest.mark.full])])
+@pytest.mark.parametrize("mechanism", MOSTLY_DIGEST)
 def test_the_rolling_upgrade(with_sasl, mechanism, kinds):
     ensemble = with_sasl(mechanism, kinds, config=step_keys(0))
     ensemble.start()
@@ -189,7 +223,7 @@ def test_a_mixed_ensemble_survives_the_loss_of_each_member(with_sasl, mechanism,
 @pytest.mark.fallback
 @pytest.mark.parametrize("kinds", [("zoo",) * 3, pytest.param(("zoo", "zoo", "apache"), marks=[pytest.mark.apache, pytest.mark.full])],
                          ids="-".join)
-@pytest.mark.parametrize("mechanism", MECHANISMS)
+@pytest.mark.parametrize("mechanism", MOSTLY_DIGEST)
 def test_sasl_runs_inside_tls(with_sasl, tmp_path, mechanism, kinds):
     ensemble = with_sasl(mechanism, kinds, config=Authority(tmp_path).keys())
     ensemble.start()

@@ -16,6 +16,8 @@ from tests.ensemble.writes import check_serve, check_wait, with_client, write
 from tests.lib.client import OK
 from tests.lib.commands import zoo_server
 
+pytestmark = pytest.mark.openssl
+
 ADMITTED, REJECTED = (True, True), (False, False)
 APACHE = [pytest.mark.apache, pytest.mark.full]
 

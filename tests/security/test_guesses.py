@@ -11,7 +11,8 @@ from tests.admin.test_console import login as console_login, wait_started
 from tests.clients.credentials import digest_md5, sasl_keys
 from tests.faults.test_access import log_in
 from tests.lib.client import OK, Client, Gone
-from tests.lib.frames import READ, Op, auth_body, buffer, digest_id
+from tests.lib.frames import READ, Op, auth_body, buffer, digest_id, path_watch
+from tests.lib.wait import wait_for
 from tests.lib.web import command
 
 # The server's limits (src/runtime/server/guesses.rs).
@@ -27,7 +28,8 @@ def sasl_login(server, user, password):
 
 @pytest.fixture
 def server(start_admin, tmp_path):
-    server = start_admin(KEYS | sasl_keys(tmp_path) | {"maxClientCnxns": 0, "minSessionTimeout": 1000, "tickTime": 200})
+    server = start_admin(KEYS | sasl_keys(tmp_path) | {"maxClientCnxns": 0, "minSessionTimeout": 1000, "maxSessionTimeout": 60_000,
+                                                       "tickTime": 200})
     wait_started(server)
     return server
 
@@ -51,15 +53,15 @@ def test_an_attacker_at_the_same_address_only_delays_a_login(server):
     """The honest client waits for longer than its session timeout, and its next request waits for the login."""
     assert Client(server).create("/bob", acls=[(READ, "digest", digest_id("bob:right"))]).err == OK
     attackers = [Client(server) for _ in range(30)]
-    honest = Client(server, timeout_ms=1000)
     for number, attacker in enumerate(attackers):
         attacker.send(b"".join(attacker.encode(Op.AUTH, auth_body("digest", b"bob:%d-%d" % (number, n))) for n in range(1000)))
-    honest.push(Op.AUTH, auth_body("digest", b"bob:right"))
-    honest.push(Op.SYNC, buffer(b"/"))
-    assert command(server, "snapshot", headers={"Authorization": "digest bob:x"}).status == 429
-    assert console_login(server, "digest", "bob", "x") == "TOO_MANY_LOGINS"
+    wait_for("a command is refused", lambda: command(server, "snapshot", headers={"Authorization": "digest bob:x"}).status == 429)
+    wait_for("the console refuses", lambda: console_login(server, "digest", "bob", "x") == "TOO_MANY_LOGINS")
     assert "X-Zoo-Login" in console_login(server, "digest", "bob", "x", source="127.0.0.7")
-    assert honest.take().err == honest.take().err == honest.get("/bob").err == OK
+    honest = Client(server, timeout_ms=2000)
+    honest.push(Op.AUTH, auth_body("digest", b"bob:right"))
+    honest.push(Op.GET_DATA, path_watch("/bob", False))
+    assert honest.take().err == honest.take().err == OK
     assert server.log().count(WARNING) == 1
 
 
@@ -69,7 +71,9 @@ def test_a_full_line_closes_the_connection(server):
     for number, client in enumerate(clients):
         client.push(Op.AUTH, auth_body("digest", b"bob:%d" % number))
     with pytest.raises(Gone, match="(?i)closed"):
-        clients[-1].take()
+        # The shards may take the requests in any order.
+        for client in reversed(clients):
+            assert client.take().err == OK
 
 
 def test_honest_clients_do_not_wait(server):

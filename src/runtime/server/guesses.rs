@@ -1,4 +1,5 @@
-//! Limits how fast an address can guess the password of a user, on all ports together.
+//! Limits how fast an address can guess the password of a user, on all ports for clients together. The ports
+//! between servers have limits of their own.
 //!
 //! The server cannot count failures, because the `digest` scheme accepts any password: a wrong one only yields another
 //! identity. So every *different* password counts. Many users, or many clients with the same password, never wait.
@@ -52,7 +53,8 @@ struct Bucket {
 
 /// An attempt to log in with a password.
 pub struct Attempt<'a> {
-    user: Cow<'a, str>,
+    /// `None` between servers, where all users count together.
+    user: Option<Cow<'a, str>>,
     /// `None` if the server does not see the password.
     credentials: Option<&'a [u8]>,
 }
@@ -61,12 +63,17 @@ impl<'a> Attempt<'a> {
     /// An attempt with the `digest` scheme. `credentials` has the form `user:password`.
     pub fn digest(credentials: &'a [u8]) -> Self {
         let user = credentials.split(|&byte| byte == b':').next().unwrap_or_default();
-        Self { user: String::from_utf8_lossy(user), credentials: Some(credentials) }
+        Self { user: Some(String::from_utf8_lossy(user)), credentials: Some(credentials) }
     }
 
     /// An attempt with SASL. Call [`Ticket::succeeded`] if the password was right.
     pub fn sasl(user: impl Into<Cow<'a, str>>) -> Self {
-        Self { user: user.into(), credentials: None }
+        Self { user: Some(user.into()), credentials: None }
+    }
+
+    /// Like [`Self::sasl`], between servers.
+    pub(super) const fn peer() -> Self {
+        Self { user: None, credentials: None }
     }
 }
 
@@ -108,15 +115,20 @@ impl Guesses {
         now: Instant,
         wait_max: Duration,
     ) -> Option<Ticket> {
-        let index = self.hash(&network(address), attempt.user.as_bytes()) as usize % BUCKETS;
+        let index =
+            self.hash(&network(address), attempt.user.as_deref().unwrap_or_default().as_bytes()) as usize % BUCKETS;
         let password = attempt.credentials.map(|credentials| self.hash(&[], credentials));
         let mut bucket = self.bucket(index);
         let recovered = bucket.recovered.max(now) + PERIOD;
         let wait = recovered.since(now).saturating_sub(PERIOD * BURST);
         if !wait.is_zero() && now >= bucket.next_warning {
             bucket.next_warning = now + WARNING_PAUSE;
-            let user: String = attempt.user.chars().take(USER_LOGGED_MAX).collect();
-            tracing::warn!(target: "client", %address, user, "too many passwords tried, delaying this user's logins from this address");
+            if let Some(user) = &attempt.user {
+                let user: String = user.chars().take(USER_LOGGED_MAX).collect();
+                tracing::warn!(target: "client", %address, user, "too many passwords tried, delaying this user's logins from this address");
+            } else {
+                tracing::warn!(target: "ensemble", %address, "too many passwords tried, delaying the peers at this address");
+            }
         }
         if wait > wait_max {
             return None;

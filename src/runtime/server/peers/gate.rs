@@ -101,7 +101,8 @@ impl Gate {
             }
             let opening = read_opening(&channel).await?;
             if let Some(sasl) = &self.sasl {
-                sasl.check(&channel, deadline).await?;
+                let is_at_member = self.member_addresses().contains(&peer.ip().to_canonical());
+                sasl.check(&channel, is_at_member, deadline).await?;
             }
             channel.admit();
             Ok((channel, opening))

@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use zoo_core::pipeline::auth::digest_md5::{self, DigestMd5, NONCE_BYTES, Service, Step, Users};
 use zoo_core::time::Instant;
 
 use super::channel::Channel;
 use super::view::PeerView;
-use crate::rt::executor::timeout;
+use crate::rt::executor::{sleep, timeout};
 use crate::rt::kerberos::{Accepted, Acceptor, Initiator, Login, TOKEN_BYTES_MAX};
 use crate::rt::workers::Workers;
 use crate::rt::{clock, process};
+use crate::server::guesses::{Attempt, Guesses};
 use crate::server::peer_sasl::{Check, PeerSasl, Proof};
 use crate::server::principals::Principal;
 
@@ -31,11 +33,15 @@ pub(super) struct Sasl {
     /// Separate threads, so that a KDC that hangs does not delay the dialers that already have a ticket.
     dialing: Rc<Workers>,
     accepting: Rc<Workers>,
+    /// Separate limits, so that no guesser at another address delays a member, not even one in its IPv6 network.
+    member_guesses: Arc<Guesses>,
+    other_guesses: Arc<Guesses>,
 }
 
 impl Sasl {
     pub(super) fn new(options: PeerSasl, view: Rc<PeerView>) -> Self {
-        Self { options, view, dialing: Workers::new("zoo-kdc", 1), accepting: Workers::new("zoo-kerberos", 1) }
+        let (dialing, accepting) = (Workers::new("zoo-kdc", 1), Workers::new("zoo-kerberos", 1));
+        Self { options, view, dialing, accepting, member_guesses: Arc::default(), other_guesses: Arc::default() }
     }
 
     /// The dialer's part. It succeeds only if the acceptor has proved its identity too.
@@ -69,13 +75,14 @@ impl Sasl {
         member.as_ref().and_then(|member| member.addresses.last()).map_or(host, |last| &last.quorum.host).to_lowercase()
     }
 
-    /// The acceptor's part.
-    pub(super) async fn check(&self, channel: &Channel, deadline: Instant) -> io::Result<()> {
+    /// The acceptor's part. `is_at_member` says whether the dialer has a member's address.
+    pub(super) async fn check(&self, channel: &Channel, is_at_member: bool, deadline: Instant) -> io::Result<()> {
         if !self.options.is_required && !is_requested(channel, deadline).await {
             return Ok(());
         }
+        let guesses = if is_at_member { &self.member_guesses } else { &self.other_guesses };
         let result = match &self.options.check {
-            Check::Password(users) => check_password(channel, users).await,
+            Check::Password(users) => check_password(channel, users, guesses, deadline).await,
             Check::Ticket { login, own } => self.check_ticket(channel, login, own).await,
         };
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
@@ -119,13 +126,27 @@ async fn is_requested(channel: &Channel, deadline: Instant) -> bool {
     is_sasl
 }
 
-async fn check_password(channel: &Channel, users: &Users) -> io::Result<()> {
-    let mut exchange = DigestMd5::default();
+async fn check_password(channel: &Channel, users: &Users, guesses: &Arc<Guesses>, deadline: Instant) -> io::Result<()> {
+    let (mut exchange, mut ticket) = (DigestMd5::default(), None);
     loop {
         let token = receive(channel).await?.1;
+        if matches!(exchange, DigestMd5::Challenged(_)) {
+            // The other half of the time is left for the rest of the handshake, whose deadline the dialer has too.
+            let now = clock::now();
+            let place = guesses.admit(channel.peer().ip(), &Attempt::peer(), now, deadline.since(now) / 2);
+            let wait = ticket.insert(place.ok_or_else(|| io::Error::other("too many passwords tried"))?).wait(now);
+            if !wait.is_zero() {
+                sleep(wait).await;
+            }
+        }
         match exchange.evaluate_for(Service::QUORUM, &token, users, process::random_bytes::<NONCE_BYTES>) {
             Ok(Step::Challenge(challenge)) => send(channel, IN_PROGRESS, Some(&challenge)).await?,
-            Ok(Step::Proved { token, .. }) => return send(channel, SUCCESS, Some(&token)).await,
+            Ok(Step::Proved { token, .. }) => {
+                if let Some(ticket) = ticket {
+                    ticket.succeeded();
+                }
+                return send(channel, SUCCESS, Some(&token)).await;
+            }
             Err(refused) => {
                 let user = digest_md5::claimed_user(&token).unwrap_or_default();
                 return Err(denied(format!(
