@@ -13,10 +13,13 @@ import time
 
 import pytest
 
+from tests.admin.test_console import api, wait_started
+from tests.clients.credentials import sasl_keys
+from tests.ensemble.test_sasl import DIGEST, step_keys
 from tests.lib.client import OK, Client, Gone
 from tests.lib.servers import free_port, zoo_binary
 from tests.lib.wait import wait_for
-from tests.lib.web import admin_keys, fetch
+from tests.lib.web import admin_keys, command, fetch
 
 
 def run(*command, cwd):
@@ -137,8 +140,15 @@ def test_client_host_names(start_server, tmp_path):
     run(zoo_binary(), "certs", *hosts, "--out", "ca", cwd=tmp_path)
     for reverse, expected in (("false", [True, False, False]), ("true", [True, True, False])):
         server = start_server({"secureClientPort": free_port(), "ssl.clientHostnameVerification": "true",
-                               "ssl.allowReverseDnsLookup": reverse, **stores("ssl", own)})
-        assert [is_served(server, context(own / "ca.pem", tmp_path / "ca" / host / "member.pem")) for host in hosts] == expected
+                               "ssl.allowReverseDnsLookup": reverse, **stores("ssl", own), **stores("ssl.quorum", own),
+                               **admin_keys(), "admin.portUnification": "true", "admin.needClientAuth": "true"})
+        clients = [context(own / "ca.pem", tmp_path / "ca" / host / "member.pem") for host in hosts]
+        assert [is_served(server, tls) for tls in clients] == expected
+        # The admin port grants an identity to the same certificates. That identity is no super user, hence 403.
+        statuses = [command(server, "snapshot", headers={"Authorization": "x509"}, tls=tls).status for tls in clients]
+        assert statuses == [403 if is_accepted else 401 for is_accepted in expected]
+        wait_started(server)
+        assert [any(each["scheme"] == "x509" for each in api(server, "identity", tls=tls)["identities"]) for tls in clients] == expected
         wait_for("the reason", lambda: "found one for other.test" in server.log())
 
 
@@ -223,3 +233,6 @@ def test_check_reports_what_is_unprotected(tmp_path):
     assert risks(secure) == []
     assert risks(secure | {"portUnification": "true"}) == between_servers
     assert risks(secure | {"ssl.quorum.clientAuth": "want", "ssl.clientAuth": "want"}) == [between_servers[0], "clients need no login"]
+    plain = secure | {"sslQuorum": "false"} | sasl_keys(tmp_path, DIGEST)
+    assert risks(plain | step_keys(2)) == between_servers
+    assert risks(plain | step_keys(3)) == between_servers[1:]

@@ -197,9 +197,15 @@ pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// The PTR name of `address`, if it has one. The calling thread blocks. The owner of the address chooses this name, so
-/// it proves nothing unless it resolves back to the address.
-pub fn reverse_blocking(address: IpAddr) -> Option<String> {
+/// The PTR name of `address`. The owner of an address chooses that name, so it counts only if it resolves back to the
+/// address (CVE-2026-24281). The calling thread blocks.
+pub fn confirmed_name(address: IpAddr) -> Option<String> {
+    let address = address.to_canonical();
+    let host = reverse_blocking(address)?;
+    lookup_blocking(&host, 0).ok()?.iter().any(|other| other.ip().to_canonical() == address).then_some(host)
+}
+
+fn reverse_blocking(address: IpAddr) -> Option<String> {
     let address = socket2::SockAddr::from(SocketAddr::new(address, 0));
     let mut name = [0_u8; libc::NI_MAXHOST as usize];
     let (buffer, no_service) = (name.as_mut_ptr().cast(), std::ptr::null_mut());

@@ -12,6 +12,7 @@
 //! | [`back_pressure`] | limits for a client that does not read its responses |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
+//! | [`client_names`] | checks that a client's certificate names its host |
 //! | [`guesses`] | limits how fast passwords can be guessed |
 //! | `messages` | the messages to the replica and the log thread |
 //! | `replica_loop/` | the executor that runs the replica |
@@ -35,6 +36,7 @@ pub mod archiver;
 pub mod audit;
 pub mod back_pressure;
 pub mod backup;
+pub mod client_names;
 pub mod connection_throttle;
 mod diagnosis;
 pub mod disk_monitor;

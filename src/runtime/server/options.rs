@@ -399,9 +399,10 @@ pub struct TlsOptions {
 }
 
 /// What a client's certificate must name.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientNames {
     /// Nothing.
+    #[default]
     Ignored,
     /// The client's address (`ssl.clientHostnameVerification`).
     Address,

@@ -8,7 +8,8 @@ use crate::http::options::Transport;
 /// The quorum and election ports on which other machines can pose as a member.
 pub(super) fn open_peer_ports(config: &Config) -> Vec<u16> {
     let Some(quorum) = &config.quorum else { return Vec::new() };
-    let is_authenticated = quorum.tls.as_ref().is_some_and(|tls| tls.authenticates_peers());
+    let is_authenticated = quorum.tls.as_ref().is_some_and(|tls| tls.authenticates_peers())
+        || config.security.sasl.peers.as_ref().is_some_and(|sasl| sasl.is_required);
     if is_authenticated { Vec::new() } else { quorum.exposed_ports() }
 }
 

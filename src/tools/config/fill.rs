@@ -138,6 +138,7 @@ impl Config {
                 sasl_users: self.security.sasl_users.clone(),
                 sasl_ids: self.security.sasl.ids.clone(),
                 tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
+                names: self.security.tls.as_ref().map(|tls| tls.client_names).unwrap_or_default(),
             },
             has_panic_paths: false,
         }

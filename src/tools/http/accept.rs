@@ -25,7 +25,7 @@ use super::connections::{Activity, Connections, TrackedSocket};
 use super::context::Context;
 use super::exchange::{Interface, Peer, WithHeader};
 use super::options::Transport;
-use super::{panics, routes};
+use super::{access, panics, routes};
 
 /// Maximum size of a request line with its headers. It also bounds each connection's read buffer.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -82,6 +82,7 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
                 certificates: Vec::new(),
                 is_secure: false,
                 certificate_subject: None,
+                is_named: false,
             };
             let (transport, context) = (port.transport.clone(), context.clone());
             connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
@@ -169,7 +170,9 @@ async fn serve_https(
     let stream = timeout(context.options.idle_timeout, handshake).await??;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let certificate_subject = certificates.first().and_then(|certificate| tls::subject(certificate));
-    serve_http(stream, Peer { is_secure: true, certificates, certificate_subject, ..peer }, activity, context).await
+    let is_named = access::is_named(&context, certificates.first(), peer.address).await;
+    let peer = Peer { is_secure: true, certificates, certificate_subject, is_named, ..peer };
+    serve_http(stream, peer, activity, context).await
 }
 
 async fn serve_http(

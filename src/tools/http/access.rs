@@ -1,12 +1,16 @@
 //! Turns the credentials of an HTTP request into ZooKeeper identities, for the admin commands and the console alike.
 //! They never get an identity that the client port would deny, and they share its limit on password guesses.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use rustls::pki_types::CertificateDer;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use zoo_core::pipeline::auth;
 use zoo_core::wire::acl::Id;
-use zoo_runtime::rt::clock;
+use zoo_runtime::rt::{clock, resolver};
+use zoo_runtime::server::client_names;
 use zoo_runtime::server::guesses::Attempt;
 use zoo_runtime::server::inspector::Unavailable;
 
@@ -16,6 +20,9 @@ use super::options::ClientRules;
 
 /// How long a login may wait for its turn. It is short, because an HTTP client can leave and keep its place in line.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a connection waits for its peer's name. Without the name, it still serves requests that need no identity.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A user name with a password.
 #[derive(Clone, Copy)]
@@ -65,5 +72,21 @@ pub(super) async fn log_in(
 /// the certificate only against its own trust store.
 pub(super) fn certificate_identities(rules: &ClientRules, peer: &Peer) -> Option<Vec<Id<'static>>> {
     let (tls, subject) = (rules.tls.as_ref()?, peer.certificate_subject.as_ref()?);
-    tls.trusts(&peer.certificates).then(|| auth::x509_identities(subject, &rules.auth))
+    (peer.is_named && tls.trusts(&peer.certificates)).then(|| auth::x509_identities(subject, &rules.auth))
+}
+
+/// Whether the certificate of `peer` passes the client port's check of host names.
+pub(super) async fn is_named(context: &Context, certificate: Option<&CertificateDer<'_>>, peer: SocketAddr) -> bool {
+    let Some(certificate) = certificate else { return false };
+    let look_up = async {
+        let turn = context.lookups.clone().lock_owned().await;
+        // The worker holds the turn, because it goes on after a timeout.
+        spawn_blocking(move || (resolver::confirmed_name(peer.ip()), turn).0).await.ok()?
+    };
+    let name = async { timeout(LOOKUP_TIMEOUT, look_up).await.ok()? };
+    let checked = client_names::check(context.options.clients.names, certificate, peer.ip(), name).await;
+    if let Err(problem) = &checked {
+        tracing::debug!(target: "http", %peer, problem, "certificate is for another host, granting it no identity");
+    }
+    checked.is_ok()
 }

@@ -41,6 +41,8 @@ const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Context {
     /// The connections that wait to begin a TLS handshake.
     pub(super) handshakes: Queue<()>,
+    /// The connections that wait for their peer's name. Only one asks, so slow DNS occupies only one worker.
+    pub(super) lookups: Arc<Queue<()>>,
     pub(super) exporter: Exporter,
     pub(super) options: Options,
     pub(super) budget: Budget,
@@ -60,6 +62,7 @@ impl Context {
     pub(super) fn new(options: Options) -> Self {
         Self {
             handshakes: Queue::default(),
+            lookups: Arc::default(),
             exporter: Exporter::new(options.exports_process, options.tls_ports.clone()),
             options,
             budget: Budget::default(),

@@ -67,6 +67,8 @@ pub(super) struct Peer {
     pub(super) is_secure: bool,
     /// The subject (RFC 2253) of the client's verified certificate, if the client presented one.
     pub(super) certificate_subject: Option<String>,
+    /// Whether that certificate passes the client port's check of host names.
+    pub(super) is_named: bool,
 }
 
 /// The first value of a query parameter, decoded.

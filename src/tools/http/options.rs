@@ -10,6 +10,7 @@ use zoo_core::pipeline::auth;
 use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
 use zoo_runtime::server::audit;
+use zoo_runtime::server::options::ClientNames;
 use zoo_runtime::tls::Acceptor;
 
 /// Options of all HTTP interfaces.
@@ -52,6 +53,8 @@ pub struct ClientRules {
     pub sasl_ids: zoo_runtime::server::principals::IdRules,
     /// The TLS configuration of the client ports.
     pub tls: Option<Acceptor>,
+    /// What a client's certificate must name.
+    pub names: ClientNames,
 }
 
 /// Who may run the admin command `snapshot` or `restore`.

@@ -2,8 +2,7 @@
 //! often signs for many services.
 //!
 //! The peer's IP address comes first. A dialer then tries the name that it has dialed. A server that knows only the
-//! address tries the members' names that resolve to it, and last the address's PTR name. The owner of an address chooses
-//! its PTR name, so that name counts only if it resolves back to the address (CVE-2026-24281).
+//! address tries the members' names that resolve to it, and last the address's [PTR name](resolver::confirmed_name).
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -76,9 +75,8 @@ impl HostCheck {
             }
         }
         if let Some(reverse) = &self.reverse
-            && let Ok(Some(host)) = reverse.run(move || resolver::reverse_blocking(address)).await
+            && let Ok(Some(host)) = reverse.run(move || resolver::confirmed_name(address)).await
             && !known.contains(&host)
-            && self.resolves_to(&host, address).await
         {
             if names.matches(&host) {
                 return Ok(());

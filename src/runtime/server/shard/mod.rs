@@ -22,7 +22,6 @@
 //! messages before it answers requests ([`Shard::catch_up`]).
 
 mod changed_paths;
-mod client_names;
 mod command_waiters;
 mod connect;
 mod connection;
@@ -58,7 +57,7 @@ mod turn;
 mod watch_budget;
 mod watch_list;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -87,6 +86,7 @@ use crate::rt::clock;
 use crate::rt::executor::{detect_wait, sleep, spawn_local};
 use crate::rt::inbox::{Closed, Receiver, Sender};
 use crate::rt::listener::Accepted;
+use crate::rt::workers::Workers;
 
 use super::guesses::Guesses;
 use super::health_monitor::HealthMonitor;
@@ -254,12 +254,13 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<HandshakeScheduler>,
-    client_names: client_names::NameCheck,
+    /// The threads that look up the names of TLS clients.
+    lookups: OnceCell<Rc<Workers>>,
     /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
     /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
     /// Checks Kerberos tickets, which needs the keytab and the replay cache on the disk.
-    kerberos: std::cell::OnceCell<Rc<crate::rt::workers::Workers>>,
+    kerberos: OnceCell<Rc<Workers>>,
 }
 
 struct Inbox {
@@ -337,9 +338,9 @@ pub(super) async fn run(
         to_replica,
         inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_BATCH_MAX), main: None }),
         handshakes: Rc::default(),
-        client_names: client_names::NameCheck::default(),
+        lookups: OnceCell::new(),
         copiers: Semaphore::new(COPIERS_MAX),
-        kerberos: std::cell::OnceCell::new(),
+        kerberos: OnceCell::new(),
     });
     let (ticking, sending) = (shard.clone(), shard.clone());
     spawn_local(async move { ticking.tick().await });

@@ -7,6 +7,7 @@
 //!   other tasks run.
 //! - rustls buffers one incoming record, or one handshake message of at most 64 KiB.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +18,10 @@ use zoo_core::pipeline::auth;
 use crate::admin::metrics::Counter;
 use crate::rt::clock;
 use crate::rt::executor::timeout;
+use crate::rt::resolver::confirmed_name;
 use crate::rt::socket::Stream;
+use crate::rt::workers::Workers;
+use crate::server::client_names;
 use crate::server::options::TlsOptions;
 use crate::tls::session::ReadStatus;
 use crate::tls::{Session, TLS_HANDSHAKE};
@@ -25,6 +29,9 @@ use crate::tls::{Session, TLS_HANDSHAKE};
 use super::connection::Phase;
 use super::tls_output::TlsOutput;
 use super::{PortKind, Shard, SharedState, State};
+
+/// The maximum number of concurrent lookups of clients' names on one shard.
+const LOOKUPS_MAX: usize = 4;
 
 /// A permit to run one TLS handshake. Permits limit the number of concurrent handshakes.
 struct Permit(Arc<SharedState>);
@@ -176,10 +183,19 @@ impl Shard {
                 return Err("the client closed the connection".to_owned());
             }
             if !own.is_handshaking() {
-                self.client_names.check(tls.client_names, own, stream.peer().ip()).await?;
+                // A client without a certificate passes, because `ssl.clientAuth` has admitted it.
+                if let Some(certificate) = own.peer_certificate() {
+                    let address = stream.peer().ip();
+                    client_names::check(tls.client_names, certificate, address, self.name_of(address)).await?;
+                }
                 return Ok(Negotiated::Tls(session.expect("the TLS session was set above")));
             }
         }
+    }
+
+    async fn name_of(&self, address: IpAddr) -> Option<String> {
+        let workers = self.lookups.get_or_init(|| Workers::new("zoo-resolver", LOOKUPS_MAX));
+        workers.run(move || confirmed_name(address)).await.ok()?
     }
 
     /// Decrypts `records` into `bytes`. Returns the number of plaintext bytes, or `None` if the connection has ended.

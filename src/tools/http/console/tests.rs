@@ -171,6 +171,7 @@ fn the_tree_is_only_as_reachable_as_the_client_port() {
             certificates: Vec::new(),
             is_secure: false,
             certificate_subject: None,
+            is_named: false,
         };
         admit(&ClientRules::default(), &[port], &peer, is_proxy).ok()
     };
