@@ -313,7 +313,7 @@ impl World {
             session,
             identities: &self.connections[slot].identities,
             list_bytes_max: usize::MAX,
-            multi_read: zoo_core::pipeline::read::MultiReadLimits::DEFAULT,
+            multi_read: pipeline::read::MultiReadLimits::DEFAULT,
         };
         let mut out = Vec::new();
         let (view, options) = (self.pipeline.view(), &self.pipeline.options().auth);

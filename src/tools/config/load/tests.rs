@@ -89,7 +89,7 @@ fn apaches_sample_file() {
         }
     );
     assert_eq!(config.client.listen, Some(Listen { host: None, port: 2181 }));
-    assert_eq!(config.quorum, None);
+    assert!(config.quorum.is_none());
     assert_eq!(notices(&config), "", "nothing to complain about");
 }
 
@@ -337,7 +337,7 @@ fn ignored_keys_are_reported_once() {
 fn single_server_line_runs_standalone() {
     let zoo = Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;127.0.0.1:2345\n").file("myid", "1\n");
     let config = zoo.load().unwrap();
-    assert_eq!(config.quorum, None);
+    assert!(config.quorum.is_none());
     assert_eq!(config.my_id, Some(1));
     assert_eq!(config.client.listen.unwrap().to_string(), "127.0.0.1:2345");
     assert!(notices(&config).contains("server.1: only one participant: running standalone"));

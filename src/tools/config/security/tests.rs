@@ -1,7 +1,10 @@
 //! Tests of the authentication and TLS settings.
 
+use std::fs;
+use std::path::PathBuf;
+
 use super::*;
-use crate::config::{Config, Machine, Source, Variables, load, load_with_environment};
+use crate::config::{Config, Location, Machine, Source, Variables, load, load_with_environment};
 
 fn store(name: &str) -> String {
     format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
