@@ -202,7 +202,7 @@ pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
+    use std::cell::{Cell, OnceCell};
 
     use zoo_core::replica::message::ServingState;
     use zoo_core::tree::{self, Tree};
@@ -247,6 +247,8 @@ mod tests {
                 number: 0,
                 handshakes: Rc::default(),
                 copiers: tokio::sync::Semaphore::new(1),
+                kerberos: OnceCell::new(),
+                lookups: OnceCell::new(),
                 options: options.into(),
                 shared: shared.into(),
                 state: state.into(),
