@@ -207,7 +207,7 @@ def test_ensemble_roles(new_ensemble, release):
 
 
 def test_secrets(start_admin):
-    lines = ["# the old password was hunter1", "zookeeper.ssl.keyStore.password = hunter2\\", "  hunter3", "hunter4", "my.key=hunter5",
+    lines = ["# the old password was hunter1", "ssl.keyStore.password = hunter2\\", "  hunter3", "hunter4", "my.key=hunter5",
              "DigestAuthenticationProvider.superDigest=super:hunter6", "ssl.trustStore.pass\\u0077ord hunter7"]
     server = start_admin({"admin.commandURL": "/x/y"}, extra_lines=lines)
     for name in "initial_configuration", "system_properties":

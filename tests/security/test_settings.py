@@ -53,9 +53,17 @@ def test_missing_protections_are_refused(new_server):
         (tls_keys() | {"ssl.ocsp": "true"}, "", "OCSP is not supported"),
         (tls_keys() | {"ssl.keyStore.type": "BCFKS"}, "", "BCFKS"),
         ({}, "-Dzookeeper.sslQuorum=true", "KAFKA_OPTS: sslQuorum: has no effect as a flag"),
+        ({"ssl.crl": "true"}, "-Dcom.sun.net.ssl.checkRevocation=TRUE", "set both ssl.crl and ssl.quorum.crl"),
+        ({"ssl.quorum.hostnameVerification": "yes"}, "", "write exactly ssl.quorum.hostnameVerification=true"),
+        ({"zookeeper.skipACL": "yes"}, "", "ignores this line because of its prefix"),
     ]:
         code, output = check(new_server, keys, KAFKA_OPTS=flags)
         assert code == 2 and text in output, output
+
+
+def test_a_misspelled_tls_key_fails_the_check(new_server):
+    code, output = check(new_server, {"ssl.quorum.enabledProtocol": "TLSv1.3"})
+    assert code == 1 and "did you mean ssl.quorum.enabledProtocols?" in output, output
 
 
 def test_metrics_over_https(start_server):

@@ -63,7 +63,7 @@ fn shown(key: &str, value: &str) -> Shown {
     });
     if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
         // This key is not in the list of known keys, so always hide its value, which could be a secret. Show the key
-        // itself only if it matches a known pattern such as `ssl.*`.
+        // itself only if it matches a known pattern such as `netty.*`.
         let is_in_pattern = !matches!(keys::effect(key), Effect::Applied | Effect::None(NoticeKind::Unknown));
         let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
@@ -120,7 +120,8 @@ mod tests {
             ("ssl.keyStore.pass\\\n  word=hunter2", "ssl.keyStore.password=********\n\n"),
             ("ssl.keyStore.password=\\\r #hunter2\rtickTime=1", "ssl.keyStore.password=********\n\ntickTime=1\n"),
             ("ssl.keyStore.password=\nhunter2", "ssl.keyStore.password=********\n# ********\n"),
-            ("ssl.keyStore.pasword=hunter2", "ssl.keyStore.pasword=********\n"),
+            ("ssl.keyStore.pasword=hunter2", "# ********\n"),
+            ("netty.token=hunter2", "netty.token=********\n"),
             ("DigestAuthenticationProvider.superDigest=super:x", "DigestAuthenticationProvider.superDigest=********\n"),
             ("# old: hunter2\n ! hunter2", "#\n#\n"),
             ("dataDir=/d\\\nhunter2", "dataDir=********\n\n"),

@@ -190,8 +190,8 @@ impl Flags {
                 let advice = "move its -D flags into this variable or into zoo.cfg";
                 return refuse(flag, place(), "this file of flags is not read, and they may protect the data", advice);
             }
-            if flag == CHECK_REVOCATION && !is_set("ssl.crl") && !is_set("ssl.quorum.crl") {
-                let advice = "set ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
+            if flag.eq_ignore_ascii_case(CHECK_REVOCATION) && !(is_set("ssl.crl") && is_set("ssl.quorum.crl")) {
+                let advice = "set both ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
                 return refuse(flag, place(), "has no effect, so revoked certificates would be accepted", advice);
             }
         }

@@ -269,20 +269,22 @@ pub(super) const APPLIED: &[&str] = &[
 /// check that the operator configured. Such a setting must either take effect or cause an error (see `load`).
 const UNPROTECTED: &[&str] = &["fips-mode"];
 
+/// This list has no wildcards, because they would hide misspelled security settings.
 const NOT_BUILT: &[&str] = &[
     "audit.impl.class",
     "client.secure",
     "clientCnxnSocket",
     "controllerPort",
-    "kerberos.*",
-    "metricsProvider.ssl.*",
+    "kerberos.canonicalizeHostNames",
     "observer.syncEnabled",
-    "quorum.auth.*",
     "requireKerberosConfig",
-    "sasl.*",
+    "sasl.client",
+    "sasl.client.canonicalize.hostname",
+    "sasl.client.username",
+    "sasl.clientconfig",
     "server.principal",
     "snapshot.compression.method",
-    "ssl.*",
+    "ssl.handshakeDetectionTimeoutMillis",
     "syncEnabled",
 ];
 
@@ -500,6 +502,9 @@ mod tests {
 
     #[test]
     fn a_misspelt_key_is_unknown() {
-        assert_eq!(effect("snapcount"), Effect::None(NoticeKind::Unknown));
+        for key in ["snapcount", "ssl.quorum.ciphersuite", "ssl.keystore.type", "quorum.auth.x", "kerberos.removeHost"]
+        {
+            assert_eq!(effect(key), Effect::None(NoticeKind::Unknown), "{key}");
+        }
     }
 }

@@ -1,8 +1,11 @@
 //! Refuses a configuration that asks for a protection in a way that would not turn it on: with a misspelled key, or
 //! with a value such as `yes`. Apache's server starts unprotected in these cases.
+//!
+//! Also refuses security settings with the prefix `zookeeper.` in zoo.cfg. Apache's server ignores such a line, so
+//! applying it could open a server that was closed, or shut its peers out.
 
-use super::error::{ConfigError, ErrorKind};
-use super::keys::known_keys;
+use super::error::{ConfigError, ErrorKind, Location};
+use super::keys::{self, Effect, known_keys};
 use super::settings::{Setting, Settings};
 use super::spelling;
 
@@ -24,9 +27,47 @@ pub(super) const SWITCHES: &[(&str, bool)] = &[
     ("ssl.clientHostnameVerification", true),
     ("ssl.crl", true),
     ("ssl.ocsp", true),
+    ("ssl.quorum.allowReverseDnsLookup", false),
     ("ssl.quorum.crl", true),
     ("ssl.quorum.ocsp", true),
     ("sslQuorum", true),
+];
+
+/// The boolean keys that protect by default. Java reads an unclear or empty value as false.
+const ON_BY_DEFAULT: &[&str] =
+    &["ssl.hostnameVerification", "ssl.quorum.clientHostnameVerification", "ssl.quorum.hostnameVerification"];
+
+/// The boolean keys without which a CA stays trusted after it was removed from the trust store.
+const RELOADS: &[&str] = &["client.certReload", "sslQuorumReloadCertFiles"];
+
+/// How the other keys begin that decide who may connect, and what they may do.
+const ACCESS_KEYS: &[&str] = &[
+    "4lw.",
+    "DigestAuthenticationProvider.",
+    "IPAuthenticationProvider.",
+    "SASLAuthenticationProvider.",
+    "X509AuthenticationProvider.",
+    "admin.console.",
+    "admin.portUnification",
+    "allowSaslFailedClients",
+    "authProvider.",
+    "client.portUnification",
+    "clientPort",
+    "enforce.auth.",
+    "ensembleAuthName",
+    "kerberos.",
+    "letAnySaslUserDoX",
+    "metricsProvider.ssl.",
+    "portUnification",
+    "quorum.auth.",
+    "quorumListenOnAllIPs",
+    "reconfigEnabled",
+    "sasl.",
+    "secureClientPort",
+    "security.",
+    "skipACL",
+    "ssl",
+    "superUser",
 ];
 
 /// The keys without which a port listens on all interfaces.
@@ -53,6 +94,11 @@ pub(super) fn check(settings: &Settings) -> Result<(), ConfigError> {
     let is_set = |wanted: &str| settings.iter().any(|(key, _)| key == wanted);
     for (key, setting) in settings.iter() {
         let value = setting.value.as_str();
+        if setting.key != key && setting.place != Location::CommandLine && is_about_access(key) {
+            let problem =
+                "Apache's server ignores this line because of its prefix, so applying it would change who has access";
+            return Err(refuse(setting, problem, format!("write {key}, or remove the line")));
+        }
         if let Some(right) = right_value(key, value) {
             let problem = "this value would leave the protection off";
             return Err(refuse(setting, problem, format!("write exactly {key}={right}, or remove the line")));
@@ -67,9 +113,21 @@ pub(super) fn check(settings: &Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// If `value` asks for a protection but would not turn it on, returns the value that does.
+fn is_about_access(key: &str) -> bool {
+    keys::effect(key) == Effect::Applied
+        && (SWITCHES.iter().any(|(switch, _)| *switch == key)
+            || ADDRESSES.contains(&key)
+            || ACCESS_KEYS.iter().any(|start| key.starts_with(start)))
+}
+
+/// If `value` would leave a protection off without clearly saying so, returns the value that turns it on.
 fn right_value(key: &str, value: &str) -> Option<bool> {
-    let &(_, on) = SWITCHES.iter().find(|(switch, _)| *switch == key).filter(|_| is_requested(key, value))?;
+    let on_if_true = ON_BY_DEFAULT.iter().chain(RELOADS).map(|key| (*key, true));
+    let (_, on) = SWITCHES.iter().copied().chain(on_if_true).find(|(switch, _)| *switch == key)?;
+    // Templates leave a value empty to get the default.
+    if meaning(value) == Some(!on) || value.is_empty() && !ON_BY_DEFAULT.contains(&key) {
+        return None;
+    }
     // Java reads every word but `true` as false. Only this key is the other way around.
     let works = if key == "admin.enableServer" { value == "false" } else { value.eq_ignore_ascii_case("true") == on };
     (!works).then_some(on)
@@ -82,12 +140,11 @@ fn refuse(setting: &Setting, problem: &str, advice: String) -> ConfigError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Location;
 
     fn advice(lines: &str) -> Option<String> {
         let mut settings = Settings::default();
         for (key, value) in lines.lines().filter_map(|line| line.split_once('=')) {
-            settings.add(key, value, Location::CommandLine);
+            settings.add(key, value, Location::Line { file: "zoo.cfg".into(), line: 1 });
         }
         check(&settings).err().map(|error| error.advice.replace(", or remove the line", ""))
     }
@@ -101,6 +158,16 @@ mod tests {
             ("admin.serverAdress=127.0.0.1", "write admin.serverAddress"),
             ("sessionRequireClientSASLAuth=yes", "write exactly sessionRequireClientSASLAuth=true"),
             ("admin.forceHttps=true # audit", "write exactly admin.forceHttps=true"),
+            ("ssl.quorum.hostnameVerification=yes", "write exactly ssl.quorum.hostnameVerification=true"),
+            ("ssl.hostnameVerification=", "write exactly ssl.hostnameVerification=true"),
+            ("ssl.quorum.crl=ture", "write exactly ssl.quorum.crl=true"),
+            ("enforce.auth.enabled=required", "write exactly enforce.auth.enabled=true"),
+            ("client.certReload=on", "write exactly client.certReload=true"),
+            ("admin.enableServer=disabled", "write exactly admin.enableServer=false"),
+            ("zookeeper.skipACL=yes", "write skipACL"),
+            ("zookeeper.superUser.1=eve", "write superUser.1"),
+            ("zookeeper.sslQuorum=true", "write sslQuorum"),
+            ("ssl.clientAuth=need\nzookeeper.ssl.clientAuth=none", "write ssl.clientAuth"),
             ("admin.enableServer=False", "write exactly admin.enableServer=false"),
         ] {
             assert_eq!(advice(line).as_deref(), Some(expected), "{line}");
@@ -116,6 +183,10 @@ mod tests {
             "admin.enableServer=yes",
             "admin.snapshot.enabled=no",
             "audit.enable=TRUE",
+            "ssl.crl=",
+            "ssl.quorum.hostnameVerification=no",
+            "zookeeper.snapCount=7",
+            "ssl.clientAuth=need\nzookeeper.ssl.clientAuth=need",
             "ssl.keystore.location=/kafka.jks",
         ] {
             assert_eq!(advice(lines), None, "{lines}");

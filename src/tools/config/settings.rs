@@ -1,8 +1,9 @@
 //! Collects the settings from the configuration file and the command line in one table. Values are parsed as in Java.
 //!
-//! A key means the same with and without the `zookeeper.` prefix, so the table stores keys without it. This matches
-//! Apache's server, which turns every key that it does not parse itself into the system property `zookeeper.<key>`. If
-//! a key is set several times, the last value wins. The command line overrides the file.
+//! A key means the same with and without the `zookeeper.` prefix, so the table stores keys without it. Apache's
+//! server turns every key that it does not parse itself into the system property `zookeeper.<key>`, so a key with the
+//! prefix has no effect in its zoo.cfg. If a key is set several times, the last value wins. The command line overrides
+//! the file.
 //!
 //! Apache parses its own keys strictly: a malformed number aborts startup. It parses system properties leniently: a
 //! malformed value is ignored. This server does the same, and adds a notice in the lenient case.
@@ -53,7 +54,11 @@ impl Settings {
     pub(super) fn add(&mut self, key: &str, value: &str, place: Location) {
         let key = java_trim(key);
         let setting = Setting { key: key.to_owned(), value: java_trim(value).to_owned(), place };
-        self.by_key.insert(canonical(key).to_owned(), setting);
+        // A repetition with the prefix changes nothing, here or in Apache's server.
+        let earlier = self.by_key.get(canonical(key)).filter(|_| canonical(key) != key);
+        if earlier.is_none_or(|earlier| earlier.value != setting.value) {
+            self.by_key.insert(canonical(key).to_owned(), setting);
+        }
     }
 
     /// All settings, by name.
