@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueHint};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CrlDistributionPoint, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -39,6 +40,15 @@ pub(super) struct CertsArgs {
     /// How long the members' certificates are valid. A new CA is valid for ten years.
     #[arg(long, default_value_t = 730, value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
+
+    /// The http, https or file URL of the CA's revocation list. Only certificates that name one can be revoked.
+    #[arg(long, value_name = "URL", value_parser = parse_url, value_hint = ValueHint::Url)]
+    crl: Option<String>,
+}
+
+fn parse_url(text: &str) -> Result<String, &'static str> {
+    let is_known = ["http://", "https://", "file:/"].iter().any(|start| text.starts_with(start));
+    if is_known && text.is_ascii() { Ok(text.to_owned()) } else { Err("write http://HOST/PATH or file:/PATH in ASCII") }
 }
 
 fn parse_member(text: &str) -> Result<String, String> {
@@ -67,6 +77,7 @@ fn write_all(args: &CertsArgs) -> Result<(), Box<dyn Error>> {
         // A member both accepts and opens connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+        params.crl_distribution_points.extend(args.crl.clone().map(|url| CrlDistributionPoint { uris: vec![url] }));
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &issuer)?;
         fs::create_dir_all(&folder)?;
