@@ -153,19 +153,21 @@ def test_client_host_names(start_server, tmp_path):
 
 
 def issue(ca, name, serial, url):
+    """The certificate has the CA flag if its serial number is odd. That is the default of `openssl req -x509`."""
     point = ["-addext", f"crlDistributionPoints=URI:{url}"] if url else []
     run("openssl", "req", "-x509", "-CA", "ca.pem", "-CAkey", "ca.key", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-        "-nodes", "-subj", f"/CN={name}", "-set_serial", str(serial), "-addext", "basicConstraints=CA:FALSE", *point,
+        "-nodes", "-subj", f"/CN={name}", "-set_serial", str(serial), "-addext", f"basicConstraints=CA:{'TRUE' if serial % 2 else 'FALSE'}", *point,
         "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key", "-out", "crt", cwd=ca)
     (ca / f"{name}.pem").write_text((ca / "key").read_text() + (ca / "crt").read_text())
     return context(ca / "ca.pem", ca / f"{name}.pem")
 
 
-def revoke(ca, *serials):
+def revoke(ca, *serials, options=()):
+    """Publishes a list of version 1."""
     (ca / "index").write_text("".join(f"R\t491231000000Z\t200101000000Z\t{each:02X}\tunknown\t/CN={each}\n" for each in serials))
-    (ca / "number").write_text("01\n")
-    (ca / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ncrlnumber=number\ndefault_md=sha256\n")
-    run("openssl", "ca", "-config", "ca.cnf", "-gencrl", "-crldays", "1", "-cert", "ca.pem", "-keyfile", "ca.key", "-out", "new", cwd=ca)
+    (ca / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n")
+    run("openssl", "ca", "-config", "ca.cnf", "-gencrl", "-crldays", "1", "-cert", "ca.pem", "-keyfile", "ca.key", "-out", "new",
+        *options, cwd=ca)
     (ca / "new").rename(ca / "list")
 
 
@@ -194,6 +196,36 @@ def test_revocation(start_server, tmp_path, cleanup, scheme):
         revoke(ca, 3)
         wait_for("the new list", lambda: is_served(server, bad))
         assert is_served(server, pinned) and not is_served(server, good)
+
+
+@pytest.mark.openssl
+def test_forged_and_older_lists_are_ignored_across_a_reload(start_server, tmp_path):
+    own, forger = certs(tmp_path, "ca", f"--crl=file:{tmp_path}/ca/list"), certs(tmp_path, "forger").parent
+    ca = own.parent
+    good, bad = (issue(ca, name, serial, f"file:{ca}/list") for name, serial in (("good", 2), ("bad", 4)))
+    revoke(ca, 4)
+    server = start_server({"secureClientPort": free_port(), "ssl.crl": "true", "client.certReload": "true", **stores("ssl", own)})
+    revoke(forger)
+    (forger / "list").rename(ca / "list")
+    wait_for("the warning", lambda: "found another signature" in server.log())
+    assert is_served(server, good) and not is_served(server, bad)
+
+    revoke(ca, options=["-crl_lastupdate", "20200101000000Z"])
+    certs(tmp_path, "ca", f"--crl=file:{ca}/list")
+    wait_for("the reload", lambda: "older than the one in use" in server.log() and "reloaded certificates" in server.log())
+    assert is_served(server, good) and not is_served(server, bad)
+    wait_for("the name in the log", lambda: re.search("Revoked.*CN=bad", server.log()))
+
+
+def test_a_reload_warns_of_a_wrong_certificate(new_ensemble, tmp_path):
+    own = certs(tmp_path, "ca")
+    run(zoo_binary(), "certs", "other.test", "--out", "other", cwd=tmp_path)
+    ensemble = new_ensemble(config={"sslQuorum": "true", "sslQuorumReloadCertFiles": "true", **stores("ssl.quorum", own)})
+    ensemble.start([1, 2])
+    assert "this server's certificate" not in ensemble[1].log()
+    (tmp_path / "other/other.test/member.pem").rename(own / "member.pem")
+    warnings = ("would be rejected by a member with the same trust store", "is for other.test, not for")
+    ensemble.wait("the warnings", lambda: all(each in ensemble[1].log() for each in warnings))
 
 
 @pytest.mark.openssl

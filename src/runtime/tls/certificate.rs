@@ -14,13 +14,19 @@ use bcder::decode::Content;
 use bcder::{BitString, Captured, Oid, Tag};
 use bytes::Bytes;
 use rustls::crypto::ring;
+use rustls::pki_types::UnixTime;
 
 use super::der::{self, Decoded, DerError, Reader};
 
 // The object identifiers of extensions.
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 const DISTRIBUTION_POINTS: &[u8] = &[0x55, 0x1d, 0x1f];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+
+/// The bit `cRLSign` of the key usage.
+const SIGNS_LISTS: usize = 6;
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
@@ -34,6 +40,8 @@ pub struct Certificate {
     pub signed: Bytes,
     /// The X.509 version: 1, 2 or 3.
     pub version: u32,
+    /// The serial number, without leading zeros.
+    pub serial: Bytes,
     /// The issuer's name, as a complete DER sequence.
     pub issuer: Bytes,
     /// The subject's name, as a complete DER sequence.
@@ -48,6 +56,10 @@ pub struct Certificate {
     pub key: Bytes,
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
+    /// Whether the key usage allows signing revocation lists.
+    pub may_sign_lists: bool,
+    /// The object identifiers of the extended key usage; `None` without that extension.
+    pub purposes: Option<Vec<String>>,
     /// The host names among the subject alternative names.
     pub dns_names: Vec<String>,
     /// The addresses among the subject alternative names.
@@ -66,19 +78,14 @@ impl Certificate {
     /// # Errors
     /// If the certificate is malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, DerError> {
-        if der::decode(bytes, whole)?.len() != bytes.len() {
-            return Err(DerError("trailing data".into()));
-        }
-        let (signed, signature_algorithm, signature) =
-            der::decode_sequence(bytes, |parts| Ok((whole(parts)?, contents(parts)?, bits(parts)?)))?;
+        let (signed, signature_algorithm, signature) = signed_parts(bytes)?;
         der::decode_sequence(&signed, |fields| {
             let version = fields.take_opt_constructed_if(Tag::CTX_0, |version| version.take_u32())?;
             let version = version.unwrap_or(0).saturating_add(1);
             if version > 3 {
                 return Err(fields.content_err("unknown certificate version"));
             }
-            // Like Java, accept any serial number.
-            der::primitive(fields, Tag::INTEGER)?;
+            let serial = serial(fields)?;
             if *contents(fields)? != *signature_algorithm {
                 return Err(fields.content_err("conflicting signature algorithms in the certificate"));
             }
@@ -90,11 +97,12 @@ impl Certificate {
             for unique_id in [Tag::CTX_1, Tag::CTX_2] {
                 fields.take_opt_primitive_if(unique_id, |id| id.skip_all())?;
             }
-            let Extensions { is_authority, names, distribution_points } =
+            let Extensions { is_authority, may_sign_lists, purposes, names, distribution_points } =
                 fields.take_opt_constructed_if(Tag::CTX_3, extensions)?.unwrap_or_default();
             Ok(Self {
                 signed: signed.clone(),
                 version,
+                serial,
                 issuer,
                 subject,
                 valid,
@@ -102,9 +110,11 @@ impl Certificate {
                 key_algorithm,
                 key,
                 is_authority,
+                may_sign_lists: may_sign_lists.unwrap_or(true),
+                purposes,
                 dns_names: texts(&names, Tag::CTX_2),
                 ip_addresses: names.iter().filter_map(ip_address).collect(),
-                distribution_points: texts(&distribution_points, Tag::CTX_6),
+                distribution_points,
                 signature_algorithm,
                 signature,
             })
@@ -120,11 +130,7 @@ impl Certificate {
     /// Whether the key of `issuer` signed this certificate.
     pub(super) fn is_signed_by(&self, issuer: &Self) -> bool {
         issuer.subject == self.issuer
-            && ring::default_provider().signature_verification_algorithms.all.iter().any(|candidate| {
-                candidate.signature_alg_id().as_ref() == self.signature_algorithm.as_slice()
-                    && candidate.public_key_alg_id().as_ref() == issuer.key_algorithm.as_slice()
-                    && candidate.verify_signature(&issuer.key, &self.signed, &self.signature).is_ok()
-            })
+            && Signer::of(issuer).has_signed(&self.signed, &self.signature_algorithm, &self.signature)
     }
 
     /// The subject in Java's format.
@@ -156,13 +162,50 @@ impl Certificate {
     }
 }
 
+/// The name and the public key of a CA.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Signer {
+    pub(super) name: Bytes,
+    key_algorithm: Bytes,
+    key: Bytes,
+}
+
+impl Signer {
+    pub(super) fn of(certificate: &Certificate) -> Self {
+        let key_algorithm = certificate.key_algorithm.clone().into_bytes();
+        Self { name: certificate.subject.clone(), key_algorithm, key: certificate.key.clone() }
+    }
+
+    pub(super) fn has_signed(&self, signed: &[u8], algorithm: &[u8], signature: &[u8]) -> bool {
+        ring::default_provider().signature_verification_algorithms.all.iter().any(|candidate| {
+            candidate.signature_alg_id().as_ref() == algorithm
+                && candidate.public_key_alg_id().as_ref() == &self.key_algorithm[..]
+                && candidate.verify_signature(&self.key, signed, signature).is_ok()
+        })
+    }
+}
+
+/// Splits a certificate or a revocation list into the signed bytes, the signature's algorithm and the signature.
+pub(super) fn signed_parts(bytes: &[u8]) -> Result<(Bytes, Captured, Bytes), DerError> {
+    if der::decode(bytes, whole)?.len() != bytes.len() {
+        return Err(DerError("trailing data".into()));
+    }
+    der::decode_sequence(bytes, |parts| Ok((whole(parts)?, contents(parts)?, bits(parts)?)))
+}
+
+/// Reads an integer without its leading zeros. Like Java, it accepts any serial number.
+pub(super) fn serial(reader: &mut Reader<'_>) -> Decoded<Bytes> {
+    let bytes = der::primitive(reader, Tag::INTEGER)?;
+    Ok(bytes.slice(bytes.iter().take_while(|byte| **byte == 0).count()..))
+}
+
 /// Reads a sequence of a definite length, and returns its complete encoding.
-fn whole(reader: &mut Reader<'_>) -> Decoded<Bytes> {
+pub(super) fn whole(reader: &mut Reader<'_>) -> Decoded<Bytes> {
     reader.capture(|reader| reader.take_sequence(|fields| fields.skip_all())).map(Captured::into_bytes)
 }
 
 /// Reads a sequence, and returns its encoding without the tag and length.
-fn contents(reader: &mut Reader<'_>) -> Decoded<Captured> {
+pub(super) fn contents(reader: &mut Reader<'_>) -> Decoded<Captured> {
     reader.take_sequence(der::rest)
 }
 
@@ -178,21 +221,29 @@ type GeneralName = (Tag, Bytes);
 #[derive(Default)]
 struct Extensions {
     is_authority: Option<bool>,
+    may_sign_lists: Option<bool>,
+    purposes: Option<Vec<String>>,
     names: Vec<GeneralName>,
-    distribution_points: Vec<GeneralName>,
+    distribution_points: Vec<String>,
 }
 
 fn extensions(reader: &mut Reader<'_>) -> Decoded<Extensions> {
     let mut found = Extensions::default();
-    reader.take_sequence(|extensions| {
-        der::sequences(extensions, |extension| {
-            let name = Oid::take_from(extension)?;
-            extension.take_opt_bool()?;
-            let value = der::primitive(extension, Tag::OCTET_STRING)?;
-            found.add(name.as_ref(), &value).map_err(|error| extension.content_err(error.0))
-        })
-    })?;
+    reader.take_sequence(|extensions| each_extension(extensions, |name, _, value| found.add(name, value)))?;
     Ok(found)
+}
+
+/// Reads all remaining extensions. `add` gets the name, whether the extension is critical, and the value.
+pub(super) fn each_extension(
+    reader: &mut Reader<'_>,
+    mut add: impl FnMut(&[u8], bool, &[u8]) -> Result<(), DerError>,
+) -> Decoded<()> {
+    der::sequences(reader, |extension| {
+        let (name, is_critical) = (Oid::take_from(extension)?, extension.take_opt_bool()? == Some(true));
+        let value = der::primitive(extension, Tag::OCTET_STRING)?;
+        add(name.as_ref(), is_critical, &value).map_err(|error| extension.content_err(error.0))
+    })
+    .map(drop)
 }
 
 impl Extensions {
@@ -202,6 +253,16 @@ impl Extensions {
                 let (flag, _) =
                     der::decode_sequence(value, |fields| Ok((fields.take_opt_bool()?, der::rest(fields)?)))?;
                 self.is_authority = Some(flag == Some(true));
+            }
+            KEY_USAGE => {
+                let usage = der::decode(value, |reader| BitString::take_from(reader));
+                self.may_sign_lists = Some(usage.is_ok_and(|usage| usage.bit(SIGNS_LISTS)));
+            }
+            EXTENDED_KEY_USAGE => {
+                let purposes = der::decode_sequence(value, |purposes| {
+                    std::iter::from_fn(|| Oid::take_opt_from(purposes).transpose()).collect::<Decoded<Vec<_>>>()
+                });
+                self.purposes = Some(purposes.iter().flatten().map(|oid| der::oid_text(oid.as_ref())).collect());
             }
             ALTERNATIVE_NAMES => self.names = der::decode_sequence(value, general_names)?,
             DISTRIBUTION_POINTS => {
@@ -227,12 +288,18 @@ fn general_names(reader: &mut Reader<'_>) -> Decoded<Vec<GeneralName>> {
     Ok(names)
 }
 
-/// Reads the full names of a `DistributionPoint` (RFC 5280, 4.2.1.13).
-fn distribution_point(point: &mut Reader<'_>) -> Decoded<Vec<GeneralName>> {
+/// Reads the URLs of a `DistributionPoint` (RFC 5280, 4.2.1.13).
+fn distribution_point(point: &mut Reader<'_>) -> Decoded<Vec<String>> {
+    let urls = point_urls(point)?;
+    der::rest(point)?;
+    Ok(urls.unwrap_or_default())
+}
+
+/// Reads the URLs of an optional `DistributionPointName`.
+pub(super) fn point_urls(point: &mut Reader<'_>) -> Decoded<Option<Vec<String>>> {
     let names =
         point.take_opt_constructed_if(Tag::CTX_0, |name| name.take_constructed_if(Tag::CTX_0, general_names))?;
-    der::rest(point)?;
-    Ok(names.unwrap_or_default())
+    Ok(names.map(|names| texts(&names, Tag::CTX_6)))
 }
 
 fn texts(names: &[GeneralName], kind: Tag) -> Vec<String> {
@@ -244,8 +311,13 @@ fn ip_address((tag, bytes): &GeneralName) -> Option<IpAddr> {
     short.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok().filter(|_| *tag == Tag::ctx(7))
 }
 
-fn time(reader: &mut Reader<'_>) -> Decoded<i64> {
+pub(super) fn time(reader: &mut Reader<'_>) -> Decoded<i64> {
     reader.take_primitive(|tag, value| value.with_slice_all(|text| seconds(tag, text).ok_or("invalid date")))
+}
+
+/// `time` in the unit of a certificate's validity.
+pub(super) fn unix_seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// Parses a time into seconds since 1970 (RFC 5280, 4.1.2.5).

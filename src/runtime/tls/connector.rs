@@ -10,11 +10,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
@@ -23,7 +21,7 @@ use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
 use super::names::Names;
-use super::trust::{Trust, Trusted};
+use super::trust::{Role, Trust, Trusted};
 
 /// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,18 +116,7 @@ impl ServerCertVerifier for Servers {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.trust.vouches_directly(end_entity, now)? {
-            let algorithms = ring::default_provider().signature_verification_algorithms;
-            let parsed = ParsedCertificate::try_from(end_entity)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, self.trust.roots(), intermediates, now, algorithms.all)?;
-        }
-        if let Some(with_lists) = self.trust.revocation_check(end_entity, intermediates)? {
-            // rustls checks the name last, and by other rules than Java.
-            match with_lists.servers.verify_server_cert(end_entity, intermediates, name, &[], now) {
-                Ok(_) | Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.trust.verify(end_entity, intermediates, Role::Server, now)?;
         if self.names == HostNames::Checked {
             check_name(end_entity, name)?;
         }

@@ -9,6 +9,7 @@
 //! | [`session`] | encrypts and decrypts one connection |
 //! | [`trust`] | verifies certificates by Java's rules |
 //! | [`revocation`] | keeps revocation lists, and asks for missing ones |
+//! | `crl` | parses a revocation list and verifies it |
 //! | `current` | lets a reload replace the keys |
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
 //! | `names` | the hosts that a certificate is for |
@@ -19,6 +20,7 @@
 pub mod acceptor;
 pub mod certificate;
 pub mod connector;
+mod crl;
 mod current;
 pub mod der;
 mod error;

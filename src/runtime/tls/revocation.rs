@@ -4,105 +4,113 @@
 //! Another thread takes the [`requests`](Revocation::requests) and [`provides`](Revocation::provide) the lists, so that
 //! the peer's next attempt succeeds.
 //!
-//! Each set of URLs has its own verifiers. webpki uses the first list with the issuer's name, so one verifier could not
-//! tell two CAs with the same name apart.
+//! Lists usually travel over plain HTTP. So a list replaces another only if the same CA has signed it, and not earlier.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
-use rustls::{Error, RootCertStore};
+use rustls::pki_types::UnixTime;
+use rustls::{CertificateError, Error};
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, Signer, unix_seconds};
+use super::crl::List;
 
-/// The maximum number of different [`Points`]. Only trusted CAs can cause new ones.
+/// The maximum number of different [`Request`]s. Only trusted CAs can cause new ones.
 const REQUESTS_MAX: usize = 1024;
 
-/// For each certificate of a chain, the URLs of its list. One URL of each certificate is enough.
-pub type Points = Vec<Vec<String>>;
+/// How many seconds a CA's clock may be ahead, as in Java. A list from the future would keep all others out.
+const SKEW_MAX: i64 = 15 * 60;
 
-/// The revocation lists for one trust store.
-#[derive(Debug)]
-pub struct Revocation {
-    roots: Arc<RootCertStore>,
-    /// The verifiers, or why there are none.
-    verifiers: Mutex<BTreeMap<Points, Result<Verifiers, String>>>,
+/// Identifies a list that a handshake needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Request {
+    /// Where to find the list. One URL is enough.
+    pub urls: Vec<String>,
+    signer: Signer,
 }
 
-/// Verifiers that reject a chain unless current lists cover all its certificates.
-#[derive(Clone, Debug)]
-pub(super) struct Verifiers {
-    pub(super) clients: Arc<dyn ClientCertVerifier>,
-    pub(super) servers: Arc<WebPkiServerVerifier>,
+/// The revocation lists of one port. They do not depend on its trust store, and outlast a reload.
+#[derive(Debug, Default)]
+pub struct Revocation {
+    lists: Mutex<BTreeMap<Request, Option<Arc<List>>>>,
 }
 
 impl Revocation {
-    /// Starts without lists. `trusted` holds the certificates of the trust store.
-    pub fn new(trusted: &[CertificateDer<'static>]) -> Self {
-        let mut roots = RootCertStore::empty();
-        let is_authority = |der: &&CertificateDer<'_>| Certificate::parse(der).is_ok_and(|parts| parts.may_sign());
-        roots.add_parsable_certificates(trusted.iter().filter(is_authority).cloned());
-        Self { roots: Arc::new(roots), verifiers: Mutex::default() }
-    }
-
     /// The lists that handshakes have asked for so far.
-    pub fn requests(&self) -> Vec<Points> {
+    pub fn requests(&self) -> Vec<Request> {
         self.table().keys().cloned().collect()
     }
 
-    /// Takes the result of downloading `points`.
+    /// Takes a downloaded list in DER. Only one thread may call this.
     ///
     /// # Errors
-    /// If the download failed or a list is malformed. Earlier lists then stay in use until they expire.
-    pub fn provide(
+    /// If the list is malformed, forged, out of date or for other certificates. An earlier one then stays in use until it
+    /// expires.
+    pub fn provide(&self, request: &Request, bytes: &[u8], now: UnixTime) -> Result<(), String> {
+        let (list, now) = (List::verify(bytes, &request.signer)?, unix_seconds(now));
+        if !list.is_for(&request.urls) {
+            return Err("the list is for other certificates of its CA".to_owned());
+        }
+        if list.issued > now.saturating_add(SKEW_MAX) {
+            return Err("the list is not valid yet".to_owned());
+        }
+        if list.expires <= now {
+            return Err("the list has expired".to_owned());
+        }
+        // This also keeps handshakes from waiting while a large list is freed.
+        let earlier = self.table().get(request).cloned().flatten();
+        if earlier.as_ref().is_some_and(|earlier| list.is_older_than(earlier)) {
+            return Err("the list is older than the one in use".to_owned());
+        }
+        self.table().insert(request.clone(), Some(Arc::new(list)));
+        Ok(())
+    }
+
+    /// Checks a verified path, which ends with its CA in the trust store.
+    pub(super) fn check(&self, path: &[Certificate], now: UnixTime) -> Result<(), Error> {
+        // One handshake requests all missing lists.
+        let mut result = Ok(());
+        for (at, pair) in path.windows(2).enumerate() {
+            result = result.and(self.check_one(&pair[0], &pair[1], at + 2 == path.len(), now));
+        }
+        result
+    }
+
+    fn check_one(
         &self,
-        points: &Points,
-        lists: Result<Vec<CertificateRevocationListDer<'static>>, String>,
-    ) -> Result<(), String> {
-        let built = lists.and_then(|lists| self.build(lists));
-        let mut table = self.table();
-        let has_lists = matches!(table.get(points), Some(Ok(_)));
-        let replaced = if built.is_ok() || !has_lists { table.insert(points.clone(), built.clone()) } else { None };
-        // Handshakes must not wait while large lists are freed.
-        drop((table, replaced));
-        built.map(drop)
-    }
-
-    fn build(&self, lists: Vec<CertificateRevocationListDer<'static>>) -> Result<Verifiers, String> {
-        let provider = Arc::new(ring::default_provider());
-        let clients = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider.clone());
-        let clients = clients.with_crls(lists.clone()).enforce_revocation_expiration().build();
-        let servers = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider);
-        let servers = servers.with_crls(lists).enforce_revocation_expiration().build();
-        clients.and_then(|clients| Ok(Verifiers { clients, servers: servers? })).map_err(|error| error.to_string())
-    }
-
-    /// The verifiers for `path`: a verified chain without its trust anchor.
-    pub(super) fn verifiers(&self, path: &[Certificate]) -> Result<Verifiers, Error> {
-        if let Some(without) = path.iter().find(|certificate| certificate.distribution_points.is_empty()) {
-            let subject = without.subject_text().unwrap_or_default();
-            return Err(unknown(format!("the certificate {subject:?} names no CRL distribution point")));
+        certificate: &Certificate,
+        issuer: &Certificate,
+        is_last: bool,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let unknown = |reason: &str| {
+            let subject = certificate.subject_text().unwrap_or_default();
+            let error = io::Error::other(format!("cannot check whether {subject:?} is revoked: {reason}"));
+            Err(Error::Other(rustls::OtherError(Arc::new(error))))
+        };
+        if certificate.distribution_points.is_empty() {
+            return unknown("it names no CRL distribution point");
         }
-        let points: Points = path.iter().map(|certificate| certificate.distribution_points.clone()).collect();
-        let mut table = self.table();
-        if table.len() >= REQUESTS_MAX && !table.contains_key(&points) {
-            return Err(unknown(format!("more than {REQUESTS_MAX} different lists are in use")));
+        // As in Java, the key usage of a CA in the trust store does not count.
+        if !issuer.may_sign_lists && !is_last {
+            return unknown("the key usage of its CA lacks cRLSign");
         }
-        let entry = table.entry(points).or_insert_with(|| Err("the list is being downloaded, try again".to_owned()));
-        entry.clone().map_err(unknown)
+        let request = Request { urls: certificate.distribution_points.clone(), signer: Signer::of(issuer) };
+        let mut table = self.table();
+        if table.len() >= REQUESTS_MAX && !table.contains_key(&request) {
+            return unknown("too many different lists are in use");
+        }
+        match table.entry(request).or_default() {
+            None => unknown("its list is not loaded yet"),
+            Some(list) if list.revoked.contains(&certificate.serial) => Err(CertificateError::Revoked.into()),
+            Some(list) if list.omits(certificate) => unknown("its list is for another kind of certificate"),
+            Some(list) if list.expires <= unix_seconds(now) => unknown("its list has expired"),
+            Some(_) => Ok(()),
+        }
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Points, Result<Verifiers, String>>> {
-        self.verifiers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn table(&self) -> MutexGuard<'_, BTreeMap<Request, Option<Arc<List>>>> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn unknown(reason: String) -> Error {
-    let error = io::Error::other(format!("cannot check whether the certificate is revoked: {reason}"));
-    Error::Other(rustls::OtherError(Arc::new(error)))
 }

@@ -186,7 +186,7 @@ fn untrusted_clients_are_rejected() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for protocol in BOTH {
         for (shown, key, words) in [
-            ("untrusted.pem", "untrusted.pem", "CaUsedAsEndEntity"),
+            ("untrusted.pem", "untrusted.pem", "UnknownIssuer"),
             ("client_expired.pem", "client_expired.pem", "xpired"),
             ("client_leaf.pem", "client_leaf.pem", "UnknownIssuer"),
             // The client presents a certificate that does not belong to its key.

@@ -1,12 +1,12 @@
 //! Verifies client certificates. Also verifies server certificates on behalf of a [`connector`](super::connector).
 //!
 //! The webpki crate does the verification. Existing trust stores rely on the behavior of Java's trust manager (PKIX),
-//! so this module adds three rules to match it:
+//! so this module adds these rules to match it:
 //!
 //! - A certificate in the trust store is itself trusted while it is valid. This is the usual way to admit clients with
 //!   self-signed certificates.
-//! - A version 1 certificate has no extensions that could restrict it. It is trusted if a CA in the trust store signed
-//!   it directly. (webpki rejects certificates below version 3.)
+//! - A version 1 certificate, or one with the CA flag, is trusted if a CA in the trust store signed it directly. webpki
+//!   rejects both, but `openssl x509 -req` and `openssl req -x509` make them by default.
 //! - A non-CA certificate in the trust store cannot sign others. (webpki treats every trusted certificate as a CA.)
 //!
 //! With [`Revocation`], only a self-signed certificate in the trust store is exempt from the revocation check, because no
@@ -14,22 +14,40 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ExtendedKeyPurpose, OtherError, PeerMisbehaved,
+    SignatureScheme,
 };
+use webpki::{EndEntityCert, KeyUsage};
 
-use super::certificate::Certificate;
-use super::revocation::{Revocation, Verifiers};
+use super::certificate::{Certificate, unix_seconds};
+use super::revocation::Revocation;
 
-/// The number of a peer's further certificates that the revocation check considers. It bounds the signature checks.
-const INTERMEDIATES_MAX: usize = 8;
+/// The size of all certificates of a peer, as in Java (`jdk.tls.maxHandshakeMessageSize`).
+const CHAIN_BYTES_MAX: usize = 32 << 10;
+
+/// How many of a peer's further certificates count. Java allows ten certificates in all.
+const INTERMEDIATES_MAX: usize = 9;
+
+/// How many of them may repeat the subject of an earlier one, as a cross-signed or renewed CA does.
+const NAMESAKES_MAX: usize = 2;
+
+/// How much of a stranger's name a message shows.
+const NAME_CHARS_MAX: usize = 256;
+
+/// The side of a connection that a certificate is presented for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Role {
+    Client,
+    Server,
+}
 
 /// What a peer's certificate is verified against.
 #[derive(Clone, Debug, Default)]
@@ -56,9 +74,30 @@ pub fn naming_certificate<T>(step: impl FnOnce() -> Result<T, String>) -> Result
     PRESENTED.take();
     step().map_err(|problem| {
         let Some(found) = PRESENTED.take() else { return problem };
-        let [subject, issuer] = [found.subject_text(), found.issuer_text()].map(Result::unwrap_or_default);
+        let [subject, issuer] = [found.subject_text(), found.issuer_text()]
+            .map(|name| name.unwrap_or_default().chars().take(NAME_CHARS_MAX).collect::<String>());
         format!("{problem}; expected a valid certificate from a trusted CA, found {subject:?}, issued by {issuer:?}")
     })
+}
+
+/// Why peers would reject a server's own `chain`. `peers` is their trust store, if the server knows it. They are other
+/// members then, which also see the chain as a client's if `is_client` is set.
+pub fn own_problem(
+    chain: &[CertificateDer<'_>],
+    peers: Option<&[CertificateDer<'static>]>,
+    is_client: bool,
+) -> Option<String> {
+    let ([own, issuers @ ..], now) = (chain, UnixTime::now()) else { return None };
+    let parts = parse(own).ok()?;
+    let [subject, issuer] = [parts.subject_text(), parts.issuer_text()].map(Result::unwrap_or_default);
+    let problem =
+        check_validity(&parts, now).err().map(|error| format!("is not valid now: {error}")).or_else(|| {
+            let trust = Trust::new(peers?.to_vec().into(), true, Arc::new(ring::default_provider())).ok()?;
+            let mut roles = [Role::Server].into_iter().chain(is_client.then_some(Role::Client));
+            let error = roles.find_map(|role| trust.verify(own, issuers, role, now).err())?;
+            Some(format!("would be rejected by a member with the same trust store: {error}"))
+        })?;
+    Some(format!("this server's certificate {subject:?}, issued by {issuer:?}, {problem}"))
 }
 
 /// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
@@ -66,11 +105,9 @@ pub fn naming_certificate<T>(step: impl FnOnce() -> Result<T, String>) -> Result
 pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     /// The certificates that may sign others.
-    roots: Arc<RootCertStore>,
-    /// The same certificates, for signatures that webpki cannot verify.
+    anchors: Vec<TrustAnchor<'static>>,
+    /// The same certificates in the same order, with the fields that webpki does not keep.
     issuers: Vec<Certificate>,
-    /// The verifier for X.509 version 3 certificates. `None` if the trust store holds no CA.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     is_mandatory: bool,
@@ -88,91 +125,147 @@ impl Trust {
         is_mandatory: bool,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, (usize, String)> {
-        let mut roots = RootCertStore::empty();
-        let (mut hints, mut issuers) = (Vec::new(), Vec::new());
+        let (mut hints, mut anchors, mut issuers) = (Vec::new(), Vec::new(), Vec::new());
         for (at, certificate) in certificates.iter().enumerate() {
             let parts = Certificate::parse(certificate).map_err(|error| (at, error.to_string()))?;
             hints.push(DistinguishedName::from(parts.subject.to_vec()));
             if parts.may_sign() {
-                roots.add(certificate.clone()).map_err(|error| (at, error.to_string()))?;
+                let anchor = webpki::anchor_from_trusted_cert(certificate).map_err(|error| (at, error.to_string()))?;
+                anchors.push(anchor.to_owned());
                 issuers.push(parts);
             }
         }
         let algorithms = provider.signature_verification_algorithms;
-        let roots = Arc::new(roots);
-        let chains = if roots.is_empty() {
-            None
+        Ok(Self { certificates, anchors, issuers, hints, algorithms, is_mandatory, revocation })
+    }
+
+    /// Verifies a peer's chain, but not its host names. Anybody can make the server run this, so its work is bounded.
+    pub(super) fn verify(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let len = end_entity.len() + intermediates.iter().map(|each| each.len()).sum::<usize>();
+        if len > CHAIN_BYTES_MAX {
+            return Err(Error::General(format!(
+                "expected certificates of at most {CHAIN_BYTES_MAX} bytes, found {len}"
+            )));
+        }
+        let leaf = parse(end_entity)?;
+        PRESENTED.set(Some(leaf.clone()));
+        check_validity(&leaf, now)?;
+        if self.certificates.contains(end_entity) && (self.revocation.is_none() || leaf.is_signed_by(&leaf)) {
+            return Ok(());
+        }
+        check_purpose(&leaf, role)?;
+        let issuers = if leaf.may_sign() {
+            vec![self.direct_issuer(end_entity, &leaf)?.clone()]
         } else {
-            let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider);
-            Some(builder.build().map_err(|error| (0, error.to_string()))?)
+            self.issuers_of(end_entity, intermediates, role, now)?
         };
-        Ok(Self { certificates, roots, issuers, chains, hints, algorithms, is_mandatory, revocation })
+        // Only a trusted chain gets here, so no stranger can make the server download a URL.
+        let Some(revocation) = &self.revocation else { return Ok(()) };
+        revocation.check(&[vec![leaf], issuers].concat(), now)
     }
 
-    /// The CAs in the trust store.
-    pub(super) fn roots(&self) -> &RootCertStore {
-        &self.roots
+    /// The CA in the trust store that signed a certificate which webpki does not accept as a leaf.
+    fn direct_issuer(&self, end_entity: &CertificateDer<'_>, leaf: &Certificate) -> Result<&Certificate, Error> {
+        let mut all = self.issuers.iter().zip(&self.anchors);
+        let (issuer, anchor) =
+            all.find(|(issuer, _)| leaf.is_signed_by(issuer)).ok_or(CertificateError::UnknownIssuer)?;
+        if leaf.version == 3 {
+            // This rejects unknown critical extensions.
+            EndEntityCert::try_from(end_entity).map_err(rejection)?;
+            // Only webpki's search checks name constraints.
+            if anchor.name_constraints.is_some() {
+                return Err(rejection(webpki::Error::CaUsedAsEndEntity));
+            }
+        }
+        Ok(issuer)
     }
 
-    /// Verifies two kinds of certificate that webpki cannot verify. The first kind is a certificate that is itself in
-    /// the trust store. The second is a certificate in an older format than X.509 version 3. That older certificate
-    /// must be signed directly by a CA in the trust store.
-    ///
-    /// Returns true if the certificate is accepted. Returns false if it is of neither kind. The caller must then verify
-    /// it with webpki.
-    ///
-    /// # Errors
-    /// Fails if a certificate of either kind is untrusted, or is not valid at `now`.
-    pub(super) fn vouches_directly(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        let parts = parse(end_entity)?;
-        PRESENTED.set(Some(parts.clone()));
-        let is_known = self.certificates.contains(end_entity);
-        if !is_known && parts.version == 3 {
-            return Ok(false);
-        }
-        let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if seconds < parts.valid.0 {
-            return Err(CertificateError::NotValidYet.into());
-        }
-        if seconds > parts.valid.1 {
-            return Err(CertificateError::Expired.into());
-        }
-        if is_known || self.is_signed_directly(&parts) { Ok(true) } else { Err(CertificateError::UnknownIssuer.into()) }
-    }
-
-    /// Whether a CA in the trust store signed this certificate directly.
-    fn is_signed_directly(&self, certificate: &Certificate) -> bool {
-        self.issuers.iter().any(|issuer| certificate.is_signed_by(issuer))
+    /// The path that webpki finds from the issuer of `end_entity` to a CA in the trust store.
+    fn issuers_of(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<Vec<Certificate>, Error> {
+        let (leaf, candidates) = (EndEntityCert::try_from(end_entity).map_err(rejection)?, candidates(intermediates));
+        let usage = match role {
+            Role::Client => KeyUsage::client_auth(),
+            Role::Server => KeyUsage::server_auth(),
+        };
+        let path = leaf.verify_for_usage(self.algorithms.all, &self.anchors, &candidates, now, usage, None, None);
+        let path = path.map_err(rejection)?;
+        let mut all = self.issuers.iter().zip(&self.anchors);
+        let (root, _) = all.find(|(_, anchor)| *anchor == path.anchor()).ok_or(CertificateError::UnknownIssuer)?;
+        path.intermediate_certificates().map(|each| parse(&each.der())).chain([Ok(root.clone())]).collect()
     }
 
     /// When the last of the trust store's CAs that signed `certificate` expires.
     pub(super) fn issuer_expiry(&self, certificate: &Certificate) -> Option<i64> {
         self.issuers.iter().filter(|issuer| certificate.is_signed_by(issuer)).map(|issuer| issuer.valid.1).max()
     }
+}
 
-    /// The verifiers with the revocation lists of a chain, or `None` if it needs no check. The chain must be trusted
-    /// already, so that no stranger can make the server download a URL.
-    pub(super) fn revocation_check(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-    ) -> Result<Option<Verifiers>, Error> {
-        let Some(revocation) = &self.revocation else { return Ok(None) };
-        let mut last = parse(end_entity)?;
-        if self.certificates.contains(end_entity) && last.is_signed_by(&last) {
-            return Ok(None);
+/// The certificates from which webpki may build a path. It tries every order of those with the same subject, and parses
+/// all of them again in each of up to 200,000 steps. These limits leave it a few dozen steps.
+fn candidates<'a>(intermediates: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
+    let (mut kept, mut subjects, mut namesakes) = (Vec::new(), Vec::new(), 0);
+    for certificate in intermediates.iter().take(INTERMEDIATES_MAX) {
+        let Ok(parsed) = EndEntityCert::try_from(certificate) else { continue };
+        let (subject, certificate) = (parsed.subject().to_vec(), CertificateDer::from(&certificate[..]));
+        let is_namesake = subjects.contains(&subject);
+        if !kept.contains(&certificate) && (!is_namesake || namesakes < NAMESAKES_MAX) {
+            namesakes += usize::from(is_namesake);
+            subjects.push(subject);
+            kept.push(certificate);
         }
-        // The peer may have added any certificates, so only those with a line of signatures to the trust store count.
-        let mut others: Vec<_> = intermediates.iter().take(INTERMEDIATES_MAX).flat_map(parse).collect();
-        let mut path = Vec::new();
-        while !self.is_signed_directly(&last) {
-            let issuer = others.iter().position(|other| other.is_authority == Some(true) && last.is_signed_by(other));
-            let issuer = others.remove(issuer.ok_or(CertificateError::UnknownIssuer)?);
-            path.push(std::mem::replace(&mut last, issuer));
-        }
-        path.push(last);
-        revocation.verifiers(&path).map(Some)
     }
+    kept
+}
+
+fn check_validity(certificate: &Certificate, now: UnixTime) -> Result<(), CertificateError> {
+    let at = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.try_into().unwrap_or(0)));
+    let (first, last) = certificate.valid;
+    match unix_seconds(now) {
+        seconds if seconds < first => Err(CertificateError::NotValidYetContext { time: now, not_before: at(first) }),
+        seconds if seconds > last => Err(CertificateError::ExpiredContext { time: now, not_after: at(last) }),
+        _ => Ok(()),
+    }
+}
+
+fn check_purpose(certificate: &Certificate, role: Role) -> Result<(), CertificateError> {
+    let Some(purposes) = &certificate.purposes else { return Ok(()) };
+    let required = match role {
+        Role::Client => ExtendedKeyPurpose::ClientAuth,
+        Role::Server => ExtendedKeyPurpose::ServerAuth,
+    };
+    let purposes = purposes.iter().map(|oid| match oid.as_str() {
+        "1.3.6.1.5.5.7.3.1" => ExtendedKeyPurpose::ServerAuth,
+        "1.3.6.1.5.5.7.3.2" => ExtendedKeyPurpose::ClientAuth,
+        _ => ExtendedKeyPurpose::Other(oid.split('.').take(16).flat_map(str::parse).collect()),
+    });
+    if purposes.clone().any(|purpose| purpose == required) {
+        return Ok(());
+    }
+    // The log shows them, and a stranger may have chosen thousands.
+    Err(CertificateError::InvalidPurposeContext { required, presented: purposes.take(8).collect() })
+}
+
+/// The kind of the error decides which alert the peer gets.
+fn rejection(error: webpki::Error) -> Error {
+    Error::InvalidCertificate(match error {
+        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
+        webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        webpki::Error::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after },
+        webpki::Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
+        other => CertificateError::Other(OtherError(Arc::new(other))),
+    })
 }
 
 fn is_same(known: AlgorithmIdentifier, found: &[u8]) -> bool {
@@ -198,14 +291,7 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if !self.vouches_directly(end_entity, now)? {
-            let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            chains.verify_client_cert(end_entity, intermediates, now)?;
-        }
-        match self.revocation_check(end_entity, intermediates)? {
-            Some(with_lists) => with_lists.clients.verify_client_cert(end_entity, intermediates, now),
-            None => Ok(ClientCertVerified::assertion()),
-        }
+        self.verify(end_entity, intermediates, Role::Client, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -246,3 +332,6 @@ impl ClientCertVerifier for Trust {
         self.algorithms.supported_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use zoo_core::quorum::Member;
 use zoo_runtime::server::peer_tls::{NameChecks, PeerTls, TlsMode};
-use zoo_runtime::tls::Names;
 
 use super::error::ConfigError;
-use super::notices::NoticeKind;
-use super::settings::{Setting, Settings};
+use super::settings::Settings;
 use super::tls;
 
 /// Apache's default for `ssl.quorum.handshakeDetectionTimeoutMillis`.
@@ -28,35 +26,14 @@ pub(super) fn read(settings: &mut Settings, own: Option<&Member>) -> Result<Opti
     let detection_ms = if detection_ms > 0 { detection_ms } else { DETECTION_MS };
     let by = settings.text(if dials { "sslQuorum" } else { "portUnification" });
     let by = by.filter(|_| own.is_some() && (dials || is_unified));
-    let (Some((acceptor, connector)), Some(by), Some(own)) = (tls::quorum(settings, by.as_ref())?, by, own) else {
-        return Ok(None);
-    };
+    let addresses = own.iter().flat_map(|own| &own.addresses).map(|address| &address.quorum);
+    let hosts = addresses.filter(|host| checks_names && !host.is_wildcard()).map(|host| host.host.clone()).collect();
+    let Some((acceptor, connector)) = tls::quorum(settings, by.as_ref(), hosts)? else { return Ok(None) };
     let mode = match (dials, is_unified) {
         (false, _) => TlsMode::Accepted,
         (true, true) => TlsMode::Preferred,
         (true, false) => TlsMode::Required,
     };
     let detection_timeout = Duration::from_millis(detection_ms.unsigned_abs().into());
-    let tls = PeerTls { mode, acceptor, connector, name_checks, allows_reverse_lookup, detection_timeout };
-    if checks_names {
-        notice_foreign_names(settings, &by, &tls, own);
-    }
-    Ok(Some(tls))
-}
-
-/// Warns if this server's certificate does not name its host. Apache up to 3.9.5 checks no names by default, so an
-/// ensemble may have such certificates without knowing it.
-fn notice_foreign_names(settings: &mut Settings, by: &Setting, tls: &PeerTls, own: &Member) {
-    let chains = tls.acceptor.own_chains();
-    for names in chains.iter().filter_map(|chain| Names::of(chain.first()?)) {
-        let mut hosts = own.addresses.iter().map(|address| &address.quorum).filter(|host| !host.is_wildcard());
-        if let Some(host) = hosts.find(|host| !names.matches(&host.host)) {
-            let text = format!(
-                "this server's certificate is for {names}, not for {}: other members may reject it; issue a new one, \
-                 or set ssl.quorum.hostnameVerification=false on all members",
-                host.host
-            );
-            settings.notice(NoticeKind::Different, by, text);
-        }
-    }
+    Ok(Some(PeerTls { mode, acceptor, connector, name_checks, allows_reverse_lookup, detection_timeout }))
 }

@@ -24,6 +24,7 @@ use crate::rt::workers::Workers;
 use crate::server::client_names;
 use crate::server::options::TlsOptions;
 use crate::tls::session::ReadStatus;
+use crate::tls::trust::naming_certificate;
 use crate::tls::{Session, TLS_HANDSHAKE};
 
 use super::connection::Phase;
@@ -171,7 +172,7 @@ impl Shard {
                 return Err("the client does not use TLS".to_owned());
             }
             let own = session.get_or_insert_with(|| Box::new(Session::new(&tls.acceptor)));
-            let status = self.handshakes.step(|| own.decrypt(&records, bytes)).await;
+            let status = self.handshakes.step(|| naming_certificate(|| own.decrypt(&records, bytes))).await;
             // Flush even after an error, so that the TLS alert tells the client the reason.
             records.clear();
             own.unsent(&mut records);

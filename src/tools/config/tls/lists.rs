@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
+use sha2::{Digest, Sha256};
 use zoo_core::time::Instant;
-use zoo_runtime::tls::revocation::{Points, Revocation};
+use zoo_runtime::tls::Acceptor;
+use zoo_runtime::tls::revocation::{Request, Revocation};
 
-use super::source::Loaded;
 use crate::config::stores;
 
 /// How long Java caches a list.
@@ -17,87 +19,73 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval for local files, and after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-type List = CertificateRevocationListDer<'static>;
-
 /// The lists of one port.
 pub(super) struct Lists {
     port: &'static str,
-    known: BTreeMap<Points, Download>,
+    revocation: Arc<Revocation>,
+    known: BTreeMap<Request, Download>,
 }
 
 #[derive(Default)]
 struct Download {
     /// `None` means at once.
     next: Option<Instant>,
-    /// The last valid lists.
-    lists: Option<Vec<List>>,
-    /// Whether the present trust store has `lists`.
-    is_provided: bool,
-    is_failing: bool,
+    /// The hash of the list that the last attempt has loaded, or why it has failed. The log reports each change.
+    outcome: Option<Result<[u8; 32], String>>,
 }
 
 impl Lists {
-    pub(super) fn new(port: &'static str) -> Self {
-        Self { port, known: BTreeMap::new() }
-    }
-
-    /// Prepares for another trust store, which gets all known lists at the next update.
-    pub(super) fn start_over(&mut self) {
-        self.known.values_mut().for_each(|download| download.is_provided = false);
+    pub(super) fn new(port: &'static str, revocation: Arc<Revocation>) -> Self {
+        Self { port, revocation, known: BTreeMap::new() }
     }
 
     /// Downloads the lists that are new or due. This blocks.
-    pub(super) fn update(&mut self, loaded: &Loaded, now: Instant) {
-        let Some(revocation) = &loaded.revocation else { return };
-        // Peers usually have the same CA as this server. A check of its own chains requests their lists in advance.
-        if self.known.values().all(|download| !download.is_provided) {
-            loaded.acceptor.own_chains().iter().for_each(|chain| _ = loaded.acceptor.trusts(chain));
+    pub(super) fn update(&mut self, now: Instant) {
+        for request in self.revocation.requests() {
+            self.known.entry(request).or_default();
         }
-        for points in revocation.requests() {
-            self.known.entry(points).or_default();
-        }
-        for (points, download) in &mut self.known {
-            if let (false, Some(lists)) = (download.is_provided, &download.lists) {
-                download.is_provided = revocation.provide(points, Ok(lists.clone())).is_ok();
-            }
+        for (request, download) in &mut self.known {
             if download.next.is_none_or(|next| next <= now) {
-                download.run(self.port, points, revocation, now);
+                download.run(self.port, request, &self.revocation, now);
             }
         }
     }
+}
+
+/// Peers usually have the same CA as this server. A check of its own chains requests their lists in advance.
+pub(super) fn request_own(acceptor: &Acceptor) {
+    acceptor.own_chains().iter().for_each(|chain| _ = acceptor.trusts(chain));
 }
 
 impl Download {
-    fn run(&mut self, port: &str, points: &Points, revocation: &Revocation, now: Instant) {
-        let lists: Result<Vec<_>, _> = points.iter().map(|urls| first_available(urls)).collect();
-        let is_unchanged = self.is_provided && lists.as_ref().ok() == self.lists.as_ref();
-        let result = if is_unchanged { Ok(()) } else { revocation.provide(points, lists.clone()) };
-        let urls = || points.concat();
-        match &result {
-            Ok(()) if is_unchanged => {}
-            Ok(()) => {
-                tracing::info!(target: "server", port, urls = ?urls(), "loaded revocation lists");
-                (self.lists, self.is_provided) = (lists.ok(), true);
-            }
-            Err(_) if self.is_failing => {}
+    fn run(&mut self, port: &str, request: &Request, revocation: &Revocation, now: Instant) {
+        let (outcome, urls) = (load_first(request, revocation), &request.urls);
+        match &outcome {
+            _ if self.outcome.as_ref() == Some(&outcome) => {}
+            Ok(_) => tracing::info!(target: "server", port, ?urls, "loaded a revocation list"),
             Err(error) => tracing::warn!(
                 target: "server",
-                port, urls = ?urls(), error,
+                port, error,
                 "cannot load a revocation list; its certificates are rejected unless an earlier list is still valid"
             ),
         }
-        self.is_failing = result.is_err();
-        let is_local = points.iter().flatten().all(|url| url.starts_with("file:"));
-        self.next = Some(now + if is_local || self.is_failing { RETRY_INTERVAL } else { REFRESH_INTERVAL });
+        let is_local = urls.iter().all(|url| url.starts_with("file:"));
+        self.next = Some(now + if is_local || outcome.is_err() { RETRY_INTERVAL } else { REFRESH_INTERVAL });
+        self.outcome = Some(outcome);
     }
 }
 
-fn first_available(urls: &[String]) -> Result<List, String> {
+/// Tries the URLs until one has an acceptable list. Returns its hash.
+fn load_first(request: &Request, revocation: &Revocation) -> Result<[u8; 32], String> {
     let mut problems = Vec::new();
-    for url in urls {
-        match fetch(url) {
+    for url in &request.urls {
+        let loaded = fetch(url).and_then(|bytes| {
             // Java reads both PEM and DER.
-            Ok(bytes) => return Ok(List::from_pem_slice(&bytes).unwrap_or_else(|_| List::from(bytes))),
+            let list = CertificateRevocationListDer::from_pem_slice(&bytes).unwrap_or_else(|_| bytes.into());
+            revocation.provide(request, &list, UnixTime::now()).map(|()| Sha256::digest(&list))
+        });
+        match loaded {
+            Ok(hash) => return Ok(hash.into()),
             Err(problem) => problems.push(format!("{url:?}: {problem}")),
         }
     }

@@ -67,19 +67,31 @@ pub(super) fn metrics_port(settings: &mut Settings, by: Option<&Setting>) -> Res
         (false, _) => ClientAuth::None,
     };
     let (port, protocols, suites) = (Port { name: "metrics", dials: false, trust_advice }, protocols?, suites?);
-    let source =
-        Source { port, by, keys, trust, client_auth, protocols, suites, checks_revocation: false, reloads: true };
+    let source = Source {
+        port,
+        by,
+        keys,
+        trust,
+        client_auth,
+        protocols,
+        suites,
+        revocation: None,
+        hosts: Vec::new(),
+        reloads: true,
+    };
     Ok(Some(open(settings, source)?.0))
 }
 
-/// TLS between servers, from `ssl.quorum.*`. The connector does not check host names.
+/// TLS between servers, from `ssl.quorum.*`. The connector does not check host names. `hosts` are those that
+/// other members expect in this server's certificate.
 pub(super) fn quorum(
     settings: &mut Settings,
     by: Option<&Setting>,
+    hosts: Vec<String>,
 ) -> Result<Option<(Acceptor, Connector)>, ConfigError> {
     let port = Port { name: "quorum", dials: true, trust_advice: "set a trust store with the CA of the members" };
     let Some(source) = read(settings, &QUORUM, port, by)? else { return Ok(None) };
-    let (acceptor, connector) = open(settings, source)?;
+    let (acceptor, connector) = open(settings, Source { hosts, ..source })?;
     Ok(Some(acceptor).zip(connector))
 }
 
@@ -91,14 +103,15 @@ fn read(
 ) -> Result<Option<Source>, ConfigError> {
     let (keys, trust) =
         (StoreSettings::read(settings, names.key_store), StoreSettings::read(settings, names.trust_store));
-    let (checks_revocation, reloads) = (settings.flag(names.crl, false), settings.flag(names.reload, false));
+    let (revocation, reloads) =
+        (settings.flag(names.crl, false).then(Arc::default), settings.flag(names.reload, false));
     let client_auth = handshake::client_auth(settings, names);
     let (protocols, suites) = (protocols(settings, names), suites(settings, names));
     let refused = handshake::refuse_unsupported(settings, names);
     let Some(by) = by.cloned() else { return Ok(None) };
     refused?;
     let (client_auth, protocols, suites) = (client_auth?, protocols?, suites?);
-    Ok(Some(Source { port, by, keys, trust, client_auth, protocols, suites, checks_revocation, reloads }))
+    Ok(Some(Source { port, by, keys, trust, client_auth, protocols, suites, revocation, hosts: Vec::new(), reloads }))
 }
 
 /// Loads the files of a port, and registers it for the reload and the metrics.
@@ -109,8 +122,11 @@ pub(super) fn open(settings: &mut Settings, source: Source) -> Result<(Acceptor,
         let location = source.keys.location.as_ref().unwrap_or(&source.by);
         settings.notice(NoticeKind::Different, location, format!("one of several keys is not used: {problem}"));
     }
+    for doubt in &loaded.doubts {
+        settings.notice(NoticeKind::Different, &source.by, doubt);
+    }
     let (name, acceptor) = (source.port.name, loaded.acceptor.clone());
-    let refresher = (source.reloads || loaded.revocation.is_some())
+    let refresher = (source.reloads || source.revocation.is_some())
         .then(|| Arc::new(Mutex::new(Reloader::new(source, loaded.clone(), files))) as Arc<Mutex<dyn Refresh>>);
     settings.tls_ports.push(TlsPort { name, acceptor, refresher });
     Ok((loaded.acceptor, loaded.connector))

@@ -2,7 +2,7 @@
 
 use zoo_core::time::Instant;
 
-use super::lists::Lists;
+use super::lists::{self, Lists};
 use super::source::{Fingerprint, Loaded, Source};
 use crate::config::tls_port::Refresh;
 
@@ -14,13 +14,15 @@ pub(super) struct Reloader {
     tried: Fingerprint,
     /// The files at the last poll.
     seen: Fingerprint,
-    lists: Lists,
+    lists: Option<Lists>,
 }
 
 impl Reloader {
     /// `files` must have been taken before `current` was loaded.
     pub(super) fn new(source: Source, current: Loaded, files: Fingerprint) -> Self {
-        Self { lists: Lists::new(source.port.name), source, current, tried: files, seen: files }
+        let lists = source.revocation.clone().map(|revocation| Lists::new(source.port.name, revocation));
+        lists::request_own(&current.acceptor);
+        Self { lists, source, current, tried: files, seen: files }
     }
 
     fn reload_if_changed(&mut self, now: Instant) {
@@ -40,7 +42,10 @@ impl Reloader {
                 for problem in &newer.unused_keys {
                     tracing::warn!(target: "server", port, %problem, "one of several keys is not used");
                 }
-                self.replace(newer, now);
+                for problem in &newer.doubts {
+                    tracing::warn!(target: "server", port, %problem, "peers may reject the new certificate");
+                }
+                self.replace(&newer, now);
                 tracing::info!(target: "server", port, "reloaded certificates");
             }
             Err(error) => {
@@ -49,15 +54,20 @@ impl Reloader {
         }
     }
 
-    fn replace(&mut self, newer: Loaded, now: Instant) {
+    fn replace(&mut self, newer: &Loaded, now: Instant) {
         // The lists come first, so that no handshake fails for lack of them.
-        self.lists.start_over();
-        self.lists.update(&newer, now);
+        lists::request_own(&newer.acceptor);
+        self.update_lists(now);
         self.current.acceptor.replace(&newer.acceptor);
         if let (Some(connector), Some(newer)) = (&self.current.connector, &newer.connector) {
             connector.replace(newer);
         }
-        self.current.revocation = newer.revocation;
+    }
+
+    fn update_lists(&mut self, now: Instant) {
+        if let Some(lists) = &mut self.lists {
+            lists.update(now);
+        }
     }
 }
 
@@ -66,6 +76,6 @@ impl Refresh for Reloader {
         if self.source.reloads {
             self.reload_if_changed(now);
         }
-        self.lists.update(&self.current, now);
+        self.update_lists(now);
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use zoo_runtime::tls::revocation::Revocation;
-use zoo_runtime::tls::trust::Trusted;
-use zoo_runtime::tls::{Acceptor, ClientAuth, Connector, HostNames, Keys, Protocol, TlsError};
+use zoo_runtime::tls::trust::{Trusted, own_problem};
+use zoo_runtime::tls::{Acceptor, ClientAuth, Connector, HostNames, Keys, Names, Protocol, TlsError};
 
 use super::store::StoreSettings;
 use crate::config::error::ConfigError;
@@ -33,7 +33,10 @@ pub(in crate::config) struct Source {
     pub(in crate::config) client_auth: ClientAuth,
     pub(in crate::config) protocols: Vec<Protocol>,
     pub(in crate::config) suites: Option<Vec<String>>,
-    pub(in crate::config) checks_revocation: bool,
+    /// The revocation lists, if they are checked.
+    pub(in crate::config) revocation: Option<Arc<Revocation>>,
+    /// The hosts that the server's certificate should name.
+    pub(in crate::config) hosts: Vec<String>,
     pub(in crate::config) reloads: bool,
 }
 
@@ -42,7 +45,8 @@ pub(in crate::config) struct Source {
 pub(super) struct Loaded {
     pub(super) acceptor: Acceptor,
     pub(super) connector: Option<Connector>,
-    pub(super) revocation: Option<Arc<Revocation>>,
+    /// Why peers may reject the server's certificates.
+    pub(super) doubts: Vec<String>,
     /// Why some of several keys cannot be used.
     pub(super) unused_keys: Vec<TlsError>,
 }
@@ -70,12 +74,29 @@ impl Source {
         };
         let (protocols, suites) = (&self.protocols, self.suites.as_deref());
         let acceptor = Acceptor::new(keys.clone(), trusted.clone(), self.client_auth, protocols, suites);
-        let revocation = trusted.revocation.clone();
         // The names of peers are checked after the handshake, because that may need DNS.
         let connector =
-            self.port.dials.then(|| Connector::new(Some(keys), trusted, HostNames::Ignored, protocols, suites));
+            self.port.dials.then(|| Connector::new(Some(keys), trusted.clone(), HostNames::Ignored, protocols, suites));
         let (acceptor, connector) = (acceptor.map_err(refuse)?, connector.transpose().map_err(refuse)?);
-        Ok(Loaded { acceptor, connector, revocation, unused_keys })
+        Ok(Loaded { doubts: self.doubts(&acceptor, &trusted), acceptor, connector, unused_keys })
+    }
+
+    /// These are no errors, because peers may have other trust stores and settings. Apache up to 3.9.5 checks no names by
+    /// default, so an ensemble may have certificates with wrong names without knowing it.
+    fn doubts(&self, acceptor: &Acceptor, trusted: &Trusted) -> Vec<String> {
+        let members = self.port.dials.then_some(&trusted.certificates[..]);
+        let mut doubts = Vec::new();
+        for chain in acceptor.own_chains() {
+            doubts.extend(own_problem(&chain, members, self.client_auth != ClientAuth::None));
+            let Some(names) = chain.first().and_then(|own| Names::of(own)) else { continue };
+            doubts.extend(self.hosts.iter().find(|host| !names.matches(host)).map(|host| {
+                format!(
+                    "this server's certificate is for {names}, not for {host}: other members may reject it; issue a new \
+                     one, or set ssl.quorum.hostnameVerification=false on all members"
+                )
+            }));
+        }
+        doubts
     }
 
     fn trusted(&self) -> Result<Trusted, ConfigError> {
@@ -88,8 +109,7 @@ impl Source {
             return Err(self.by.refuse(problem, self.port.trust_advice));
         };
         let certificates = self.trust.load(location, Purpose::Trust)?.trusted;
-        let revocation = self.checks_revocation.then(|| Arc::new(Revocation::new(&certificates)));
-        Ok(Trusted { certificates, revocation })
+        Ok(Trusted { certificates, revocation: self.revocation.clone() })
     }
 
     /// Only the contents reveal every change. Kubernetes, for example, swaps a link to the files' folder.
