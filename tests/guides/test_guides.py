@@ -28,7 +28,7 @@ from tests.lib.servers import zoo_binary
 
 # These commands compile the project or would run this test again.
 SKIPPED = ("cargo install ", "cargo doc ", "cargo test", "tests/run")
-CLIENT_PORTS = range(2181, 2185)
+CLIENT_PORTS = [*range(2181, 2185), 2281]
 PAGE_SECONDS_MAX = 180
 
 
@@ -73,11 +73,13 @@ def backup_parts():
             yield f"backup.md#{name}", "".join(linked) + body if "```sh" in body else ""
 
 
+SECURITY = sections(read("src/guide/security.md"), "##")
 TEXTS = {
     "README.md": read("README.md"),
     # The part "Install" builds packages and needs root. The modules in tests/deploy cover it.
     "operating.md": re.sub(r"(?ms)^## Install\n.*?(?=^## )", "", read("src/guide/operating.md")),
-    "security.md#create-certificates": sections(read("src/guide/security.md"), "##")["create-certificates"],
+    "security.md#create-certificates": SECURITY["create-certificates"],
+    "security.md#revoke-a-certificate": SECURITY["use-certificates-for-clients"] + SECURITY["revoke-a-certificate"],
     **dict(backup_parts()),
 }
 
