@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import struct
 
 import pytest
@@ -311,14 +312,14 @@ def test_no_files_left(start_server):
     assert writer.create("/w").err == OK
 
     def files():
-        """Returns the newest log and snapshot files."""
-        names = os.listdir(f"{server.data_folder}/zoo-1")
+        """Returns the newest log and snapshot files. Others, such as log.new, would sort after all later ones."""
+        names = [name for name in os.listdir(f"{server.data_folder}/zoo-1") if re.fullmatch(r"\w+\.[0-9a-f]{16}", name)]
         return [max((name for name in names if name.startswith(kind)), default="") for kind in ("log.", "snapshot.")]
 
     inside = sessions_of_flood(server, 300)
     assert 75 <= len(inside) <= 150, f"{len(inside)} were accepted with a limit of 200 open files"
     before = files()
-    wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(10_000)).err == OK and all(
+    wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(500_000)).err == OK and all(
         now > then for now, then in zip(files(), before)), every=0)
     said = server.log()
     assert said.count("too many open files") == 1 and "limit=200" in said and "ulimit -n" in said
