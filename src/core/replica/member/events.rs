@@ -135,7 +135,7 @@ fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, state: Reloaded) {
     let requested_by = cx.disk.complete_truncation(Some(zxid));
     rebuild::apply_truncated(cx, zxid, state);
     if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
-        following.zab.truncated(cx.now(), zxid);
+        following.handle_truncated(cx.now(), zxid);
     }
 }
 
@@ -152,7 +152,7 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     let requested_by = cx.disk.complete_install(zxid);
     cx.common.space_mut().restart();
     if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
-        following.zab.snapshot_installed(cx.now(), zxid);
+        following.handle_installed(cx.now(), zxid);
     }
 }
 
@@ -177,7 +177,7 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
                 && cx.configurations.learn_own_host(cx.common, cx.election, cx.options.my_id(), text)
                 && let Role::Leading(leading) = role
             {
-                leading.zab.fill_wildcards(cx.configurations.newest());
+                leading.fill_wildcards(cx.configurations.newest());
             }
             cx.election.handle(cx.now(), from, &notification);
         }

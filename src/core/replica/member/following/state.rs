@@ -48,7 +48,7 @@ pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
 pub(crate) struct Following {
-    pub(in crate::replica::member) zab: Learner,
+    zab: Learner,
     phase: Phase,
     since: Instant,
     uplink: Uplink,
@@ -200,6 +200,10 @@ impl Following {
 
 /// Methods that only read the state of this role.
 impl Following {
+    pub(crate) const fn zab(&self) -> &Learner {
+        &self.zab
+    }
+
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self.phase, Phase::Serving { .. })
     }
@@ -254,6 +258,12 @@ impl Following {
     pub(crate) fn tick(&mut self, common: &mut Common) {
         self.uplink.tick(common, self.zab.leader());
         self.zab.tick(common.now().instant);
+    }
+
+    /// Called when this process resumes after a suspension. Requests a new lease if one is due, so that clients need
+    /// not wait for the next tick.
+    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
+        self.zab.renew_lease(now);
     }
 
     /// Handles an event of the current connection to the leader. Ignores other events, such as late ones from earlier
@@ -312,6 +322,14 @@ impl Following {
         if cx.disk.is_idle() {
             self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);
         }
+    }
+
+    pub(crate) fn handle_truncated(&mut self, now: Instant, end: Zxid) {
+        self.zab.truncated(now, end);
+    }
+
+    pub(crate) fn handle_installed(&mut self, now: Instant, zxid: Zxid) {
+        self.zab.snapshot_installed(now, zxid);
     }
 
     /// Resumes the work that was waiting for the configurations to be saved.

@@ -16,7 +16,7 @@ use crate::pipeline::QuorumView;
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
-use crate::replica::event::{Action, Event, LinkId};
+use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::lease::Gap;
 use crate::replica::member::{reconfig_common, trust};
@@ -29,11 +29,11 @@ use crate::tree::Version;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
-use crate::zab::{self, History, Leader, LeaderAction};
+use crate::zab::{self, History, Leader, LeaderAction, LearnerStatus};
 
 /// The state of a leader.
 pub(crate) struct Leading {
-    pub(in crate::replica::member) zab: Leader,
+    zab: Leader,
     phase: Phase,
     since: Instant,
     links: Links,
@@ -159,6 +159,10 @@ impl Leading {
 
 /// Read-only access to the leader's state.
 impl Leading {
+    pub(crate) const fn zab(&self) -> &Leader {
+        &self.zab
+    }
+
     /// Whether this leader is established and can therefore create transactions.
     pub(crate) fn is_established(&self) -> bool {
         self.phase == Phase::Established
@@ -183,6 +187,16 @@ impl Leading {
         self.has_clients().then(|| self.zab.serves_until())
     }
 
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        self.zab.timer()
+    }
+
+    /// Tells which part of the log must be kept for learners that are catching up. They still need every record after
+    /// the returned zxid. Returns `None` if no learner is catching up.
+    pub(crate) fn log_needed(&self) -> Option<Zxid> {
+        self.zab.log_needed()
+    }
+
     /// Whether this connection waits for the response to its `closeSession`.
     pub(crate) fn awaits_close(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.close_queue.is_waiting(session, connection)
@@ -195,6 +209,14 @@ impl Leading {
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
+    }
+
+    pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
+        self.zab.learners()
+    }
+
+    pub(crate) fn rank(&self, link: LinkId) -> LearnerRank {
+        self.zab.rank(link)
     }
 
     pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
@@ -246,6 +268,17 @@ impl Leading {
 
     pub(crate) fn process_close_queue(&mut self, cx: &mut Context<'_>) -> Step {
         primary::process_close_queue(self, cx.common)
+    }
+
+    /// Call this when the process resumes after a suspension. An established leader then pings its learners to check
+    /// that a quorum still follows it.
+    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
+        self.zab.on_resume(now);
+    }
+
+    /// Passes on this server's own host. The only voter of an ensemble learns that host after its election.
+    pub(crate) fn fill_wildcards(&mut self, known: &Membership) {
+        self.zab.fill_wildcards(known);
     }
 
     pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {

@@ -32,12 +32,12 @@ impl Member {
             }
             Role::Leading(leading) => {
                 assert!(state == ServerState::Leading, "a leader tells its peers that it is {state:?}");
-                self.check_leader(common, &leading.zab);
+                self.check_leader(common, leading.zab());
             }
             Role::Following(following) => {
-                let (named, leader) = (self.election.vote().leader, following.zab.leader());
+                let (named, leader) = (self.election.vote().leader, following.zab().leader());
                 assert!(named == leader, "a learner of server {} tells its peers that {} leads", leader.0, named.0);
-                self.check_learner(common, &following.zab);
+                self.check_learner(common, following.zab());
             }
         }
     }
