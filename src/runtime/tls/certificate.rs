@@ -255,7 +255,7 @@ impl Extensions {
                 self.is_authority = Some(flag == Some(true));
             }
             KEY_USAGE => {
-                let usage = der::decode(value, |reader| BitString::take_from(reader));
+                let usage = der::decode(value, BitString::take_from);
                 self.may_sign_lists = Some(usage.is_ok_and(|usage| usage.bit(SIGNS_LISTS)));
             }
             EXTENDED_KEY_USAGE => {

@@ -72,7 +72,8 @@ impl Revocation {
         // One handshake requests all missing lists.
         let mut result = Ok(());
         for (at, pair) in path.windows(2).enumerate() {
-            result = result.and(self.check_one(&pair[0], &pair[1], at + 2 == path.len(), now));
+            let checked = self.check_one(&pair[0], &pair[1], at + 2 == path.len(), now);
+            result = result.and(checked);
         }
         result
     }
