@@ -162,7 +162,9 @@ impl World {
 
     /// The operator stops a member that still waits, and runs `zoo-server repair`.
     pub fn repair(&mut self, server: usize) {
-        if self.servers[server].rot.is_interrupted {
+        // Damaged epochs hide whether the member waits. The operator replaces them when it does not start.
+        let has_damaged_epochs = matches!(salvage::saved_epochs(&mut self.servers[server].device.clone()), Ok(None));
+        if self.servers[server].rot.is_interrupted || has_damaged_epochs {
             return self.repair_later(server);
         }
         if self.needs_repair(server) {
