@@ -168,6 +168,8 @@ fn invalid_arguments_are_rejected() {
         (&["get", "--root", "/zookeeper/bench"][..], "is reserved"),
         (&["get", "--threads", "9", "--connections", "8"][..], "9 threads cannot share 8 connections"),
         (&["watch", "--threads", "2"][..], "one thread"),
+        (&["lock", "--threads", "2"][..], "one thread"),
+        (&["election", "--rate", "5"][..], "omit --rate"),
         (&["get", "--hosts", "a:1/path"][..], "--root"),
         (&["get", "--duration", "0"][..], "greater than zero"),
         (&["report"][..], "required"),
@@ -252,6 +254,22 @@ fn every_workload_succeeds_and_cleans_up() {
         }
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_ephemerals_count"), 0, "{workload} has left ephemerals");
+        assert_eq!(server.tells("zk_global_sessions"), 0, "{workload} has left sessions");
+    }
+}
+
+#[test]
+fn the_recipes_grant_in_turn_and_clean_up() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let server = Server::start(folder.path());
+    let hosts = format!("127.0.0.1:{}", server.port);
+    let before = server.tells("zk_znode_count");
+    for (workload, contenders) in [("lock", "1"), ("lock", "8"), ("election", "1"), ("election", "8")] {
+        let ran =
+            bench(&[workload, "--hosts", &hosts, "--connections", contenders, "--duration", "1s", "--warm-up", "0"]);
+        assert_eq!(ran.code, Some(0), "{workload} {contenders}: {}{}", ran.stdout, ran.stderr);
+        assert!(number(&ran.run["operations"]) > 0.0, "{workload} {contenders}: {}", ran.stdout);
+        assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_global_sessions"), 0, "{workload} has left sessions");
     }
 }

@@ -48,6 +48,15 @@ def test_bench_against_apache(apache, workload):
     bench(workload, *few, "--rate", "200", "--server-stages")
 
 
+@pytest.mark.full
+@pytest.mark.apache
+@pytest.mark.xdist_group("bench")
+@pytest.mark.parametrize("workload", ["lock", "election"])
+def test_recipes_against_apache(apache, workload):
+    for contenders in ("1", "8", "50"):
+        bench(workload, "--hosts", apache.address, "--duration", "1s", "--warm-up", "0", "--connections", contenders, "--quiet")
+
+
 def two_runs(server, folder):
     """Makes two short runs against our server, and returns their result files."""
     files = [os.path.join(folder, f"{name}.json") for name in ("closed", "paced")]

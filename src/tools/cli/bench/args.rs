@@ -26,6 +26,7 @@ Examples:
   zoo-server bench get --keys 1000000 --reuse              ... read from it, as often as you like
   zoo-server bench set --connections 1 --outstanding 1     a single writer
   zoo-server bench watch --watchers 10000                  one write, ten thousand events
+  zoo-server bench lock --connections 64                   64 contenders for one lock
   zoo-server bench get --json ours.json --name ours        save a run, then
   zoo-server bench report ours.json theirs.json -o report.html    ... compare several runs
 
@@ -112,6 +113,11 @@ pub(super) enum Workload {
     Watch,
     /// Open and close sessions as fast as possible, --connections at a time
     Connect,
+    /// The lock recipe: --connections contenders take one lock in turn; measures the time to get it
+    Lock,
+    /// The election recipe: each leader of --connections contenders closes its session at once; measures the time until
+    /// the next one leads
+    Election,
 }
 
 impl Workload {
@@ -135,12 +141,19 @@ impl Workload {
             Self::Session => &[Op::Session],
             Self::Watch => &[Op::Event],
             Self::Connect => &[Op::Connect],
+            Self::Lock => &[Op::Lock],
+            Self::Election => &[Op::Election],
         }
     }
 
     /// Whether the keys must exist before the run.
     pub(super) const fn wants_keys(self) -> bool {
         matches!(self, Self::Get | Self::Set | Self::Exists | Self::Children | Self::Mix | Self::Multi | Self::Watch)
+    }
+
+    /// Whether the connections contend in one queue of znodes.
+    pub(super) const fn is_recipe(self) -> bool {
+        matches!(self, Self::Lock | Self::Election)
     }
 
     /// Whether the workload creates znodes below a separate parent per connection.
@@ -288,7 +301,7 @@ impl LoadArgs {
         json!({
             "hosts": self.hosts,
             "connections": self.connections(),
-            "outstanding": self.outstanding,
+            "outstanding": if self.workload.is_recipe() { 1 } else { self.outstanding },
             "rate": self.rate,
             "duration_s": self.duration.as_secs_f64(),
             "warm_up_s": self.warm_up.as_secs_f64(),

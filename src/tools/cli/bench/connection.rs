@@ -46,10 +46,14 @@ pub(super) enum Op {
     Watch,
     /// The time from sending a setData until a watcher receives the event.
     Event,
+    /// The time from entering the queue until the lock is held.
+    Lock,
+    /// The time from a leader's resignation until the next one knows that it leads.
+    Election,
 }
 
 impl Op {
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Get,
         Self::Set,
         Self::Create,
@@ -62,6 +66,8 @@ impl Op {
         Self::Session,
         Self::Watch,
         Self::Event,
+        Self::Lock,
+        Self::Election,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -78,6 +84,8 @@ impl Op {
             Self::Session => "session",
             Self::Watch => "watch",
             Self::Event => "event",
+            Self::Lock => "lock",
+            Self::Election => "election",
         }
     }
 }

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | [`worker`] | event loop of a thread; closed loop and fixed rate |
 //! | [`connection`], [`socket`] | plain or TLS socket, session, outstanding requests |
-//! | [`requests`], [`churn`], [`watch`], [`setup`] | requests and checks of their responses |
+//! | [`requests`], [`churn`], [`watch`], [`recipe`], [`setup`] | requests and checks of their responses |
 //! | [`template`], [`keys`] | pre-encoded requests; key selection |
 //! | [`record`], [`progress`], [`outcome`] | measurements, progress display, results |
 //! | [`report`] | HTML comparison of runs |
@@ -29,6 +29,7 @@ mod control;
 mod keys;
 mod outcome;
 mod progress;
+mod recipe;
 mod record;
 mod report;
 mod requests;

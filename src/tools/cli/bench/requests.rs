@@ -266,7 +266,12 @@ impl Work for Requests {
                 connection.step = 1 - connection.step;
                 return true;
             }
-            Workload::Delete | Workload::Session | Workload::Watch | Workload::Connect => {
+            Workload::Delete
+            | Workload::Session
+            | Workload::Watch
+            | Workload::Connect
+            | Workload::Lock
+            | Workload::Election => {
                 panic!("workload {} is not handled here", self.workload.name())
             }
         };

@@ -25,6 +25,7 @@ use super::connection::Op;
 use super::control::Control;
 use super::outcome::{Outcome, grouped};
 use super::progress::{self, Screen, Timeline};
+use super::recipe::{Election, Lock};
 use super::record::{Faults, Recorder, histogram};
 use super::requests::{Deletes, Layout, Requests, create, delete};
 use super::setup::{Batch, Closing, Numbers, Opening};
@@ -119,8 +120,12 @@ fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
         return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
     }
-    if args.workload == Workload::Watch && args.threads > 1 {
-        return Err(usage("watch runs on one thread: omit --threads".to_owned()));
+    let name = args.workload.name();
+    if (args.workload == Workload::Watch || args.workload.is_recipe()) && args.threads > 1 {
+        return Err(usage(format!("{name} runs on one thread: omit --threads")));
+    }
+    if args.workload.is_recipe() && args.rate.is_some() {
+        return Err(usage(format!("in {name}, each contender waits for the one before it: omit --rate")));
     }
     if args.threads > args.connections() {
         return Err(usage(format!("{} threads cannot share {} connections", args.threads, args.connections())));
@@ -309,7 +314,7 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
         created.has_scratch = true;
-        if args.workload.wants_parents() || args.workload == Workload::Delete {
+        if args.workload.wants_parents() || args.workload.is_recipe() || args.workload == Workload::Delete {
             self.control.create(&self.layout.scratch)?;
         }
         if args.workload.wants_parents() {
@@ -396,6 +401,12 @@ impl<'a> Runner<'a> {
                 self.part(&mut measured, warm_up, duration, |_| Churn::new(args.workload, &layout))?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }
+            Workload::Election => {
+                self.close_sessions()?;
+                self.part(&mut measured, warm_up, duration, |_| Election::new(args.connections, &layout))?;
+                self.all(u64::MAX, true, |_| Opening)?;
+            }
+            Workload::Lock => self.part(&mut measured, warm_up, duration, |_| Lock::new(args.connections, &layout))?,
             Workload::Watch => self.part(&mut measured, warm_up, duration, |_| Watch::new(args.watchers, &layout))?,
             _ => self.part(&mut measured, warm_up, duration, |thread| Requests::new(args, &layout, thread as u32))?,
         }
@@ -547,13 +558,16 @@ impl<'a> Runner<'a> {
             )?;
             self.control.delete(&self.layout.scratch)?;
         }
+        if matches!(args.workload, Workload::Ephemeral | Workload::Lock) && created.has_scratch {
+            // A parent cannot be deleted while it still has ephemeral children. So close the sessions first, which
+            // deletes those children.
+            self.close_sessions()?;
+            self.all(u64::MAX, true, |_| Opening)?;
+        }
+        if args.workload.is_recipe() && created.has_scratch {
+            self.control.delete(&self.layout.scratch)?;
+        }
         if args.workload.wants_parents() && created.has_scratch {
-            if args.workload == Workload::Ephemeral {
-                // A parent cannot be deleted while it still has ephemeral children. So close the sessions first, which
-                // deletes those children.
-                self.close_sessions()?;
-                self.all(u64::MAX, true, |_| Opening)?;
-            }
             let (template, count) = (delete(&self.layout.parent()), args.connections());
             self.batch(
                 "removing parents",
