@@ -418,11 +418,6 @@ impl Election {
         self.state.unwrap_or(ServerState::Looking)
     }
 
-    /// The round (Apache's logical clock).
-    pub const fn round(&self) -> i64 {
-        self.round
-    }
-
     /// The vote that this server sends to its peers. During an election, the vote names the candidate that this server
     /// currently supports. After the election, it is the vote that won.
     pub fn vote(&self) -> Vote {
@@ -435,11 +430,6 @@ impl Election {
     /// Whether this server is a voter in the committed or the proposed configuration.
     pub fn is_voter(&self) -> bool {
         self.voters.contains(&self.options.my_id)
-    }
-
-    /// The votes of this round. Empty unless this server is looking.
-    pub const fn votes(&self) -> &BTreeMap<ServerId, Vote> {
-        &self.votes
     }
 
     /// The committed configuration.
@@ -493,13 +483,15 @@ impl Election {
     /// A version is a zxid. If this server adopted one far above its epoch, it would ignore every real reconfiguration as
     /// outdated. A server without a history accepts any version, because it may join any ensemble.
     ///
-    /// A complete member knows every reconfiguration before its current epoch. Any other is from an abandoned timeline.
-    /// It still believes a sender that has a leader, because its own files may be an earlier copy.
+    /// A complete member knows every reconfiguration before the epoch of its last record. Any other is from an abandoned
+    /// timeline. Its current epoch proves less: if that was never established, a later leader may complete an older
+    /// proposal. The member still believes a sender that has a leader, because its own files may be an earlier copy.
     fn is_plausible(&self, version: i64, state: ServerState) -> bool {
         let (own, epoch) = (Epoch(u32::try_from(self.own.peer_epoch).unwrap_or(0)), Zxid(version).epoch());
         let known = self.last_seen.as_ref().unwrap_or(&self.membership).version;
-        let is_unknown = Membership::is_reconfiguration(version) && (1..version).contains(&known) && epoch < own;
-        let is_abandoned = is_unknown && self.trust == Trust::Complete && state == ServerState::Looking;
+        let is_unknown = Membership::is_reconfiguration(version) && (1..version).contains(&known);
+        let is_past = epoch < self.own.zxid.max(Zxid::ZERO).epoch();
+        let is_abandoned = is_unknown && is_past && self.trust == Trust::Complete && state == ServerState::Looking;
         !is_abandoned && (own == Epoch(0) || epoch.is_in_reach_of(own))
     }
 

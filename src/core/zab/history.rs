@@ -142,16 +142,6 @@ impl History {
         self.records.is_empty()
     }
 
-    /// How many records there are.
-    pub fn len(&self) -> usize {
-        self.records.len()
-    }
-
-    /// Total size of the records, in bytes.
-    pub const fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Whether there is a record with this zxid.
     pub fn contains(&self, zxid: Zxid) -> bool {
         self.records.binary_search_by_key(&zxid, |(zxid, _)| *zxid).is_ok()
@@ -194,7 +184,7 @@ mod tests {
             history.push(zxid(1, counter), Bytes::from(vec![0; 10]));
         }
         assert_eq!(zxids(&history), [zxid(1, 7), zxid(1, 8), zxid(1, 9)]);
-        assert_eq!((history.base(), history.bytes(), history.len()), (zxid(1, 6), 30, 3));
+        assert_eq!((history.base(), history.bytes, history.records.len()), (zxid(1, 6), 30, 3));
 
         let mut history = small(100, 25, 2);
         for counter in 5..=9 {
@@ -232,7 +222,7 @@ mod tests {
             history.push(zxid(1, counter), Bytes::from_static(b"12"));
         }
         history.truncate(zxid(1, 7));
-        assert_eq!((history.last_record(), history.last_processed(), history.bytes()), (zxid(1, 7), zxid(1, 7), 6));
+        assert_eq!((history.last_record(), history.last_processed(), history.bytes), (zxid(1, 7), zxid(1, 7), 6));
         history.epoch_started(Epoch(2));
         assert_eq!((history.last_record(), history.last_processed()), (zxid(1, 7), zxid(2, 0)));
         history.push(zxid(2, 1), Bytes::new());

@@ -139,7 +139,7 @@ fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
     election.handle(at(10), ServerId(1), &notification_of(Looking, 2, 5, 1));
     sent(&mut election);
     election.handle(at(100), ServerId(3), &notification_of(Looking, 3, 4, 2));
-    assert_eq!((election.round(), sent(&mut election)), (1, vec![]));
+    assert_eq!((election.round, sent(&mut election)), (1, vec![]));
     election.tick(at(210));
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
 }
@@ -208,9 +208,9 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     // Server 1 sends a vote for itself in round 7. This server (server 2) joins that round and drops its vote for
     // server 3. Server 2 is a better candidate than server 1, so server 2 votes for itself.
     election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, 7));
-    assert_eq!(election.round(), 7);
+    assert_eq!(election.round, 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
-    assert_eq!(election.votes().keys().map(|id| id.0).collect::<Vec<_>>(), [1, 2]);
+    assert_eq!(election.votes.keys().map(|id| id.0).collect::<Vec<_>>(), [1, 2]);
     election.handle(at(3), ServerId(1), &notification_of(Looking, 3, 9, 8));
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 3, 8)));
 }
@@ -236,7 +236,7 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     sent(&mut election);
     election.handle(at(2), ServerId(3), &notification_of(Looking, 3, 9, 6));
     assert_eq!(sent(&mut election), [(3, Looking, 2, 7)]);
-    assert!(!election.votes().contains_key(&ServerId(3)));
+    assert!(!election.votes.contains_key(&ServerId(3)));
 }
 
 /// Two looking servers must not answer each other forever, even if they stay in different election rounds. A voter
@@ -312,7 +312,7 @@ fn a_server_that_lost_its_data_counts_no_votes_and_its_vote_is_ignored_2325() {
     for from in [1, 3] {
         election.handle(at(1), ServerId(from), &notification_of(Looking, 3, 5, 1));
     }
-    assert!(election.votes().is_empty());
+    assert!(election.votes.is_empty());
     assert_eq!(election.timer(), Some(at(200)), "no quorum, so only the resend timer is set");
     // The server may still join a leader that the others follow.
     election.handle(at(2), ServerId(1), &notification_of(Following, 3, 5, 1));
@@ -322,7 +322,7 @@ fn a_server_that_lost_its_data_counts_no_votes_and_its_vote_is_ignored_2325() {
     let mut election = looking(2);
     let lost = Notification { zxid: Zxid(-1), peer_epoch: 9, ..notification_of(Looking, 3, 0, 5) };
     election.handle(at(1), ServerId(3), &lost);
-    assert_eq!((election.round(), election.vote().leader), (1, ServerId(2)));
+    assert_eq!((election.round, election.vote().leader), (1, ServerId(2)));
 }
 
 #[test]
@@ -339,11 +339,11 @@ fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
         assert_eq!(sent(&mut election), [], "only looking peers are answered");
     }
     election.handle(at(1), ServerId(3), &notification_of(Looking, 4, 900, 50));
-    assert_eq!((election.round(), election.vote().leader), (1, ServerId(2)));
+    assert_eq!((election.round, election.vote().leader), (1, ServerId(2)));
     election.handle(at(1), ServerId(2), &notification_of(Looking, 3, 900, 50));
-    assert_eq!(election.round(), 1, "a server ignores notifications with its own id");
+    assert_eq!(election.round, 1, "a server ignores notifications with its own id");
     election.handle(at(1), ServerId(3), &notification_of(Observing, 3, 900, 50));
-    assert_eq!(election.round(), 1);
+    assert_eq!(election.round, 1);
 }
 
 #[test]
@@ -371,7 +371,7 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
     election.handle(at(1), ServerId(1), &notification_of(Following, 3, 5, 6));
     election.handle(at(1), ServerId(3), &notification_of(Leading, 3, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Observing)));
-    assert_eq!((election.state(), election.round()), (Observing, 6));
+    assert_eq!((election.state(), election.round), (Observing, 6));
     // The observer also accepts a leader chosen by a quorum of looking servers. Its own vote does not count.
     let mut election = looking(4);
     for (from, ms) in [(1, 1), (2, 2)] {
@@ -395,7 +395,7 @@ fn a_server_that_has_decided_answers_looking_peers() {
         election.handle(at(400), ServerId(9), &notification_of(Looking, 1, 900, 44));
         assert_eq!(sent(&mut election), [(9, role, 3, 1)]);
         election.handle(at(401), ServerId(1), &notification_of(Following, 1, 900, 44));
-        assert_eq!((sent(&mut election), election.round()), (vec![], 1));
+        assert_eq!((sent(&mut election), election.round), (vec![], 1));
     }
 }
 
@@ -411,7 +411,7 @@ fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
     assert_eq!(outcome(&mut election), None, "5 follows");
     election.handle(at(1), ServerId(5), &notification_of(Leading, 5, 9, 9));
     assert_eq!(outcome(&mut election), Some((5, Following)));
-    assert_eq!(election.round(), 9);
+    assert_eq!(election.round, 9);
 
     // The leader's own claim is not enough without a quorum.
     let mut election = started(options(1, plain(5, 0)));
@@ -483,7 +483,7 @@ fn the_established_epoch_is_reported_1732() {
     );
     // A new election starts a new round with the values from disk.
     election.start(at(500), Zxid::new(Epoch(2), 1), Epoch(2));
-    assert_eq!((election.round(), election.vote().peer_epoch, election.state()), (2, 2, Looking));
+    assert_eq!((election.round, election.vote().peer_epoch, election.state()), (2, 2, Looking));
 }
 
 /// A newly promoted voter has missed the notification that announced the established epoch.
@@ -510,9 +510,9 @@ fn the_votes_of_proposed_voters_end_with_the_proposal() {
     election.set_membership(at(0), of_version(3, 1), Some(of_version(5, 2)));
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     election.handle(at(1), ServerId(5), &notification_of(Looking, 1, 5, 1));
-    assert_eq!(election.votes().len(), 2);
+    assert_eq!(election.votes.len(), 2);
     election.set_membership(at(2), of_version(3, 3), None);
-    assert!(election.votes().is_empty());
+    assert!(election.votes.is_empty());
 }
 
 #[test]
@@ -608,7 +608,7 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &newer(four));
     assert!(!seen(&mut election));
-    assert_eq!((election.round(), election.membership().version), (4, 0));
+    assert_eq!((election.round, election.membership().version), (4, 0));
 
     let with_reconfig = || started(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
     let mut election = with_reconfig();
@@ -617,7 +617,7 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     let emitted = actions(&mut election);
     assert_eq!(emitted[0], ElectionAction::MembershipSeen(members(four)));
     // A new round starts among the new members. The vote that carried the configuration is dropped.
-    assert_eq!((emitted.len(), election.round(), election.membership().version), (4, 2, 9));
+    assert_eq!((emitted.len(), election.round, election.membership().version), (4, 2, 9));
     election.handle(at(2), ServerId(5), &notification_of(Looking, 5, 9, 2));
     assert_eq!(election.vote().leader, ServerId(5));
 
@@ -626,13 +626,13 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     let same = Membership { version: 9, ..(*plain(3, 1)).clone() };
     election.handle(at(1), ServerId(3), &newer(&same.to_text()));
     assert!(seen(&mut election));
-    assert_eq!((election.round(), election.membership().version), (4, 9));
+    assert_eq!((election.round, election.membership().version), (4, 9));
 
     // An older or invalid configuration changes nothing.
     let mut election = with_reconfig();
     for text in [four.replace("version=9", "version=0"), "x".to_owned(), four.replace(":2888:", ":x:")] {
         election.handle(at(1), ServerId(3), &newer(&text));
-        assert_eq!((seen(&mut election), election.round(), election.membership().version), (false, 4, 0));
+        assert_eq!((seen(&mut election), election.round, election.membership().version), (false, 4, 0));
     }
 
     let mut election = with_reconfig();
@@ -665,16 +665,16 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
 fn a_reconfiguration_of_an_abandoned_timeline_is_not_adopted_from_a_vote() {
     let (first, reconfigured) = (Zxid::new(Epoch(1), 0).0, Zxid::new(Epoch(2), 7).0);
     let of_version = |version| Membership { version, ..(*plain(3, 1)).clone() };
-    for (current, own, proposed, state, is_adopted, case) in [
+    for (last, own, proposed, state, is_adopted, case) in [
         (3, first, None, Looking, false, "its history lacks the reconfiguration"),
-        (2, first, None, Looking, true, "it may have missed the end of its epoch"),
+        (2, first, None, Looking, true, "epoch 3 may have failed, and a later leader may complete the proposal"),
         (3, first, Some(reconfigured), Looking, true, "it has missed only the activation"),
         (3, 0, None, Looking, true, "its list is hand-written"),
         (3, first, None, Following, true, "the sender has a leader"),
     ] {
         let mut election = Election::new(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
         election.set_membership(at(0), of_version(own).into(), proposed.map(|version| of_version(version).into()));
-        election.start(at(0), Zxid::new(Epoch(current), 5), Epoch(current));
+        election.start(at(0), Zxid::new(Epoch(last), 5), Epoch(3));
         let config = Some(of_version(reconfigured).to_text());
         election.handle(at(1), ServerId(3), &Notification { config, ..notification_of(state, 3, 9, 4) });
         assert_eq!(election.membership().version == reconfigured, is_adopted, "{case}");
@@ -709,7 +709,7 @@ fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     let next = members("server.1=h1:2888:3888\nserver.4=h4:2888:3888\nserver.5=h5:2888:3888\nversion=9");
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(0), plain(3, 0), Some(Arc::clone(&next)));
-    assert_eq!(election.round(), 1, "the members that count are the same");
+    assert_eq!(election.round, 1, "the members that count are the same");
     election.handle(at(1), ServerId(2), &notification_of(Looking, 1, 5, 1));
     assert_eq!(election.timer(), Some(at(200)), "no quorum of the next configuration");
     election.handle(at(2), ServerId(4), &notification_of(Looking, 1, 5, 1));
@@ -720,19 +720,19 @@ fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     // Once the configuration is committed, the old members no longer count.
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(1), next, None);
-    assert_eq!(election.round(), 2);
+    assert_eq!(election.round, 2);
     election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, 2));
-    assert!(!election.votes().contains_key(&ServerId(2)));
+    assert!(!election.votes.contains_key(&ServerId(2)));
 }
 
 #[test]
 fn no_round_number_is_too_large() {
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, i64::MAX));
-    assert_eq!(election.round(), i64::MAX);
+    assert_eq!(election.round, i64::MAX);
     election.start(at(2), Zxid(1), Epoch(1));
     election.handle(at(3), ServerId(3), &notification_of(Looking, 3, 5, i64::MAX));
-    assert_eq!(election.round(), i64::MAX);
+    assert_eq!(election.round, i64::MAX);
 }
 
 #[test]
@@ -757,7 +757,7 @@ fn a_designated_leader_needs_no_election_unless_it_fails() {
         assert_eq!(election.vote().peer_epoch, 2);
         // If the designated leader fails to establish its epoch, a normal election begins.
         election.start(at(0), Zxid::new(Epoch(1), 9), Epoch(1));
-        assert_eq!((election.state(), election.round()), (Looking, 2));
+        assert_eq!((election.state(), election.round), (Looking, 2));
     }
 }
 
@@ -882,9 +882,9 @@ fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
     election.set_membership(at(0), plain(3, 0), Some(members("server.1=h1:1:2\nserver.4=h4:1:2\nversion=300000000")));
     election.handle(at(1), ServerId(4), &notification_of(Looking, 4, 6, 2));
-    assert_eq!((election.vote().leader, election.round()), (ServerId(4), 2));
+    assert_eq!((election.vote().leader, election.round), (ServerId(4), 2));
     election.tick(at(300));
-    assert_eq!((election.vote().leader, election.round()), (ServerId(1), 3));
+    assert_eq!((election.vote().leader, election.round), (ServerId(1), 3));
 }
 
 /// The election state of a server that has no data and has just started. It listens to its peers before it votes.
@@ -965,7 +965,7 @@ fn empty_servers_vote_for_a_former_standalone_server_with_data() {
     election.handle(at(1), ServerId(2), &alone);
     election.handle(at(1), ServerId(3), &empty_notification(3, true));
     assert_eq!(candidate(&election), (2, Zxid(0x65)), "all have answered, and only server 2 has data");
-    election.handle(at(2), ServerId(2), &Notification { election_epoch: election.round(), ..alone });
+    election.handle(at(2), ServerId(2), &Notification { election_epoch: election.round, ..alone });
     assert_eq!(candidate(&election), (2, Zxid(0x65)), "server 2 has the best history");
 }
 
@@ -981,9 +981,9 @@ fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes(
     election.handle(at(4), ServerId(2), &notification_of(Looking, 2, 5, 1));
     assert_eq!(candidate(&election).0, 3, "all have answered, so the best history gets the vote");
     // Even in a later round, the server does not switch its vote to a candidate with a shorter history.
-    let round = election.round();
+    let round = election.round;
     election.handle(at(5), ServerId(2), &notification_of(Looking, 2, 5, round + 4));
-    assert_eq!((candidate(&election).0, election.round()), (3, round + 4));
+    assert_eq!((candidate(&election).0, election.round), (3, round + 4));
     election.handle(at(6), ServerId(2), &notification_of(Looking, 2, 10, round + 4));
     assert_eq!(candidate(&election).0, 2, "a longer history gets the vote");
 }
@@ -1034,12 +1034,12 @@ fn a_wiped_server_that_becomes_a_voter_listens_first() {
     election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], Trust::Empty);
     let vote = Notification { config: Some(members(newer).to_text()), ..notification_of(Looking, 1, 5, 1) };
     election.handle(at(1), ServerId(1), &vote);
-    let round = election.round();
+    let round = election.round;
     election.handle(at(2), ServerId(1), &notification_of(Looking, 1, 5, round));
     election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, round));
     election.tick(at(5000));
     assert_eq!(outcome(&mut election), None, "servers 3 and 5 may have longer histories");
-    assert!(!election.votes().contains_key(&ServerId(4)));
+    assert!(!election.votes.contains_key(&ServerId(4)));
     election.handle(at(5001), ServerId(3), &notification_of(Looking, 3, 9, round));
     assert_eq!(candidate(&election).0, 3, "three complete voters meet every quorum");
 }
@@ -1049,10 +1049,10 @@ fn a_wiped_server_that_becomes_a_voter_listens_first() {
 fn a_listening_server_starts_a_new_round_when_it_loses_its_vote() {
     let mut election = Election::new(Options { reconfig_enabled: true, ..options(3, plain(3, 0)) });
     election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], Trust::Empty);
-    let round = election.round();
+    let round = election.round;
     let config = Some(Membership { version: 9, ..(*plain(2, 1)).clone() }.to_text());
     election.handle(at(2), ServerId(1), &Notification { config, ..notification_of(Looking, 1, 5, 1) });
-    assert_eq!((election.round(), election.membership().version), (round + 1, 9));
+    assert_eq!((election.round, election.membership().version), (round + 1, 9));
     assert!(election.listening.is_none());
 }
 
@@ -1090,7 +1090,7 @@ fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
     assert_eq!((candidate(&election).0, election.timer()), (1, Some(at(150))));
     election.tick(at(150));
     election.handle(at(151), ServerId(3), &notification_of(Looking, 3, 9, 2));
-    assert_eq!((candidate(&election).0, election.round()), (3, 2));
+    assert_eq!((candidate(&election).0, election.round), (3, 2));
 }
 
 #[test]

@@ -70,10 +70,7 @@ fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_di
     cx.common.space_mut().update(admit_through, is_disk_full);
     let has_backlog = match role {
         Role::Settling | Role::Looking(_) => false,
-        Role::Following(following) => {
-            following.append_backlog(cx.common);
-            following.has_backlog()
-        }
+        Role::Following(following) => following.append_backlog(cx.common),
         Role::Leading(leading) => match leading.resume_stalled(cx) {
             Ok(()) => leading.has_stalled(),
             Err(step_down) => {

@@ -279,7 +279,7 @@ impl Member {
         while self.election.try_decide_early() {
             self.drive(common);
         }
-        self.disk.keep_log(common, self.leading().and_then(Leading::log_needed));
+        self.disk.keep_log(common, self.leading().and_then(|leading| leading.zab().log_needed()));
         self.run(common, |role, cx| match role {
             Role::Settling | Role::Looking(_) => Ok(()),
             Role::Leading(leading) => {
@@ -310,7 +310,7 @@ impl Member {
         let of_role = match &self.role {
             Role::Settling => self.full_disk.abstains_until(),
             Role::Looking(_) => None,
-            Role::Leading(leading) => leading.timer(),
+            Role::Leading(leading) => leading.zab().timer(),
             Role::Following(following) => following.timer(),
         };
         of_role.into_iter().chain(self.election.timer()).min()
@@ -333,7 +333,7 @@ impl Member {
     }
 
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
-        self.leading().into_iter().flat_map(Leading::learners)
+        self.leading().into_iter().flat_map(|leading| leading.zab().learners())
     }
 
     /// The number of voters that have synchronized with this leader, including the leader itself.
@@ -344,7 +344,7 @@ impl Member {
     }
 
     pub(crate) fn learner_rank(&self, link: LinkId) -> LearnerRank {
-        self.leading().map_or(LearnerRank::Unknown, |leading| leading.rank(link))
+        self.leading().map_or(LearnerRank::Unknown, |leading| leading.zab().rank(link))
     }
 
     pub(crate) fn trust(&self, common: &Common) -> Trust {
@@ -375,7 +375,7 @@ impl Member {
             Role::Leading(leading) => {
                 leading.complete_report(EnsembleReport { leader: Some(self.options.my_id()), ..report })
             }
-            Role::Following(following) => following.complete_report(report),
+            Role::Following(following) => EnsembleReport { leader: Some(following.zab().leader()), ..report },
         }
     }
 }

@@ -135,20 +135,16 @@ impl Learner {
     pub(super) fn prepare_lineage(&mut self) -> bool {
         let is_shared = self.relation == Some(Relation::Shared);
         let shared = self.options.lineage.last_shared_epoch(self.position(), &self.leaders_lineage);
-        let has_changed = self.adopt_lineage(if is_shared { self.leaders_lineage.clone() } else { Lineage::default() });
+        let lineage = if is_shared { self.leaders_lineage.clone() } else { Lineage::default() };
         // The caller may be saving that an empty member is recovering.
-        let must_save = has_changed || self.options.trust == Trust::Empty;
+        let must_save = lineage != self.options.lineage || self.options.trust == Trust::Empty;
         if must_save {
+            self.options.lineage = lineage;
             let current = (is_shared && shared < self.current).then_some(shared);
             self.current = current.unwrap_or(self.current);
             self.act(LearnerAction::SaveEpochs { accepted: None, current });
         }
         must_save
-    }
-
-    /// Replaces the lineage, and returns whether it has changed.
-    pub(super) fn adopt_lineage(&mut self, lineage: Lineage) -> bool {
-        std::mem::replace(&mut self.options.lineage, lineage) != self.options.lineage
     }
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {

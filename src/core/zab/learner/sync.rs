@@ -301,7 +301,7 @@ impl Learner {
         }
         self.phase = LearnerPhase::SavingCurrent;
         // `self.current` may have come from the log, so it does not show that the epoch is saved.
-        self.adopt_lineage(self.leaders_lineage.clone());
+        self.options.lineage = self.leaders_lineage.clone();
         self.act(LearnerAction::SaveEpochs { accepted: None, current: Some(self.epoch) });
     }
 

@@ -22,7 +22,7 @@ use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::{rebuild, reconfig_common, trust};
-use crate::replica::message::{EnsembleReport, ServingState};
+use crate::replica::message::ServingState;
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
@@ -230,11 +230,6 @@ impl Following {
         self.forwarding.has_pending_requests(session)
     }
 
-    /// Whether any records from the leader are waiting for space in the log.
-    pub(crate) fn has_backlog(&self) -> bool {
-        self.backlog.queued_len() > 0
-    }
-
     /// How long to pause between reads from the leader's connection, to apply back-pressure.
     pub(crate) fn read_pause(&self) -> Duration {
         if self.zab.is_near_limit() {
@@ -246,10 +241,6 @@ impl Following {
         } else {
             Duration::ZERO
         }
-    }
-
-    pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
-        EnsembleReport { leader: Some(self.zab.leader()), ..report }
     }
 }
 
@@ -310,8 +301,10 @@ impl Following {
     }
 
     /// Appends as many waiting records as fit into the log. Call this after the log has reported its free space.
-    pub(crate) fn append_backlog(&mut self, common: &mut Common) {
+    /// Returns whether any still wait.
+    pub(crate) fn append_backlog(&mut self, common: &mut Common) -> bool {
         self.backlog.append_backlog(common);
+        self.backlog.queued_len() > 0
     }
 
     pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {

@@ -16,7 +16,7 @@ use crate::pipeline::QuorumView;
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
-use crate::replica::event::{Action, Event, LearnerRank, LinkId};
+use crate::replica::event::{Action, Event, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::lease::Gap;
 use crate::replica::member::{reconfig_common, trust};
@@ -29,7 +29,7 @@ use crate::tree::Version;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
-use crate::zab::{self, History, Leader, LeaderAction, LearnerStatus};
+use crate::zab::{self, History, Leader, LeaderAction};
 
 /// The state of a leader.
 pub(crate) struct Leading {
@@ -187,16 +187,6 @@ impl Leading {
         self.has_clients().then(|| self.zab.serves_until())
     }
 
-    pub(crate) fn timer(&self) -> Option<Instant> {
-        self.zab.timer()
-    }
-
-    /// Tells which part of the log must be kept for learners that are catching up. They still need every record after
-    /// the returned zxid. Returns `None` if no learner is catching up.
-    pub(crate) fn log_needed(&self) -> Option<Zxid> {
-        self.zab.log_needed()
-    }
-
     /// Whether this connection waits for the response to its `closeSession`.
     pub(crate) fn awaits_close(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.close_queue.is_waiting(session, connection)
@@ -209,14 +199,6 @@ impl Leading {
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
-    }
-
-    pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
-        self.zab.learners()
-    }
-
-    pub(crate) fn rank(&self, link: LinkId) -> LearnerRank {
-        self.zab.rank(link)
     }
 
     pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
