@@ -1,6 +1,7 @@
 """The limits that an operator sets on requests and connections, and the admin command `shed_connections`."""
 
 import json
+import select
 
 import pytest
 
@@ -51,14 +52,20 @@ def test_cve_2026_100302_memory_limits_a_multi_read_without_other_limits(start_s
 def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_server):
     """The disk hangs. The connection pauses at 64 reads that wait for a write, so the requests after them wait too."""
     server = start_server({"throttled_op_wait_time": 1000}, environment={"ZOO_FAULT": "hang:40"})
-    client = Client(server)
+    client, probe = Client(server), Client(server)
     read = (Op.EXISTS, path_watch("/", False))
     for number in range(100):
+        # The hang must have begun, or it could hit the late write itself.
+        probe.push(Op.CREATE, create_body(f"/probe{number}", b"", OPEN, 0))
+        if select.select([probe.socket.sock], [], [], 0.5)[0]:
+            assert probe.take().err == OK
+            continue
         late = [(Op.CREATE, create_body(f"/late{number}", b"", OPEN, 0)), read]
         exempt = [(Op.PING, b""), (Op.SET_WATCHES, set_watches_body(0))]
         requests = [(Op.CREATE, create_body(f"/early{number}", b"", OPEN, 0)), *[read] * 64, *late, *exempt]
         client.send(b"".join(client.encode(*request) for request in requests))
         errors = [client.take().err for _ in requests]
+        assert probe.take().err == OK
         if set(errors) != {OK}:
             break
     assert errors == [OK] * 65 + [THROTTLED_OP] * 2 + [OK] * 2

@@ -109,10 +109,11 @@ impl DiskState {
         self.known_durably = self.known;
     }
 
-    /// Replaces the disk with an empty one.
+    /// Replaces the disk with an empty one. If it was empty, the earlier loss still counts.
     pub fn lose(&mut self) {
         let mut lost = std::mem::take(&mut self.records);
         lost.retain(|record| record.zxid <= self.durable);
+        let lost = if lost.is_empty() { std::mem::take(&mut self.lost) } else { lost };
         *self = Self { lost, ..Self::default() };
     }
 
