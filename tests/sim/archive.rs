@@ -1,8 +1,8 @@
 //! In a quarter of the runs, every server archives into one store, which is away from time to time. At the end, the
 //! archive must equal the ledger.
 //!
-//! The archivers only observe: they hold no segments and ask for no snapshots. So they leave many gaps, and a run is the
-//! same with and without them.
+//! The archivers only observe: they hold no segments and get no snapshot before the end. So they leave many gaps, and a run
+//! is the same with and without them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,7 +96,10 @@ impl World {
         };
         // An archiver that was attached to a history before the operator replaced it needs a few rounds to notice.
         self.run_until(4 * INTERVAL.as_micros() as u64, |_| false);
-        self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some());
+        if !self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some()) {
+            self.grant_snapshots();
+            self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some());
+        }
         let is_refused =
             |status: &archive::Status| matches!(status.error, Some(ArchiveError::Foreign | ArchiveError::Unproven(_)));
         let may_be_refused = !self.plan.interventions.is_empty() || self.plan.is_ensemble() && !self.has_origin();
@@ -106,6 +109,17 @@ impl World {
             None => Err(format!("the archive does not reach {last}: {:?}", statuses(self))),
         };
         self.check(verdict);
+    }
+
+    /// Passes the archivers' requests for a snapshot on to their replicas, as a real server does at once.
+    fn grant_snapshots(&mut self) {
+        for (server, thread) in self.archive.iter_mut().flat_map(|archive| &mut archive.archivers) {
+            if let Some(process) = &mut self.servers[*server].process
+                && thread.archiver.take_snapshot_request()
+            {
+                process.replica.request_snapshot();
+            }
+        }
     }
 
     /// Without an origin, an archiver may lack the proof that the archive is its own, and takes a leap of the epoch for a
