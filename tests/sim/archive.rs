@@ -15,7 +15,7 @@ use zoo_core::storage::recovery;
 
 use crate::network::Life;
 use crate::random::Random;
-use crate::run::PROGRESS_WITHIN;
+use crate::run::{PROGRESS_WITHIN, must_progress};
 use crate::world::World;
 
 const INTERVAL: Duration = Duration::from_millis(700);
@@ -96,8 +96,7 @@ impl World {
         };
         // An archiver that was attached to a history before the operator replaced it needs a few rounds to notice.
         self.run_until(4 * INTERVAL.as_micros() as u64, |_| false);
-        if !self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some()) {
-            self.grant_snapshots();
+        if !self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some()) && self.grant_snapshots() {
             self.run_until(PROGRESS_WITHIN / 4, |world| complete(world).is_some());
         }
         let is_refused =
@@ -111,15 +110,24 @@ impl World {
         self.check(verdict);
     }
 
-    /// Passes the archivers' requests for a snapshot on to their replicas, as a real server does at once.
-    fn grant_snapshots(&mut self) {
+    /// Passes the archivers' requests for a snapshot on to their replicas, as a real server does at once. A snapshot
+    /// begins only with the next write, so the clients write once more. Returns whether there was a request.
+    fn grant_snapshots(&mut self) -> bool {
+        let mut is_requested = false;
         for (server, thread) in self.archive.iter_mut().flat_map(|archive| &mut archive.archivers) {
             if let Some(process) = &mut self.servers[*server].process
                 && thread.archiver.take_snapshot_request()
             {
                 process.replica.request_snapshot();
+                is_requested = true;
             }
         }
+        if is_requested {
+            self.clients.iter_mut().for_each(|client| client.is_retired = false);
+            must_progress(self, "for the archive", 1, |_| true);
+            self.clients.iter_mut().for_each(|client| client.is_retired = true);
+        }
+        is_requested
     }
 
     /// Without an origin, an archiver may lack the proof that the archive is its own, and takes a leap of the epoch for a
