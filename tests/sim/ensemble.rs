@@ -251,7 +251,8 @@ impl World {
     pub fn lineage_to_link(&mut self, server: usize, link: LinkId) {
         let stream = self.process(server).and_then(|process| process.links.get(&link).copied());
         let stream = stream.and_then(|stream| self.network.streams.get(&stream));
-        if let Some(learner) = stream.map(|stream| stream.machines[0]) {
+        // A deposed leader may answer a learner that has left, and that is installing another leader's snapshot.
+        if let Some(learner) = stream.filter(|stream| stream.is_open[0]).map(|stream| stream.machines[0]) {
             self.ledger.disk_states[learner].sent = self.ledger.disk_states[server].records.clone();
         }
     }
