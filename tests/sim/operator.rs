@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    fn discard(&mut self, server: usize) {
+    pub fn discard(&mut self, server: usize) {
         self.away(server, WIPED_FOR);
         self.wipe(server);
         self.ledger.note_loss();

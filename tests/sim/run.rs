@@ -29,6 +29,10 @@ const PROGRESS_WITHIN_FULL: u64 = 3 * PROGRESS_WITHIN;
 const LOGS_MAX: u64 = 3;
 const LOGS_BESIDES: u64 = 60;
 
+/// Each restart gains one epoch. If a removed server is further ahead, the operator takes the guide's other remedy, and
+/// discards its data.
+const LEADER_RESTARTS_MAX: u32 = 100;
+
 pub struct Outcome {
     pub violation: Option<String>,
     pub hash: u64,
@@ -234,11 +238,13 @@ fn admit_removed_servers(world: &mut World) {
             !world.ledger.configuration().members.contains_key(&server_id(index))
                 && server.accepted_epoch > world.servers[leader].current_epoch
         };
-        if !world.servers.iter().enumerate().any(is_locked_out) {
-            return;
+        let Some(removed) = world.servers.iter().enumerate().position(is_locked_out) else { return };
+        if world.servers[removed].accepted_epoch.0 - world.servers[leader].current_epoch.0 > LEADER_RESTARTS_MAX {
+            world.discard(removed);
+        } else {
+            world.crash(leader, Crash::Kill);
         }
-        world.crash(leader, Crash::Kill);
-        must_progress(world, "after a restart of the leader", PROGRESS_WRITES, |_| true);
+        must_progress(world, "after the remedy for a removed server", PROGRESS_WRITES, |_| true);
     }
 }
 
