@@ -18,8 +18,8 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, Xid};
 use zoo_core::wire::jute::Reader;
 
+use crate::host::Output;
 use crate::network::StreamId;
-use crate::shard::Output;
 use crate::world::World;
 
 /// The number of ticks during which a connection may still get responses after its session has ended or moved.
@@ -145,7 +145,7 @@ impl World {
     pub fn check_open(&mut self, server: usize, shard: usize) {
         let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
         // Skip a shard with unread messages: after a pause, it may not know yet that a session has ended.
-        let Some(process) = self.process(server).filter(|process| process.shard_inboxes[shard].is_empty()) else {
+        let Some(process) = self.process(server).filter(|process| process.shards[shard].inbox.is_empty()) else {
             return;
         };
         let open: Vec<_> = process.shards[shard].sessions().collect();

@@ -1,7 +1,7 @@
 //! The simulator: whole servers, their disks, their network and their clients in virtual time, from one seed.
 //!
 //! A run executes a [`plan`] in a [`world`] of up to five servers, plus observers. Each server is the real `Replica`
-//! and `LogCore` on a simulated disk ([`server`], [`shard`]). Servers and [`client`]s communicate over a simulated
+//! and `LogCore` on a simulated disk ([`server`], [`host`]). Servers and [`client`]s communicate over a simulated
 //! [`network`]. A session may have several connections at once ([`double`]).
 //!
 //! The module [`faults`] injects the faults listed in [`plan::Fault`]. Their effects are described in the documentation
@@ -43,7 +43,7 @@ mod files;
 mod folder;
 mod handles;
 mod hangs;
-mod lease;
+mod host;
 mod ledger;
 mod linear;
 mod model;
@@ -59,7 +59,6 @@ mod runner;
 mod sabotage;
 mod scenarios;
 mod server;
-mod shard;
 mod world;
 
 use std::io::Write;

@@ -1,13 +1,7 @@
 //! A client that misbehaves on a healthy ensemble, after the other clients have retired. There are no faults then, so
 //! the checks can be strict. See [`Probe`] for the behaviors.
 //!
-//! The client runs on its server's machine, so its connection has socket buffers but no delay. The production
-//! [`BackPressure`] decides when the shard reads from the socket. The simulated shard calls it in the same order as
-//! `src/runtime/server/shard/serve.rs` does.
-//!
-//! The two shards differ in one way. When a full socket accepts responses again, the real shard treats that as a
-//! heartbeat from the client. The simulated shard does not, because a real socket may take a long time to accept more
-//! responses.
+//! The client runs on its server's machine, so its connection has socket buffers but no delay.
 
 use std::collections::VecDeque;
 
@@ -17,24 +11,22 @@ use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
 use zoo_core::wire::jute::Reader;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::PathWatchRequest;
-use zoo_runtime::server::back_pressure::BackPressure;
 
+use crate::host::{self, Close, Host, Output};
 use crate::network::{Life, StreamId};
 use crate::plan::Probe;
 use crate::random::Random;
-use crate::shard::{Output, Shard};
 use crate::world::World;
 
 /// The probe's connection. The network never uses this id.
 pub const STREAM: StreamId = StreamId::MAX;
 
-/// The factor by which frame lengths are multiplied, so that a few small frames are enough to reach the limits of the
-/// real server.
-const SCALE: usize = 8 << 10;
+/// The factor by which the shard's limits for slow readers are divided, so that a few small frames reach them.
+pub const SCALE: usize = 8 << 10;
 
 /// The capacity of the socket buffers for requests. A blocking client waits while the server has more than this many
 /// bytes left to read.
-const SOCKET_BYTES: usize = 2 << 20;
+const SOCKET_BYTES: usize = (2 << 20) / SCALE;
 
 /// The most requests that fit into the 8 MiB that the server reads ahead.
 const READ_AHEAD_REQUESTS: u64 = 55;
@@ -49,26 +41,19 @@ const TIMEOUT_SHORT: u64 = 400_000;
 /// The longest time that a healthy server may take for any step.
 const PATIENCE: u64 = 1_500_000;
 
-/// The state of the probe's connection, on both sides.
+/// The state of the probe's connection.
 pub struct Connection {
     server: usize,
     life: Life,
     shard: usize,
     session: SessionId,
     is_closed: bool,
-    /// `unread` holds the requests that are still in the socket. `unread_before` is their total size at the shard's
-    /// last check.
-    unread: VecDeque<Vec<u8>>,
-    unread_before: usize,
-    read_ahead: VecDeque<Vec<u8>>,
-    /// Responses that the client has not read.
-    unsent: VecDeque<Vec<u8>>,
+    /// Requests that the client has not put into the socket yet.
+    requests: Vec<Vec<u8>>,
+    /// Responses that the client has not checked yet.
+    responses: Vec<Vec<u8>>,
     /// The xids of the requests whose responses the client has not read.
     pending: VecDeque<Xid>,
-}
-
-fn scaled_len(frames: &VecDeque<Vec<u8>>) -> usize {
-    frames.iter().map(|frame| frame.len() * SCALE).sum()
 }
 
 impl Connection {
@@ -81,12 +66,8 @@ impl Connection {
         }
         let mut reader = Reader::new(&output.bytes);
         while let Ok(Some(frame)) = reader.buffer() {
-            self.unsent.push_back(frame.to_vec());
+            self.responses.push(frame.to_vec());
         }
-    }
-
-    fn back_pressure(&self) -> BackPressure {
-        BackPressure { unsent: scaled_len(&self.unsent), read_ahead: scaled_len(&self.read_ahead) }
     }
 
     fn request(&mut self, xid: Xid, op: OpCode) {
@@ -96,7 +77,7 @@ impl Connection {
             PathWatchRequest { path: "/".into(), watch: false }.encode(&mut frame);
         }
         self.pending.push_back(xid);
-        self.unread.push_back(frame);
+        self.requests.push(frame);
     }
 
     fn request_many(&mut self, count: u64) {
@@ -109,7 +90,7 @@ impl Connection {
 
     /// Reads all prepared responses, and checks their order.
     fn read(&mut self) -> Result<(), String> {
-        for frame in std::mem::take(&mut self.unsent) {
+        for frame in std::mem::take(&mut self.responses) {
             let header = ReplyHeader::decode(&mut Reader::new(&frame)).map_err(|error| error.to_string())?;
             if self.pending.pop_front() != Some(header.xid) {
                 return Err(format!("an answer to {} came out of turn", header.xid.0));
@@ -156,6 +137,7 @@ impl World {
     }
 
     fn read_slowly(&mut self, requests: u64) -> Result<(), Stop> {
+        self.probe_shard()?.set_space(STREAM, 0);
         self.connection().request_many(requests);
         // Read nothing for longer than the session timeout plus one tick, since an expiry may be a tick late.
         for _ in 0..4 {
@@ -166,16 +148,17 @@ impl World {
     }
 
     fn send_first(&mut self, requests: u64) -> Result<(), Stop> {
+        self.probe_shard()?.set_space(STREAM, 0);
         self.connection().request_many(requests);
-        if !self.probe_waits(PATIENCE, |world| scaled_len(&world.connection().unread) <= SOCKET_BYTES)? {
+        if !self.probe_waits(PATIENCE, |world| world.server_end().is_ok_and(|end| end.unread() <= SOCKET_BYTES))? {
             return Err(Stop::Violation(format!("deadlock: the server does not read its {requests} requests")));
         }
         self.read_all()
     }
 
     fn miss_close(&mut self) -> Result<(), Stop> {
-        self.probe_shard()?.lose_close(STREAM);
-        let is_lost = |world: &mut Self| world.probe_shard().is_ok_and(|shard| shard.has_lost_close(STREAM));
+        self.server_end()?.close = Close::WillBeLost;
+        let is_lost = |world: &mut Self| world.server_end().is_ok_and(|end| end.close == Close::WasLost);
         if !self.probe_waits(TIMEOUT_SHORT + 2 * PATIENCE, is_lost)? {
             return Err(Stop::Violation("its session does not expire".to_owned()));
         }
@@ -189,9 +172,11 @@ impl World {
     /// Reads until every request is answered.
     fn read_all(&mut self) -> Result<(), Stop> {
         let mut idle = 0;
+        self.probe_shard()?.set_space(STREAM, usize::MAX);
+        self.serve_probe()?;
         while !self.connection().pending.is_empty() {
             // The client waits only if no response is ready. Responses that are ready are read without delay.
-            if self.connection().unsent.is_empty() {
+            if self.connection().responses.is_empty() {
                 idle += INTERVAL;
                 self.connection().ping();
                 self.probe_waits(INTERVAL, |_| false)?;
@@ -222,10 +207,8 @@ impl World {
             shard,
             session: SessionId::NONE,
             is_closed: false,
-            unread: VecDeque::from([handshake]),
-            unread_before: 0,
-            read_ahead: VecDeque::new(),
-            unsent: VecDeque::new(),
+            requests: vec![handshake],
+            responses: Vec::new(),
             pending: VecDeque::new(),
         });
         let now = self.servers[server].clock.instant(self.now);
@@ -239,7 +222,7 @@ impl World {
     }
 
     /// The shard of the connection, while that is open.
-    fn probe_shard(&mut self) -> Result<&mut Shard, Stop> {
+    fn probe_shard(&mut self) -> Result<&mut Host, Stop> {
         let Connection { server, life, shard, is_closed, .. } = *self.connection();
         let is_open = !is_closed && self.servers[server].life == life && self.violation.is_none();
         self.process(server).filter(|_| is_open).map(|process| &mut process.shards[shard]).ok_or(Stop::Closed)
@@ -257,32 +240,16 @@ impl World {
         }
     }
 
-    /// Lets the shard read and execute requests as far as back-pressure and the lease allow. Then checks whether new
-    /// data in the socket counts as a heartbeat.
+    fn server_end(&mut self) -> Result<&mut host::Connection, Stop> {
+        self.probe_shard()?.connections.get_mut(&STREAM).ok_or(Stop::Closed)
+    }
+
+    /// Puts the new requests into the socket, and gives the shard a turn.
     fn serve_probe(&mut self) -> Result<(), Stop> {
+        self.probe_shard()?;
         let Connection { server, shard, .. } = *self.connection();
-        let now = self.servers[server].clock.instant(self.now);
-        while !self.probe_shard()?.deferred_frames.iter().any(|(stream, _)| *stream == STREAM) {
-            let connection = self.connection();
-            let pressure = connection.back_pressure();
-            if let Some(frame) = connection.read_ahead.pop_front_if(|_| !pressure.pauses_requests()) {
-                self.probe_shard()?.deferred_frames.push_back((STREAM, frame));
-                self.process_frames(server, shard);
-                self.end_shard_turn(server, shard);
-            } else if let Some(frame) =
-                connection.unread.pop_front_if(|_| !pressure.pauses_requests() || pressure.reads_ahead())
-            {
-                connection.read_ahead.push_back(frame);
-                self.probe_shard()?.touch(STREAM, now);
-            } else {
-                break;
-            }
-        }
-        let connection = self.connection();
-        let (pressure, unread) = (connection.back_pressure(), scaled_len(&connection.unread));
-        if pressure.poll_unread_heartbeat(|| std::mem::replace(&mut connection.unread_before, unread) != unread) {
-            self.probe_shard()?.touch(STREAM, now);
-        }
-        Ok(())
+        let requests = std::mem::take(&mut self.connection().requests);
+        self.on_shard(server, shard, |host| requests.iter().for_each(|frame| host.arrive(STREAM, frame)));
+        self.probe_shard().map(drop)
     }
 }

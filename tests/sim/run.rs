@@ -275,7 +275,10 @@ fn must_agree(world: &mut World) {
                 server.is_serving()
                     && server.process.as_ref().is_some_and(|process| {
                         process.replica.is_drained()
-                            && process.shards.iter().all(|shard| is_at_end(shard.version.zxid(), world.ledger.last()))
+                            && process
+                                .shards
+                                .iter()
+                                .all(|host| is_at_end(host.shard.version().zxid(), world.ledger.last()))
                     })
             })
     };
@@ -283,7 +286,7 @@ fn must_agree(world: &mut World) {
         let at: Vec<_> = world
             .servers
             .iter()
-            .map(|server| server.process.as_ref().map(|process| process.shards[0].version.zxid()))
+            .map(|server| server.process.as_ref().map(|process| process.shards[0].shard.version().zxid()))
             .collect();
         return world
             .check(Err(format!("servers do not come to one state: {at:?}, {} is committed", world.ledger.last())));
@@ -298,7 +301,7 @@ fn must_agree(world: &mut World) {
         // Allow extra records. A new member logs the leader's history all at once, and does not take a snapshot until
         // the next write.
         let besides = LOGS_BESIDES + world.plan.history_max as u64;
-        let version = process.shards[0].version.clone();
+        let version = process.shards[0].shard.version().clone();
         if logged > LOGS_MAX * usual + besides {
             world.check(Err(format!(
                 "server {server} has logged {logged} records without a snapshot, {usual} are usual"

@@ -8,7 +8,7 @@
 //! - skipped TRUNC: the replica gets the truncated state, but the log on disk stays unchanged.
 //! - a lost ephemeral: when a session ends, one member receives the list of its ephemerals with one path missing. The
 //!   record's digest is removed, because the member would otherwise notice.
-//! - an event after the response: shards send watch events last (see [`crate::shard`]).
+//! - an event after the response: shards send watch events last (see [`crate::host`]).
 //! - an unsaved configuration: a failed write of the configuration files is reported as successful (see
 //!   [`crate::files`]).
 //! - a wiped server that votes: every empty server is told that it is new.

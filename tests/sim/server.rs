@@ -1,5 +1,5 @@
 //! A simulated server: a machine with a disk, clocks and at most one process. The process consists of the real
-//! [`Replica`], the real [`LogCore`] and the shards of [`crate::shard`]. Each of them is scheduled separately, as if it
+//! [`Replica`], the real [`LogCore`] and the real shards ([`Host`]). Each of them is scheduled separately, as if it
 //! had its own thread.
 //!
 //! This file does what `src/runtime/server/replica_loop` and `src/runtime/server/log_thread.rs` do, without threads.
@@ -24,6 +24,7 @@ use zoo_core::replica::Replica;
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::session::{Sessions, first_id};
+use zoo_core::shard::Shared;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, LogCore, Report};
 use zoo_core::storage::disk::{Disk, DiskError};
@@ -47,13 +48,12 @@ use crate::faults::snapshots;
 use crate::files::Configurations;
 use crate::folder::Folder;
 use crate::hangs::{self, Hangs};
+use crate::host::Host;
 use crate::ledger::Logged;
-use crate::network::{End, Life, StreamId, server_id};
+use crate::network::{Life, StreamId, server_id};
 use crate::plan::Sabotage;
-use crate::probe;
 use crate::random::Random;
 use crate::rot::Rot;
-use crate::shard::Shard;
 use crate::world::{Due, Mend, STEPS_AT_ONCE_MAX, World};
 
 const SNAPSHOTS_RETAINED: usize = 3;
@@ -146,7 +146,7 @@ impl Server {
 
     /// The server's current role, or `None` if its process is not running.
     pub fn serving_state(&self) -> Option<ServingState> {
-        Some(self.process.as_ref()?.shards[0].serving_state)
+        Some(self.process.as_ref()?.shards[0].shard.serving_state())
     }
 
     pub fn is_serving(&self) -> bool {
@@ -180,10 +180,8 @@ pub struct Process {
     commands: VecDeque<LogWork>,
     is_log_due: bool,
     is_disk_due: bool,
-    pub shards: Vec<Shard>,
-    /// The time until which the shards may answer clients.
-    pub lease: Instant,
-    pub shard_inboxes: Vec<VecDeque<ToShard>>,
+    pub shards: Vec<Host>,
+    pub shared: Arc<Shared>,
     is_shard_due: Vec<bool>,
     /// Whether learners may connect.
     pub is_listening: bool,
@@ -356,13 +354,11 @@ impl World {
                     self.check(shown);
                     self.ledger.applied(server, version.zxid(), self.now);
                 }
-                let shards = (0..self.plan.shards).map(|number| {
-                    let mut shard = Shard::new(number as u8, serving_state, version.clone());
-                    shard.sends_events_late = self.sabotages(Sabotage::EventAfterRead);
-                    shard.is_deaf = self.sabotages(Sabotage::DeafShard);
-                    shard
-                });
-                let shards: Vec<Shard> = shards.collect();
+                let shared = Arc::new(Shared::new(self.plan.shards, version.zxid()));
+                let now = self.servers[server].clock.instant(self.now);
+                let host =
+                    |number| Host::new(&self.plan, number, shared.clone(), now, (serving_state, version.clone()));
+                let shards: Vec<Host> = (0..self.plan.shards).map(host).collect();
                 let process = Process {
                     replica,
                     inbox: VecDeque::new(),
@@ -376,10 +372,9 @@ impl World {
                     commands: VecDeque::new(),
                     is_log_due: false,
                     is_disk_due: false,
-                    shard_inboxes: shards.iter().map(|_| VecDeque::new()).collect(),
                     is_shard_due: vec![false; shards.len()],
                     shards,
-                    lease: Instant(0),
+                    shared,
                     is_listening: false,
                     next_link: 0,
                     links: BTreeMap::new(),
@@ -617,7 +612,14 @@ impl World {
 
     fn send_to_shard(&mut self, server: usize, shard: usize, message: ToShard) {
         let Some(process) = self.process(server) else { return };
-        process.shard_inboxes[shard].push_back(message);
+        match &message {
+            ToShard::Published(published) => {
+                published.sub_batches.iter().for_each(|one| process.shared.announce(one.version.zxid()))
+            }
+            ToShard::ServingState(_, version) => process.shared.announce(version.zxid()),
+            _ => {}
+        }
+        process.shards[shard].inbox.push_back(message);
         self.wake_shard(server, shard);
     }
 
@@ -663,12 +665,7 @@ impl World {
     /// Delivers a tick to the shards.
     pub fn shard_tick(&mut self, server: usize) {
         let life = self.servers[server].life;
-        let (now, tick_ms) = (self.servers[server].clock.now(self.now).instant, self.plan.tick_ms);
-        for shard in 0..self.plan.shards {
-            let Some(process) = self.process(server) else { return };
-            process.shards[shard].tick(now, tick_ms);
-            self.end_shard_turn(server, shard);
-        }
+        (0..self.plan.shards).for_each(|shard| self.on_shard(server, shard, |host| host.shard.tick()));
         let period = u64::from((self.plan.tick_ms / 4).clamp(20, 500)) * 1000;
         self.at(period, Due::ShardTick { server, life });
     }
@@ -1145,48 +1142,8 @@ impl World {
     }
 
     pub fn shard_turn(&mut self, server: usize, shard: usize) {
-        let now = self.servers[server].clock.now(self.now).instant;
         let Some(process) = self.process(server) else { return };
         process.is_shard_due[shard] = false;
-        process.shards[shard].is_silent |= now > process.shards[shard].lease && now > process.lease;
-        for message in std::mem::take(&mut process.shard_inboxes[shard]) {
-            process.shards[shard].handle_message(message, now);
-        }
-        self.process_frames(server, shard);
-        self.end_shard_turn(server, shard);
-    }
-
-    /// Sends the output of a shard's turn to the replica and to the clients.
-    pub fn end_shard_turn(&mut self, server: usize, shard: usize) {
-        let life = self.servers[server].life;
-        let Some(process) = self.process(server) else { return };
-        let is_silent = process.shards[shard].is_silent;
-        let output = if is_silent { Vec::new() } else { process.shards[shard].end_turn() };
-        let batch = std::mem::take(&mut process.shards[shard].outgoing);
-        if !batch.is_empty() {
-            self.send_to_replica(server, Event::Shard(batch));
-        }
-        self.check_open(server, shard);
-        for output in output {
-            if output.stream == probe::STREAM {
-                self.probe.iter_mut().for_each(|connection| connection.receive(&output));
-                continue;
-            }
-            self.check_answer(server, &output);
-            let end = End::Shard { server, life, shard };
-            let Some(side) =
-                self.network.streams.get(&output.stream).and_then(|stream| {
-                    stream.ends.iter().position(|own| *own == end).filter(|side| stream.is_open[*side])
-                })
-            else {
-                continue;
-            };
-            if !output.bytes.is_empty() {
-                self.send(output.stream, side, output.bytes);
-            }
-            if output.is_last {
-                self.close(output.stream, side);
-            }
-        }
+        self.run_shard(server, shard);
     }
 }

@@ -611,15 +611,7 @@ impl World {
         match end {
             End::Client(client) => self.client_receives(client, stream, &bytes),
             End::Double(double) => self.double_receives(double, stream, &bytes),
-            End::Shard { server, shard, .. } => {
-                let now = self.servers[server].clock.now(self.now).instant;
-                if let Some(process) = self.process(server) {
-                    process.shards[shard].touch(stream, now);
-                    process.shards[shard].deferred_frames.push_back((stream, bytes));
-                    self.process_frames(server, shard);
-                    self.end_shard_turn(server, shard);
-                }
-            }
+            End::Shard { server, shard, .. } => self.on_shard(server, shard, |host| host.arrive(stream, &bytes)),
             End::Leader { server, link, .. } => self.send_to_replica(server, Event::LinkBytes(link, bytes)),
             End::Learner { server, dial, .. } => {
                 let bytes = self.tampered(server, bytes);
@@ -644,12 +636,7 @@ impl World {
                 }
             }
             End::Double(double) => self.double_lost(double, stream),
-            End::Shard { server, shard, .. } => {
-                if let Some(process) = self.process(server) {
-                    process.shards[shard].closed(stream);
-                    self.end_shard_turn(server, shard);
-                }
-            }
+            End::Shard { server, shard, .. } => self.on_shard(server, shard, |host| host.closed(stream)),
             End::Leader { server, link, .. } => {
                 if self.process(server).is_some_and(|process| process.links.remove(&link).is_some()) {
                     self.send_to_replica(server, Event::LinkClosed(link));

@@ -27,7 +27,6 @@ pub mod health;
 mod java;
 pub mod json;
 pub mod keyed;
-pub mod metrics;
 pub mod prometheus;
 pub mod recorded;
 pub mod report;
@@ -41,3 +40,4 @@ pub use answer::{answer, answer_not_allowed, answer_not_serving, answer_too_larg
 pub use four_letter::{FourLetterCommand, Whitelist};
 pub use java::{date as java_date, iso_time};
 pub use status::Status;
+pub use zoo_core::metrics;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::latency::{Operations, Stages};
+pub use zoo_core::metrics::ResponseBytes;
 use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
@@ -390,38 +391,6 @@ impl MonitorStatus {
         };
         recorded.add_earlier(&earlier);
         self.set_recorded(recorded);
-    }
-}
-
-/// Response sizes in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ResponseBytes {
-    /// The size of the most recent response.
-    pub last: u64,
-    /// The smallest response.
-    pub min: u64,
-    /// The largest response.
-    pub max: u64,
-}
-
-impl ResponseBytes {
-    /// Records the size of one response.
-    pub fn record(known: &mut Option<Self>, len: u64) {
-        *known = Some(match *known {
-            None => Self { last: len, min: len, max: len },
-            Some(known) => Self { last: len, min: known.min.min(len), max: known.max.max(len) },
-        });
-    }
-
-    /// Merges the response sizes that two threads recorded. The `last` field of the result may come from either thread.
-    #[must_use]
-    pub fn merge(one: Option<Self>, other: Option<Self>) -> Option<Self> {
-        match (one, other) {
-            (Some(one), Some(other)) => {
-                Some(Self { last: other.last, min: one.min.min(other.min), max: one.max.max(other.max) })
-            }
-            (one, other) => one.or(other),
-        }
     }
 }
 

@@ -94,11 +94,6 @@ impl Stream {
         self.peer
     }
 
-    /// Whether a task is waiting to read from this socket.
-    pub fn is_being_read(&self) -> bool {
-        self.reading.get()
-    }
-
     /// The number of bytes in the socket's receive buffer.
     pub fn unread(&self) -> usize {
         // FIONREAD does not fail on a working socket.
@@ -123,8 +118,12 @@ impl Stream {
     /// Like [`Stream::read`], but lends the bytes to `take`. They are empty at the end of the stream.
     pub async fn read_with<T>(&self, mut take: impl FnMut(&[u8]) -> T) -> io::Result<T> {
         let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
-        poll_fn(|cx| SCRATCH.with_borrow_mut(|scratch| self.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len]))))
-            .await
+        poll_fn(|cx| self.poll_read_with(cx, &mut take)).await
+    }
+
+    /// The polling form of [`Stream::read_with`]. Only the task that polled last is woken.
+    pub fn poll_read_with<T>(&self, cx: &mut Context<'_>, take: impl FnOnce(&[u8]) -> T) -> Poll<io::Result<T>> {
+        SCRATCH.with_borrow_mut(|scratch| self.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len])))
     }
 
     /// Like [`Stream::read`], into the caller's buffer.
@@ -145,7 +144,12 @@ impl Stream {
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         assert!(!bytes.is_empty(), "empty write");
         let _one = Exclusive::claim(&self.writing, "two tasks write to one connection");
-        poll_fn(|cx| self.stream.borrow_mut().poll_write(cx, bytes)).await
+        poll_fn(|cx| self.poll_write(cx, bytes)).await
+    }
+
+    /// The polling form of [`Stream::write`]. Only the task that polled last is woken.
+    pub fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream.borrow_mut().poll_write(cx, bytes)
     }
 
     /// Writes all of `bytes`, waiting as needed.

@@ -79,7 +79,7 @@ impl HealthMonitor {
         disk: Arc<DiskActivity>,
         now: Instant,
     ) -> Self {
-        let tick = Duration::from_millis(options.shard.tick_ms.into());
+        let tick = Duration::from_millis(options.shard.core.tick_ms.into());
         Self {
             shards: options.cores.shards.iter().map(|_| AtomicU64::new(now.0)).collect(),
             id: condition.ensemble.is_some().then_some(options.server_id),
@@ -87,7 +87,7 @@ impl HealthMonitor {
             backup: Mutex::default(),
             disk,
             io: options.io,
-            leader_serves: options.shard.leader_serves,
+            leader_serves: options.shard.core.leader_serves,
             late_after: (tick * LATE_TICKS).max(LATE_MIN),
             // Allow more than `initLimit`, because loading the leader's snapshot may keep the replica busy that long.
             stuck_after: tick.saturating_mul(STUCK_TICKS.max(init_limit.saturating_mul(2))).max(STUCK_MIN),

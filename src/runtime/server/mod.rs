@@ -8,8 +8,7 @@
 //! | `storage_folder` | opens, locks and recovers the data directory |
 //! | `takeover` | imports and exports Apache's data |
 //! | [`backup`], [`restore`] | the tree as one of Apache's snapshot files, for the admin commands |
-//! | `shard/` | one executor's share of the clients |
-//! | [`back_pressure`] | limits for a client that does not read its responses |
+//! | `shard/` | runs a shard: its sockets, TLS, logins and reports |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
 //! | [`client_names`] | checks that a client's certificate names its host |
@@ -34,10 +33,8 @@
 mod acceptor;
 pub mod archiver;
 pub mod audit;
-pub mod back_pressure;
 pub mod backup;
 pub mod client_names;
-pub mod connection_throttle;
 mod diagnosis;
 pub mod disk_monitor;
 pub mod embedded;

@@ -246,7 +246,7 @@ fn build_replica(
     recovered: Recovered,
 ) -> (Replica, LogCore) {
     let now = Now { instant: clock::now(), wall: clock::wall() };
-    let mut sessions = Sessions::new(options.shard.tick_ms, first_id(options.server_id, now.wall));
+    let mut sessions = Sessions::new(options.shard.core.tick_ms, first_id(options.server_id, now.wall));
     for (session, timeout_ms) in recovered.sessions {
         sessions.add(session, timeout_ms, None, now.instant);
     }
@@ -480,8 +480,8 @@ impl Server {
             shards: senders.shards.clone(),
             shared: server.shared.clone(),
             log: senders.log.clone(),
-            tick: Duration::from_millis(u64::from((options.shard.tick_ms / 4).clamp(20, 500))),
-            drain_timeout: options.shard.drain_timeout,
+            tick: options.shard.core.tick_period(),
+            drain_timeout: options.shard.core.drain_timeout,
             recovery,
             ensemble,
             disk_activity,

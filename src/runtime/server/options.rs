@@ -1,6 +1,5 @@
 //! The server's startup options. `config` fills them from the operator's configuration.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,12 +10,12 @@ use zoo_core::ids::ServerId;
 use zoo_core::pipeline;
 use zoo_core::quorum::{Member, Membership};
 use zoo_core::replica;
+use zoo_core::shard;
 use zoo_core::storage;
 use zoo_core::time::Instant;
 use zoo_core::tree;
 
 use super::audit;
-use super::connection_throttle::ConnectionThrottle;
 use super::peer_tls::PeerTls;
 use crate::admin;
 use crate::rt::backend::Choice;
@@ -109,22 +108,15 @@ impl Options {
             connections_per_address_max: 0,
             connections_max: 0,
             shard: ShardOptions {
-                frame_bytes_max: FRAME_BYTES_MAX,
-                queued_bytes_max: queued_bytes_max(cores.shards.len()),
-                buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
-                watch_visits_max: WATCH_VISITS_MAX,
-                multi_read: pipeline::read::MultiReadLimits::DEFAULT,
-                throttled_op_wait: None,
-                connection_throttle: None,
-                hash_seed,
-                auth: pipeline.auth.clone(),
-                enforced_schemes: BTreeSet::new(),
+                core: shard::Options {
+                    queued_bytes_max: queued_bytes_max(cores.shards.len()),
+                    buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
+                    hash_seed,
+                    auth: pipeline.auth.clone(),
+                    ..shard::Options::default()
+                },
                 sasl: None,
                 tls: None,
-                sessionless_timeout: Duration::from_secs(10),
-                leader_serves: true,
-                tick_ms: 2000,
-                drain_timeout: Duration::from_millis(500),
                 whitelist: admin::Whitelist::parse(None, false),
                 is_inspected: false,
                 info: Arc::new(info),
@@ -269,12 +261,6 @@ pub const LINK_BYTES_MAX: usize = 1 << 30;
 /// Apache's default for `fsync.warningthresholdms`.
 pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// Apache's default for `jute.maxbuffer`.
-pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
-
-/// The default of [`ShardOptions::watch_visits_max`]. Visiting this many watches takes about 2 ms.
-pub const WATCH_VISITS_MAX: usize = 128 << 10;
-
 /// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
 /// `WAITING_MEMORY_PART` sets a lower limit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
@@ -287,13 +273,13 @@ fn memory_for_waiting() -> usize {
     usize::try_from(Memory::find().limit() / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
-/// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
+/// The [`shard::Options::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
 /// connections can always queue requests.
 pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
 
-/// Computes [`ShardOptions::buffered_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
+/// Computes [`shard::Options::buffered_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
 pub fn buffered_bytes_max(shards: usize) -> usize {
     (memory_for_waiting() / shards).max(1 << 20)
 }
@@ -316,44 +302,12 @@ pub struct Cores {
 /// Options of a shard.
 #[derive(Clone, Debug)]
 pub struct ShardOptions {
-    /// Maximum request size in bytes (`jute.maxbuffer`).
-    pub frame_bytes_max: usize,
-    /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
-    /// stops reading from connections that would add more.
-    pub queued_bytes_max: usize,
-    /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
-    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
-    /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
-    pub buffered_bytes_max: usize,
-    /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
-    /// the rest in slices. Must be at least 1.
-    pub watch_visits_max: usize,
-    /// The limits of a `multiRead`.
-    pub multi_read: pipeline::read::MultiReadLimits,
-    /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
-    pub throttled_op_wait: Option<Duration>,
-    /// Limits the rate of connect requests (`connection_throttle_tokens`).
-    pub connection_throttle: Option<Arc<ConnectionThrottle>>,
-    /// Seed of the watch table's hash.
-    pub hash_seed: u64,
-    /// Authentication and access control.
-    pub auth: pipeline::auth::Options,
-    /// A client must authenticate with one of these schemes before it sends other requests (`enforce.auth.schemes`). If
-    /// the set is empty, no authentication is required.
-    pub enforced_schemes: BTreeSet<String>,
+    /// Options of the state machine.
+    pub core: shard::Options,
     /// SASL for clients. With `None`, a SASL request succeeds without authenticating the client.
     pub sasl: Option<SaslOptions>,
     /// The TLS options for clients, or `None` if TLS is disabled.
     pub tls: Option<TlsOptions>,
-    /// How long a connection may take to establish a session. Once a connection has a session, the server closes the
-    /// connection if it is silent for the session timeout plus this value.
-    pub sessionless_timeout: Duration,
-    /// Whether clients may connect while this server leads (`leaderServes`).
-    pub leader_serves: bool,
-    /// The length of a tick in milliseconds.
-    pub tick_ms: u32,
-    /// How long closing a connection or stopping the server may take.
-    pub drain_timeout: Duration,
     /// The allowed four-letter commands.
     pub whitelist: admin::four_letter::Whitelist,
     /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
@@ -378,9 +332,6 @@ pub struct SaslOptions {
     pub kerberos: Option<crate::rt::kerberos::Login>,
     /// How authenticated names become `sasl` ids.
     pub ids: super::principals::IdRules,
-    /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
-    /// remains unauthenticated. This option has no effect if SASL is enforced.
-    pub failed_allowed: bool,
 }
 
 /// TLS for clients.

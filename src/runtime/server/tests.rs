@@ -394,7 +394,7 @@ fn requests_waiting_for_the_disk_are_bounded_across_connections() {
     const REQUESTS: i32 = 60;
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = watched(folder.path());
-    options.shard.queued_bytes_max = 0;
+    options.shard.core.queued_bytes_max = 0;
     let server = Server::start(options).expect("starts");
     let clients: Vec<_> = (0..CLIENTS).map(|_| connect(&server)).collect();
     let reader = connect(&server);
@@ -467,7 +467,7 @@ fn requests_are_read_while_responses_are_unsent() {
 /// Returns the server, the connected client and the encoded write request.
 fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream, Vec<u8>) {
     let mut options = watched(folder);
-    options.shard.buffered_bytes_max = 2 << 20;
+    options.shard.core.buffered_bytes_max = 2 << 20;
     let server = Server::start(options).expect("starts");
     let client = connect(&server);
     let mut out = Vec::new();
@@ -747,7 +747,7 @@ fn a_connection_whose_client_has_moved_is_closed() {
     const TIMEOUT_MS: i32 = 4000;
     let folder = tempfile::tempdir().expect("a folder");
     let start = |mut options: Options| {
-        options.shard.sessionless_timeout = Duration::from_millis(500);
+        options.shard.core.sessionless_timeout = Duration::from_millis(500);
         Server::start(options).expect("starts")
     };
     let servers: Vec<_> = members(folder.path()).into_iter().map(start).collect();

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{ChangeRules, HostPort, PeerType};
+use zoo_core::shard::connection_throttle::ConnectionThrottle;
 use zoo_core::time::Instant;
 use zoo_core::zab::HistoryOptions;
 use zoo_core::{pipeline, replica, storage, tree};
 use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
 use zoo_runtime::server;
-use zoo_runtime::server::connection_throttle::ConnectionThrottle;
 
 use super::data_dir::has_log_file;
 use super::dynamic::DynamicFiles;
@@ -241,11 +241,10 @@ impl Config {
             log_folder: folder(&self.storage.data_log_dir),
             started: start.now,
         };
-        server::options::ShardOptions {
+        let core = zoo_core::shard::Options {
             frame_bytes_max: self.client.request_len_max as usize,
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
             buffered_bytes_max: server::options::buffered_bytes_max(self.cores.shards.len()),
-            watch_visits_max: server::options::WATCH_VISITS_MAX,
             multi_read: self.client.throttling.multi_read,
             throttled_op_wait: self.client.throttling.op_wait,
             connection_throttle: (self.client.throttling.connections)
@@ -253,12 +252,20 @@ impl Config {
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),
+            sessionless_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
+            leader_serves: self.quorum.as_ref().is_none_or(|quorum| quorum.tuning.leader_serves),
+            tick_ms: self.session.tick_ms,
+            drain_timeout: DRAIN_TIMEOUT,
+            sasl_failed_allowed: self.security.sasl_failed_allowed,
+            ..Default::default()
+        };
+        server::options::ShardOptions {
+            core,
             sasl: (self.security.sasl_users.is_some() || self.security.sasl.kerberos.is_some()).then(|| {
                 server::options::SaslOptions {
                     users: self.security.sasl_users.clone().unwrap_or_default(),
                     kerberos: self.security.sasl.kerberos.clone(),
                     ids: self.security.sasl.ids.clone(),
-                    failed_allowed: self.security.sasl_failed_allowed,
                 }
             }),
             tls: self.security.tls.as_ref().map(|tls| server::options::TlsOptions {
@@ -268,10 +275,6 @@ impl Config {
                 handshakes_max: tls.handshakes_max.unwrap_or(HANDSHAKES_MAX_DEFAULT),
                 handshake_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
             }),
-            sessionless_timeout: Duration::from_millis(u64::from(self.client.sessionless_timeout_ms)),
-            leader_serves: self.quorum.as_ref().is_none_or(|quorum| quorum.tuning.leader_serves),
-            tick_ms: self.session.tick_ms,
-            drain_timeout: DRAIN_TIMEOUT,
             whitelist: self.client.four_letter_whitelist.clone(),
             is_inspected: self.http.is_enabled(),
             info: Arc::new(info),
@@ -414,16 +417,16 @@ mod tests {
         assert_eq!(options.snapshot_folder.to_str(), Some("/data/zoo-1"));
         assert_eq!(options.log_folder.to_str(), Some("/log/zoo-1"));
         assert_eq!(options.shard.info.about.conf.data_log_dir, "/log/zoo-1");
-        assert_eq!(options.shard.frame_bytes_max, 20_000_000);
+        assert_eq!(options.shard.core.frame_bytes_max, 20_000_000);
         assert_eq!(options.storage.record_len_max, 40_000_000);
         assert!(options.storage.segment_len > 80_000_000, "two of the longest records fit");
         assert_eq!((options.connections_per_address_max, options.connections_max), (0, 9));
-        assert_eq!((options.shard.tick_ms, options.pipeline.session_timeout_max_ms), (100, 2000));
+        assert_eq!((options.shard.core.tick_ms, options.pipeline.session_timeout_max_ms), (100, 2000));
         assert_eq!((options.storage.snapshots_retained, options.replica.snapshot_bytes_max), (0, 0));
         assert!(!options.storage.force_sync);
         assert_eq!(options.sync_warning, Duration::from_millis(20));
-        assert_eq!(options.shard.auth.super_digest.as_deref(), Some("super:x"));
-        assert_eq!(options.shard.auth, options.pipeline.auth);
+        assert_eq!(options.shard.core.auth.super_digest.as_deref(), Some("super:x"));
+        assert_eq!(options.shard.core.auth, options.pipeline.auth);
         assert!(options.pipeline.extended_types && options.tree.owners.extended_types);
         assert!(!options.tree.digest_enabled);
         assert_eq!(options.pipeline.container_never_used_max_ms, 77);
@@ -452,7 +455,7 @@ mod tests {
         let config = load(&Source::Default, &settings, &Machine::with_cores([0, 1])).unwrap();
         let environment = EnvironmentStatus::default();
         let options = config.server_options(&Start { now: Instant(5), random: [1, 2, 3], environment, has_ipv6: true });
-        assert_eq!((options.server_id, options.shard.leader_serves), (ServerId(2), false));
+        assert_eq!((options.server_id, options.shard.core.leader_serves), (ServerId(2), false));
         assert_eq!(options.listen.map(|listen| listen.port()), Some(2182));
         let conf = options.shard.info.about.conf.member.as_ref().unwrap();
         assert_eq!((conf.quorum_port, conf.election_port, conf.init_limit), (2882, 3882, 7));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zoo_core::pipeline::read::MultiReadLimits;
-use zoo_runtime::server::connection_throttle::{self, Blue, CERTAIN};
+use zoo_core::shard::connection_throttle::{self, Blue, CERTAIN};
 
 use super::settings::Settings;
 

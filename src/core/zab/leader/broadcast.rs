@@ -45,7 +45,7 @@ pub(super) struct PendingSync {
 
 impl Leader {
     /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. Only tests need
-    /// this. In a server, the shards apply back-pressure (`ShardOptions::queued_bytes_max`).
+    /// this. In a server, the shards apply back-pressure (`shard::Options::queued_bytes_max`).
     #[cfg(test)]
     pub(in crate::zab) fn has_space(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX

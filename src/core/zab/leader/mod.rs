@@ -59,7 +59,7 @@ pub const LINKS_MAX: usize = 512;
 /// cannot keep up.
 ///
 /// The leader does nothing to stay below this limit. Instead, each shard stops reading from clients when its unanswered
-/// requests reach `ShardOptions::queued_bytes_max`. That bound does not cover the ensemble as a whole. So if the quorum
+/// requests reach `shard::Options::queued_bytes_max`. That bound does not cover the ensemble as a whole. So if the quorum
 /// stalls, the requests from all servers together can still make the leader step down.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 

@@ -186,7 +186,7 @@ impl Node {
         let mut options = Options::in_folder(&self.directory);
         options.listen = Some(self.address);
         options.shard.whitelist = Whitelist::parse(Some("srvr,mntr,ruok"), false);
-        options.shard.tick_ms = tick_ms.into();
+        options.shard.core.tick_ms = tick_ms.into();
         // Apache's defaults for `minSessionTimeout` and `maxSessionTimeout`.
         options.pipeline.session_timeout_min_ms = 2 * i32::from(tick_ms);
         options.pipeline.session_timeout_max_ms = 20 * i32::from(tick_ms);

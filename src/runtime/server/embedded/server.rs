@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use zoo_core::shard::FRAME_BYTES_MAX;
 use zoo_core::wire::stat::Stat;
 
 use super::error::{Error, ErrorKind};
@@ -13,7 +14,6 @@ use super::group::{Group, Node};
 use crate::client::{self, Client, MultiOutcome, Op};
 use crate::rt::clock;
 use crate::server::node::Server;
-use crate::server::options::FRAME_BYTES_MAX;
 
 /// The highest version with which a znode can be created. The protocol always creates a znode with version 0, so
 /// reaching version N takes N additional `setData` operations in the same `multi`.

@@ -1,6 +1,5 @@
 //! Performs the replica's actions: passes them to the shards, the log thread and the other servers.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use zoo_core::ids::ServerId;
@@ -194,17 +193,17 @@ impl Output {
     /// Lets the shards answer clients until `until`. A shard processes all earlier messages from the replica before it
     /// uses the new lease.
     pub(super) async fn grant_lease(&mut self, until: Instant) {
-        if std::mem::replace(&mut self.lease, until) != until && self.shared.lease.grant(until) {
+        if std::mem::replace(&mut self.lease, until) != until && self.shared.core.lease.grant(until) {
             for shard in &self.shards {
                 let _ = shard.send(ToShardInbox::LeaseRenewed).await;
             }
         }
     }
 
-    /// Stores the zxid of `version` in `shared.newest`, where all shards can read it. Call this before any shard can
+    /// Stores the zxid of `version` where all shards can read it. Call this before any shard can
     /// show that version to a client.
     fn announce(&self, version: &Version) {
-        self.shared.newest.store(version.zxid().0, Ordering::SeqCst);
+        self.shared.core.announce(version.zxid());
     }
 
     /// Performs an action that involves another server.

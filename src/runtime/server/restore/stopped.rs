@@ -19,7 +19,7 @@ use crate::server::storage_folder::{self, Folder, ProgressLog};
 /// The limits that the server with these options sets for its clients.
 pub const fn limits(options: &Options) -> Limits {
     Limits {
-        request_bytes_max: options.shard.frame_bytes_max,
+        request_bytes_max: options.shard.core.frame_bytes_max,
         session_timeout_max_ms: options.pipeline.session_timeout_max_ms,
     }
 }

@@ -25,7 +25,7 @@ fn put_sets(out: &mut Vec<u8>, count: usize) {
 
 fn with_buffered_max(folder: &std::path::Path, bytes: usize) -> Server {
     let mut options = watched(folder);
-    options.shard.buffered_bytes_max = bytes;
+    options.shard.core.buffered_bytes_max = bytes;
     Server::start(options).expect("starts")
 }
 

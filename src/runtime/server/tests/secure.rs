@@ -7,7 +7,7 @@ use crate::tls::{Acceptor, Protocol, tests as tls};
 fn start(folder: &std::path::Path, acceptor: Acceptor, handshakes_max: u32) -> Server {
     let mut options = watched(folder);
     options.secure_listen = options.listen;
-    options.shard.tick_ms = 80;
+    options.shard.core.tick_ms = 80;
     options.shard.tls = Some(TlsOptions {
         acceptor,
         port_unification: false,

@@ -132,7 +132,7 @@ fn check(steps: &[Step], changes: &BTreeMap<Zxid, &[String]>) -> usize {
 
 fn start(folder: &std::path::Path, watch_visits_max: usize) -> Server {
     let mut options = Options::in_folder(folder);
-    options.shard.watch_visits_max = watch_visits_max;
+    options.shard.core.watch_visits_max = watch_visits_max;
     let server = Server::start(options).expect("starts");
     let groups = (0..CLIENTS).map(|group| format!("/{group}"));
     let children = |group: String| (0..ZNODES_PER_GROUP).map(move |znode| format!("{group}/{znode}"));

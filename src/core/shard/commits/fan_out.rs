@@ -1,0 +1,209 @@
+//! Passes watch events to their watchers.
+//!
+//! Normally the shard looks up the watchers of each change and copies the event to each watcher. For one batch, this
+//! can mean millions of copies, so the shard limits this work in each turn.
+//!
+//! After the limit is reached, the remaining changes of the batch fire in groups, called [bursts](Burst). The shard
+//! encodes the events of a burst once, in a shared [`Block`], and visits each watcher only once per
+//! burst. A deferred job later copies each watcher's events from that block.
+
+use crate::pipeline::{self, AclCache};
+use crate::tree::Change;
+use crate::watch::{Burst, Events, Watcher, positions};
+use crate::wire::watch_event::{EventType, put_event_frame};
+
+use crate::metrics::{Counter, Measure};
+
+use crate::shard::connection::Block;
+use crate::shard::{LENGTH_FIELD_LEN, Shard};
+
+/// The size of an event's frame without its path.
+const EVENT_BYTES: usize = 32;
+
+/// Limits the size of a burst, measured as the total length of its changed paths in bytes. A burst fires when it
+/// reaches this size. Without a limit, a burst could hold much memory, because it is freed only after every watcher has
+/// copied its events.
+const BURST_BYTES_MAX: usize = 256 << 10;
+
+/// The state for firing the watch events of one batch. Some events may be held back, so that they can fire together as
+/// a burst.
+///
+/// Callers must flush those events in two cases, to keep the order correct. Before adding a response to a connection,
+/// call [`Shard::send_pending`], so that the response does not overtake the events. Before setting or removing any
+/// watch, call [`Shard::fire_pending`], so that the events still reach the right watchers.
+pub(super) struct FanOut<'c> {
+    pub(super) budget: WorkBudget,
+    acl_cache: AclCache,
+    /// The watchers of the current change. The list is reused to avoid allocations.
+    triggered: Vec<Watcher>,
+    /// The changes that will fire together in the next burst. This is `None` while changes still fire one by one. The
+    /// shard switches to bursts when the turn reaches its work limit, or when `use_bursts` is called.
+    pending: Option<Box<Pending<'c>>>,
+}
+
+/// How much more work may be done before the remaining changes are [postponed](super::postponed).
+#[derive(Clone, Copy)]
+pub(super) struct WorkBudget {
+    /// How many more watches the shard may visit while it fires events.
+    pub(super) visits: usize,
+    /// How many more tree changes the shard may fire watches for.
+    pub(super) changes: usize,
+}
+
+impl WorkBudget {
+    pub(super) const UNLIMITED: Self = Self { visits: usize::MAX, changes: usize::MAX };
+
+    pub(super) const fn is_exhausted(self) -> bool {
+        self.visits == 0 || self.changes == 0
+    }
+}
+
+impl FanOut<'_> {
+    pub(super) fn new(budget: WorkBudget) -> Self {
+        Self { budget, acl_cache: AclCache::default(), triggered: Vec::new(), pending: None }
+    }
+
+    /// Switches to firing watches in bursts right away. Without this call, the switch happens only when the turn
+    /// reaches its work limit.
+    pub(super) fn use_bursts(&mut self) {
+        self.pending.get_or_insert_default();
+    }
+}
+
+/// Tree changes whose watches have not fired yet.
+#[derive(Default)]
+struct Pending<'c> {
+    burst: Burst,
+    /// For each event in `burst`, the change that caused it.
+    changes: Vec<&'c Change>,
+    path_bytes: usize,
+    /// How many bytes of events have been copied early from `burst` to individual watchers. A client must receive its
+    /// events before its next response. So a watcher that is about to get a response cannot wait for the burst to fire,
+    /// and gets its own copy.
+    copied_bytes: usize,
+}
+
+impl Shard {
+    /// Sends the event of `change` to its watchers, either now or later as part of a burst.
+    pub(super) fn fire_change<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change) {
+        if fan_out.pending.is_some()
+            || self.turn.watch_steps > self.options.single_visits_max()
+            || self.watches.has_more_above(&change.path, self.options.single_visits_max())
+        {
+            return self.add_pending(fan_out, change);
+        }
+        let FanOut { budget, acl_cache, triggered, pending } = fan_out;
+        triggered.clear();
+        let steps = pipeline::fire(&mut self.watches, change, |watcher| triggered.push(watcher));
+        self.turn.watch_steps += steps;
+        budget.visits = budget.visits.saturating_sub(steps);
+        self.count_watchers(change, triggered.len() as u64);
+        let bytes = triggered.len() * (EVENT_BYTES + change.path.len());
+        if triggered.len() > 1 && self.turn.bytes + bytes > self.options.copied_bytes_max() {
+            *pending = Some(Box::default());
+            let watchers: Vec<_> = triggered.iter().map(|watcher| (*watcher, 1)).collect();
+            return self.share(&[change], &watchers);
+        }
+        for watcher in triggered {
+            self.send_event(change, *watcher, acl_cache);
+        }
+    }
+
+    #[inline(never)]
+    fn add_pending<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change) {
+        let pending = fan_out.pending.get_or_insert_default();
+        if pending.burst.add(&self.watches, &change.path, pipeline::tables_of(change)) {
+            pending.changes.push(change);
+            pending.path_bytes += change.path.len();
+            if pending.burst.is_full() || pending.path_bytes >= BURST_BYTES_MAX {
+                self.fire_pending(fan_out);
+            }
+        }
+    }
+
+    /// Sends `watcher` its events from the pending burst right away. The other watchers get their events later, when
+    /// the burst fires.
+    #[inline]
+    pub(super) fn send_pending(&mut self, fan_out: &mut FanOut<'_>, watcher: Watcher) {
+        let Some(pending) = &mut fan_out.pending else { return };
+        // The loop below copies the events for each watcher, which is expensive with many watchers. Once the copies
+        // total more than the limit, fire the burst instead, so that all watchers share one copy.
+        if pending.copied_bytes > self.options.copied_bytes_max() {
+            return self.fire_pending(fan_out);
+        }
+        for at in positions(pending.burst.take(&self.watches, watcher)) {
+            pending.copied_bytes += EVENT_BYTES + pending.changes[at].path.len();
+            self.send_event(pending.changes[at], watcher, &mut fan_out.acl_cache);
+        }
+    }
+
+    /// Sends the watch events of the pending burst to all of their watchers.
+    pub(super) fn fire_pending(&mut self, fan_out: &mut FanOut<'_>) {
+        let Some(pending) = &mut fan_out.pending else { return };
+        let mut fired = pending.burst.fire(&mut self.watches);
+        self.turn.watch_steps += fired.steps;
+        fan_out.budget.visits = fan_out.budget.visits.saturating_sub(fired.steps);
+        for (at, change) in pending.changes.iter().enumerate() {
+            self.count_watchers(change, fired.count(at));
+        }
+        // Each watcher gets either copies of its events or a reference to one shared block of events. A reference keeps
+        // the whole block in memory, so it pays off only if several watchers need the same event. A watcher that has no
+        // event in common with any other watcher therefore gets copies.
+        let shared = fired.shared();
+        for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
+            positions(events).for_each(|at| self.send_event(pending.changes[at], watcher, &mut fan_out.acl_cache));
+        }
+        self.share(&pending.changes, &fired.watchers);
+        pending.changes.clear();
+        (pending.path_bytes, pending.copied_bytes) = (0, 0);
+    }
+
+    /// Copies an event to a watcher that is allowed to see it.
+    fn send_event(&mut self, change: &Change, watcher: Watcher, acl_cache: &mut AclCache) {
+        // Skip a connection that has already been given its last response, because no event may follow that response.
+        let connection = self.connections.get_mut(watcher.0).filter(|connection| !connection.is_closing());
+        let Some(connection) = connection else {
+            return;
+        };
+        if !acl_cache.check(watcher, change, &connection.identities, &self.options.auth) {
+            return;
+        }
+        let before = connection.output.tail.len();
+        put_event_frame(&mut connection.output.tail, change.event, &change.path, change.zxid);
+        let len = connection.output.tail.len() - before;
+        self.turn.bytes += len;
+        self.stats.metrics.add(Counter::WatchBytes, (len - LENGTH_FIELD_LEN) as u64);
+        self.count_sent(watcher.0);
+    }
+
+    /// Queues the events of `changes` for their watchers. The events are encoded only once, into a block that all
+    /// watchers share. Each entry of `watchers` has a bit set that says which of these events the watcher gets.
+    #[inline(never)]
+    fn share(&mut self, changes: &[&Change], watchers: &[(Watcher, Events)]) {
+        if watchers.is_empty() {
+            return;
+        }
+        let block = Block::new(changes, self.memory.clone());
+        self.turn.bytes += block.bytes();
+        for (watcher, events) in watchers {
+            let connection = self.connections.get_mut(watcher.0).filter(|connection| !connection.is_closing());
+            if let Some(connection) = connection {
+                self.turn.bytes += connection.output.push_events(&block, *events);
+                connection.mark_dirty(&mut self.dirty);
+            }
+        }
+    }
+
+    /// Records in the metrics how many watchers `change` has. Records nothing if it has none.
+    fn count_watchers(&mut self, change: &Change, watchers: u64) {
+        let measure = match change.event {
+            _ if watchers == 0 => return,
+            EventType::NodeCreated => Measure::NodeCreatedWatches,
+            EventType::NodeDeleted => Measure::NodeDeletedWatches,
+            EventType::NodeDataChanged => Measure::NodeChangedWatches,
+            EventType::NodeChildrenChanged => Measure::NodeChildrenWatches,
+            _ => return,
+        };
+        self.stats.metrics.record(measure, watchers);
+    }
+}

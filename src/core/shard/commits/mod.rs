@@ -1,0 +1,224 @@
+//! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
+//! after them.
+//!
+//! The watch events of a change are always in the output buffers before any read shows that change. The order of
+//! processing guarantees this.
+//!
+//! A batch consists of sub-batches. A sub-batch is a run of consecutive writes, plus the tree version that results from
+//! them. The shard processes the sub-batches in order.
+//!
+//! Within a sub-batch, the shard sends the watch events of each change before any response that follows that change. It
+//! runs the queued reads only after it has processed the whole sub-batch.
+//!
+//! A batch's total output may not fit in memory, because thousands of clients may have queued a read of a large znode.
+//! So the shard flushes the output every [`FLUSH_BYTES`], and closes connections whose backlog is too large. No
+//! request runs between the flushes, so the order is unchanged.
+//!
+//! Two mechanisms keep a large batch from blocking the shard. If there are very many events to copy, deferred jobs
+//! copy them later (see [`fan_out`]). If there are very many watches to visit, the shard fires them in
+//! slices, and serves other clients in between (see [`postponed`]).
+
+mod changed_paths;
+mod fan_out;
+mod postponed;
+
+use std::hint::black_box;
+use std::sync::Arc;
+
+use crate::latency;
+use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
+use crate::replica::message::ConnectionId;
+use crate::time::Instant;
+use crate::tree::{AHEAD_MAX, Change};
+use crate::wire::header::RequestHeader;
+
+use crate::metrics::Counter;
+
+use super::Shard;
+use super::connection::{OUT_MAX_BYTES, Queued, Resource, Wait};
+use crate::watch::Watcher;
+use fan_out::FanOut;
+pub(crate) use postponed::PostponedChanges;
+
+/// When the pending output reaches this many bytes, the shard flushes it without waiting for the end of the turn.
+const FLUSH_BYTES: usize = 4 << 20;
+
+/// How much of a sub-batch the shard has processed.
+#[derive(Default)]
+struct Progress {
+    /// The number of changes whose watches have fired.
+    fired: usize,
+    /// The number of this sub-batch's responses that the shard has already delivered to their connections.
+    delivered: usize,
+    /// The connections whose queued reads were waiting for a response in this sub-batch. The shard runs those reads
+    /// after it has processed the sub-batch.
+    unblocked: Vec<ConnectionId>,
+}
+
+impl Shard {
+    pub(crate) fn publish(&mut self, published: &Arc<Published>) {
+        let mut fan_out = FanOut::new(self.budget_for(published));
+        let now = self.clock.now();
+        self.check_lease();
+        let own = |sub_batch: &SubBatch| sub_batch.replies[usize::from(self.number)].len() as u64;
+        let answers = published.sub_batches.iter().map(own).sum();
+        let passed = now.since(published.decided);
+        self.stats.stages.record_n(latency::Stage::Publish, passed, answers);
+        for (index, sub_batch) in published.sub_batches.iter().enumerate() {
+            let (replies, mut progress) = (&sub_batch.replies[usize::from(self.number)], Progress::default());
+            let is_postponing = self.postponed.is_some();
+            if is_postponing || !self.take_sub_batch(sub_batch, replies, &mut progress, &mut fan_out, now) {
+                self.postpone(published, index, progress, now);
+                break;
+            }
+        }
+        self.memory.release_abandoned_multis();
+    }
+
+    /// Processes a sub-batch: fires its watches, delivers `replies` and runs the queued reads. The work resumes at
+    /// `progress`, where an earlier call stopped.
+    ///
+    /// Returns true if the sub-batch is finished. Returns false if the call stopped early because it reached the work
+    /// limit (`fan_out.budget`). In both cases, no events remain pending in `fan_out`.
+    fn take_sub_batch<'c>(
+        &mut self,
+        sub_batch: &'c SubBatch,
+        replies: &[Reply],
+        progress: &mut Progress,
+        fan_out: &mut FanOut<'c>,
+        now: Instant,
+    ) -> bool {
+        self.version = sub_batch.version.clone();
+        for reply in &replies[progress.delivered..] {
+            if !self.fire(&sub_batch.changes[..reply.changes_before], &mut progress.fired, fan_out) {
+                return false;
+            }
+            self.send_pending(fan_out, Watcher(reply.connection.slot));
+            self.deliver(reply, &sub_batch.frames, now, &mut progress.unblocked);
+            progress.delivered += 1;
+            self.flush_if_full();
+        }
+        if !self.fire(&sub_batch.changes, &mut progress.fired, fan_out) {
+            return false;
+        }
+        self.fire_pending(fan_out);
+        for id in progress.unblocked.drain(..) {
+            while self.run_unblocked(id, now) {
+                self.flush_if_full();
+            }
+        }
+        true
+    }
+
+    /// Fires the watches of `changes[*fired..]`, and increments `fired` for each change.
+    ///
+    /// Returns true if it reaches the end of `changes`. Some events may then still be pending in `fan_out`. If it
+    /// reaches the work limit (`fan_out.budget`) first, it sends all pending events and returns false.
+    fn fire<'c>(&mut self, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
+        if self.watches.is_empty() {
+            *fired = changes.len();
+        }
+        let changes = &changes[*fired..];
+        for (at, change) in changes.iter().enumerate() {
+            if fan_out.budget.is_exhausted() {
+                self.fire_pending(fan_out);
+                return false;
+            }
+            if at % AHEAD_MAX == 0 {
+                prefetch(&changes[at..]);
+            }
+            self.fire_change(fan_out, change);
+            *fired += 1;
+            fan_out.budget.changes -= 1;
+            self.flush_if_full();
+        }
+        true
+    }
+
+    /// Flushes the output if it has reached `FLUSH_BYTES`.
+    fn flush_if_full(&mut self) {
+        if self.turn.bytes >= FLUSH_BYTES {
+            self.flush_dirty();
+        }
+    }
+}
+
+/// Loads the paths of the next few changes into the CPU cache in one go. In a large batch, these paths are not cached
+/// yet. Without this prefetch, the CPU would wait for memory separately for each path.
+fn prefetch(changes: &[Change]) {
+    if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
+        black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));
+    }
+}
+
+impl Shard {
+    /// Hands an answer to its connection.
+    fn deliver(&mut self, reply: &Reply, frames: &[u8], now: Instant, unblocked: &mut Vec<ConnectionId>) {
+        let id = reply.connection;
+        match &reply.kind {
+            ReplyKind::Opened { session, timeout_ms, password } => {
+                self.answer_connect(id, Some((*session, *timeout_ms, *password)), now);
+            }
+            ReplyKind::Refused => self.answer_connect(id, None, now),
+            ReplyKind::Close => self.close_gracefully(id),
+            // The lease has expired, so the shard may not send anything until the lease is renewed. That may happen
+            // long after the session has ended, so close the connection without sending its final response.
+            ReplyKind::Last(_) if self.lease.is_expired() => self.close_gracefully(id),
+            ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
+                // Drop the answer if the connection is closing. For example, the client may have sent this request
+                // after `closeSession`, whose response must be the last.
+                let Some(connection) = self.connections.live(id) else {
+                    self.stats.metrics.add(Counter::StaleReplies, 1);
+                    return;
+                };
+                let Some(Queued::Write { xid, op, received, .. }) = connection.queue.pop() else {
+                    panic!("a response arrived for a connection whose first request is not a write");
+                };
+                connection.output.tail.extend_from_slice(&frames[frame.clone()]);
+                self.turn.bytes += frame.len();
+                self.stats.answered(frame.len());
+                connection.stats.answered(op, xid, self.version.zxid(), now);
+                self.turn.answered(id.slot, op, received, now);
+                if matches!(reply.kind, ReplyKind::Last(_)) {
+                    self.close_after_output(id.slot);
+                } else {
+                    if connection.queue.is_ready_next() {
+                        unblocked.push(id);
+                    }
+                    self.on_request_answered(id.slot);
+                }
+                self.count_sent(id.slot);
+            }
+        }
+    }
+
+    /// Answers the connection's next queued request, if it no longer has to wait for an earlier write. Returns whether
+    /// more requests may be ready.
+    fn run_unblocked(&mut self, id: ConnectionId, now: Instant) -> bool {
+        let Some(connection) = self.connections.live(id).filter(|own| own.queue.is_ready_next()) else { return false };
+        match connection.queue.pop() {
+            // The next flush closes the connection, so skip the work.
+            _ if connection.output.bytes() > OUT_MAX_BYTES => {}
+            Some(Queued::Read { xid, op, body, received }) => {
+                if self.options.is_monitored {
+                    self.stats.reads.waited(now.since(received));
+                }
+                self.answer_read(id.slot, RequestHeader { xid, op }, &body, received, now);
+            }
+            Some(Queued::Response(frame)) => {
+                connection.output.tail.extend_from_slice(&frame);
+                self.count_sent(id.slot);
+            }
+            _ => unreachable!("the first request cannot be a write here"),
+        }
+        self.on_request_answered(id.slot);
+        true
+    }
+
+    #[inline]
+    fn on_request_answered(&mut self, slot: u32) {
+        if self.connections[slot].wait == Wait::Responses {
+            self.set_wait(slot, Wait::For(Resource::TurnEnd));
+        }
+    }
+}

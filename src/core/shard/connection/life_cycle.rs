@@ -1,0 +1,165 @@
+//! Opens and closes connections.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::{Connection, Identities, Output, Phase, Queued, Sending, Wait};
+use crate::metrics::Counter;
+use crate::pipeline::auth;
+use crate::replica::message::ConnectionId;
+use crate::shard::schedule::Job;
+use crate::shard::{Shard, Socket};
+use crate::time::WallTime;
+use crate::watch::Watcher;
+use crate::wire::acl::Id;
+use crate::wire::op::OpCode;
+
+/// How many watches of a closed connection are removed in one step. Thousands of connections may close in one turn, and
+/// each takes its first step at once.
+const WATCHES_AT_ONCE: usize = 100;
+
+impl Shard {
+    /// Adds a connection, whose client has proved `identities` so far.
+    pub fn accept(
+        &mut self,
+        socket: Rc<dyn Socket>,
+        peer: SocketAddr,
+        identities: Vec<Id<'static>>,
+        since: WallTime,
+    ) -> ConnectionId {
+        let (identities, times) = (Identities::new(identities), (self.clock.now(), since));
+        let slot = self.connections.insert(|slot, generation| {
+            let id = ConnectionId { shard: self.number, slot, generation };
+            Connection::new(id, (socket, peer), identities, &self.memory, self.options.unsent_pause_bytes, times)
+        });
+        self.connections[slot].id
+    }
+
+    /// Reports the end of a TLS handshake, with the subject of the client's certificate if it has one.
+    pub fn secured(&mut self, id: ConnectionId, subject: Option<&str>) {
+        let Some(connection) = self.connections.live(id) else { return };
+        connection.last_active = self.clock.now();
+        let Some(subject) = subject else { return };
+        tracing::debug!(target: "client", peer = %connection.peer, subject, "client presented a certificate");
+        if connection.identities.add(auth::x509_identities(subject, &self.options.auth)).is_err() {
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, "the subject of the client's certificate is too long, closing connection"
+            );
+            self.abort(id);
+        }
+    }
+
+    /// Reports that a new connection has sent a four-letter command, which the host answers with [`Self::end_command`].
+    pub fn begin_command(&mut self, id: ConnectionId) {
+        self.stats.packets_received += 1;
+        if let Some(connection) = self.connections.live(id) {
+            (connection.phase, connection.last_active) = (Phase::Command, self.clock.now());
+        }
+    }
+
+    /// Sends `text`, and then closes the connection. If the host has accounted for the text's memory (`is_reserved`),
+    /// it is shared. Otherwise it is copied, and counts as an unsent response.
+    pub fn end_command(&mut self, id: ConnectionId, text: &Bytes, is_reserved: bool) {
+        let Some(connection) = self.connections.live(id) else { return };
+        if is_reserved {
+            connection.output.push_listing(text.clone());
+            // A long listing may take long to send. If the client stops reading, it is closed like any silent client.
+            connection.phase = Phase::Closing(None);
+            connection.mark_dirty(&mut self.dirty);
+        } else {
+            connection.output.tail.extend_from_slice(text);
+            self.close_after_output(id.slot);
+        }
+    }
+
+    /// Reports that the client will send nothing more. The requests that have already arrived still run.
+    pub fn end_of_input(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.live(id) else { return };
+        connection.has_input_ended = true;
+        if connection.wait == Wait::Input {
+            self.on_client_gone(id.slot);
+        }
+    }
+
+    pub(crate) fn on_client_gone(&mut self, slot: u32) {
+        let is_close = |queued: &Queued| matches!(queued, Queued::Write { op: OpCode::CLOSE_SESSION, .. });
+        if !self.connections[slot].queue.iter().any(is_close) {
+            self.stats.metrics.add(Counter::ConnectionsDropped, 1);
+        }
+        self.hang_up(slot);
+    }
+
+    /// Handles a session's move to another server.
+    pub(crate) fn on_session_moved(&mut self, id: ConnectionId) {
+        // Withheld responses would reach the client long after its session has moved.
+        let has_lease = self.check_lease();
+        match self.connections.find(id) {
+            Some(own) if !has_lease || matches!(own.phase, Phase::Connecting { .. }) => self.abort(id),
+            Some(own) if matches!(own.phase, Phase::Open) => own.phase = Phase::Moved(self.clock.now()),
+            _ => {}
+        }
+    }
+
+    /// Closes a connection once its output is sent, or after `drain_timeout`.
+    pub(crate) fn close_after_output(&mut self, slot: u32) {
+        let connection = &mut self.connections[slot];
+        connection.stop(Phase::Closing(Some(self.clock.now() + self.options.drain_timeout)));
+        connection.mark_dirty(&mut self.dirty);
+    }
+
+    /// Like [`Self::close_after_output`], but waits neither for a slow client nor for the lease.
+    pub(crate) fn close_gracefully(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.live(id) else { return };
+        if self.lease.is_expired() || connection.sending == Sending::Blocked || connection.output.is_empty() {
+            self.abort(id);
+        } else {
+            self.close_after_output(id.slot);
+        }
+    }
+
+    /// Sends what the socket takes at once, and closes the connection.
+    #[cold]
+    pub(crate) fn hang_up(&mut self, slot: u32) {
+        self.flush_dirty();
+        self.abort(self.connections[slot].id);
+    }
+
+    /// Closes a connection, and discards its output. Its session continues.
+    pub fn abort(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.find(id).filter(|own| !matches!(own.phase, Phase::Closed)) {
+            connection.output = Output::default();
+            connection.stop(Phase::Closed);
+            connection.socket.abort();
+            self.closed.push(id.slot);
+        }
+    }
+
+    /// Aborts the connections that `is_chosen` selects.
+    pub fn abort_all(&mut self, is_chosen: impl Fn(&Connection) -> bool) {
+        let chosen: Vec<_> = self.connections.values().filter(|own| is_chosen(own)).map(|own| own.id).collect();
+        chosen.into_iter().for_each(|id| self.abort(id));
+    }
+
+    /// Removes the connections that were closed in this turn.
+    #[inline]
+    pub(crate) fn release_closed(&mut self) {
+        while let Some(slot) = self.closed.pop() {
+            if !self.release_some(slot) {
+                self.schedule.push(Job::Release(slot));
+            }
+        }
+    }
+
+    /// Removes some watches of a closed connection. If none remain, removes the connection and returns true.
+    pub(crate) fn release_some(&mut self, slot: u32) -> bool {
+        let is_done = self.watches.drop_some(Watcher(slot), WATCHES_AT_ONCE);
+        if is_done && let Some(mut connection) = self.connections.remove(slot) {
+            self.outgoing.items.extend(connection.poll_heartbeat());
+            connection.socket.wake();
+        }
+        is_done
+    }
+}

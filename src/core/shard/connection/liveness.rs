@@ -1,0 +1,118 @@
+//! The shard's periodic work: it reports which clients are alive, and closes the connections that have timed out.
+
+use std::time::Duration;
+
+use super::{Connection, Phase, Resource, Resuming, Wait};
+use crate::ids::SessionId;
+use crate::metrics::Counter;
+use crate::replica::message::ShardItem;
+use crate::shard::Shard;
+use crate::time::Instant;
+
+impl Shard {
+    /// Call this every [`Options::tick_period`](crate::shard::Options::tick_period).
+    pub fn tick(&mut self) {
+        let now = self.clock.now();
+        // A very late tick means that the process was paused, so the clients' messages may still be unread.
+        let is_on_time = now.since(self.last_tick) <= self.options.tick_period() + self.options.sessionless_timeout / 2;
+        self.last_tick = now;
+        for slot in self.connections.slots() {
+            if self.connections.get(slot).is_some_and(|connection| !matches!(connection.phase, Phase::Closed)) {
+                self.report_liveness(slot, now);
+                self.check_deadlines(slot, now, is_on_time);
+            }
+        }
+        self.forget_closed_waiters();
+        self.memory.release_abandoned_multis();
+        self.report_watch_bytes();
+    }
+
+    fn report_liveness(&mut self, slot: u32, now: Instant) {
+        let connection = &mut self.connections[slot];
+        match &connection.phase {
+            Phase::Open => {
+                if connection.is_presumed_alive(now) {
+                    connection.last_active = now;
+                }
+                self.outgoing.items.extend(connection.poll_heartbeat());
+            }
+            Phase::Connecting { since, resuming: Some(resuming), .. } => {
+                let Resuming { session, password, timeout_ms } = **resuming;
+                self.outgoing.items.push(ShardItem::Resuming { session, password, timeout_ms, since: *since });
+            }
+            _ => {}
+        }
+        if connection.reads_ahead() {
+            // Other connections may have freed the memory for that.
+            connection.socket.wake();
+        }
+        connection.queue.trim();
+        connection.output.trim();
+    }
+
+    fn check_deadlines(&mut self, slot: u32, now: Instant, is_on_time: bool) {
+        let connection = &mut self.connections[slot];
+        let id = connection.id;
+        let is_silent = now.since(connection.last_active) > connection.timeout() + self.options.sessionless_timeout;
+        match connection.phase {
+            Phase::Connecting { .. } => {}
+            // This matters only for an idle client. A request after the move already closes the connection.
+            Phase::Moved(since) if now.since(since).as_millis() >= u128::from(self.options.tick_ms) => self.abort(id),
+            Phase::Closing(Some(deadline)) if now >= deadline => self.abort(id),
+            // Session expiry would not close every dead connection: the session may live on at another server.
+            _ if is_silent && is_on_time => {
+                tracing::debug!(
+                    target: "client",
+                    peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
+                );
+                // As in Apache, the metric also counts silent connections that have a session.
+                self.stats.metrics.add(Counter::SessionlessConnectionsExpired, 1);
+                self.abort(id);
+            }
+            Phase::Open if connection.socket.is_at_key_limit() => {
+                tracing::info!(
+                    target: "client",
+                    peer = %connection.peer,
+                    "TLS 1.2 key reached its data limit, closing connection; the client can reconnect and keep its session"
+                );
+                connection.phase = Phase::Draining;
+                if matches!(connection.wait, Wait::Input | Wait::Client) {
+                    self.set_wait(slot, Wait::For(Resource::TurnEnd));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Connection {
+    /// The session's timeout, or zero without a session.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(u64::from(self.timeout_ms.unsigned_abs()))
+    }
+
+    /// Whether the client counts as alive although the shard does not read its pings.
+    fn is_presumed_alive(&mut self, now: Instant) -> bool {
+        match self.wait {
+            Wait::Input => false,
+            Wait::Client => self.poll_new_data(),
+            // Some clients do not ping while they wait for a response, so silence is excused for one session timeout.
+            // If it were excused for longer, a dead client would keep its session and its locks.
+            Wait::For(Resource::Lease) => self.poll_new_data() || now.since(self.arrived) <= self.timeout(),
+            Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::For(_) => true,
+        }
+    }
+
+    /// Whether the socket has received data since the last call.
+    fn poll_new_data(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.unread, self.socket.unread());
+        self.unread != before
+    }
+
+    /// Returns a heartbeat for the replica if the session's client has been active since the last call.
+    pub(crate) fn poll_heartbeat(&mut self) -> Option<ShardItem> {
+        let is_new = self.session != SessionId::NONE && self.last_active > self.last_reported;
+        self.last_reported = self.last_active;
+        is_new.then_some(ShardItem::Heartbeat { connection: self.id, session: self.session, at: self.last_active })
+    }
+}

@@ -1,0 +1,286 @@
+//! The state of a client connection: its phase, what it waits for, its unanswered requests and its buffers.
+
+mod identities;
+mod input;
+mod life_cycle;
+mod liveness;
+mod output;
+mod queue;
+mod send;
+mod slots;
+mod wait;
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+pub(crate) use identities::{Identities, TooMany};
+use input::InputBuffer;
+pub(crate) use output::{Block, Output};
+pub(crate) use queue::Queued;
+use queue::RequestQueue;
+pub use slots::Slots;
+pub(crate) use wait::{Resource, Wait};
+
+use super::limits::back_pressure::BackPressure;
+use super::limits::memory::MemoryUsage;
+use super::{ConnectionStats, Interest, Login, Socket};
+use crate::ids::{SessionId, Zxid};
+use crate::replica::message::ConnectionId;
+use crate::time::{Instant, WallTime};
+use crate::wire::connect::Password;
+
+/// A connection is closed if its unsent output exceeds this many bytes. Only watch events and the responses to queued
+/// reads can make it that large.
+pub(crate) const OUT_MAX_BYTES: usize = 256 << 20;
+
+/// The life cycle of a connection.
+#[derive(Debug)]
+pub(crate) enum Phase {
+    /// Waiting for a handshake or a four-letter command.
+    New,
+    /// The host is running a four-letter command.
+    Command,
+    /// The replica is processing the handshake.
+    Connecting {
+        since: Instant,
+        is_new_session: bool,
+        /// Whether the request had the optional `readOnly` byte. If so, the response includes it too.
+        has_read_only: bool,
+        resuming: Option<Box<Resuming>>,
+    },
+    /// The session is established.
+    Open,
+    /// The session has moved to another server, and the shard learned of that at this time.
+    Moved(Instant),
+    /// No more requests are executed. The connection closes once the requests in progress are answered.
+    Draining,
+    /// The output is complete. The connection closes once that is sent, or at the deadline.
+    Closing(Option<Instant>),
+    /// Only its watches remain to be removed.
+    Closed,
+}
+
+/// A request to resume a session. The client cannot ping before it has the response, so it counts as alive meanwhile.
+#[derive(Debug)]
+pub(crate) struct Resuming {
+    pub(crate) session: SessionId,
+    pub(crate) password: Password,
+    pub(crate) timeout_ms: i32,
+}
+
+/// When a connection's output is offered to its socket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sending {
+    /// At the end of the turn.
+    Ready,
+    /// When its job in the queue of deferred work runs.
+    Deferred,
+    /// When the socket has space again.
+    Blocked,
+    /// When the lease is renewed.
+    Withheld,
+}
+
+/// The shard's state for one client connection.
+pub struct Connection {
+    /// The connection's id.
+    pub id: ConnectionId,
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// When the connection was accepted.
+    pub since: WallTime,
+    /// The session, or `SessionId::NONE` before the handshake has succeeded.
+    pub session: SessionId,
+    /// When the client was last active.
+    pub last_active: Instant,
+    /// The counters that `cons` reports.
+    pub stats: ConnectionStats,
+    pub(crate) socket: Rc<dyn Socket>,
+    pub(crate) phase: Phase,
+    pub(crate) wait: Wait,
+    pub(crate) timeout_ms: i32,
+    pub(crate) identities: Identities,
+    /// The host's verdict on the next request.
+    pub(crate) login: Option<Box<Login>>,
+    pub(crate) input: InputBuffer,
+    pub(crate) has_input_ended: bool,
+    /// When input last arrived.
+    pub(crate) arrived: Instant,
+    /// The newest version that any shard had at that time.
+    pub(crate) required: Zxid,
+    /// The end of the last wait that the server's load did not cause. `throttled_op_wait_time` ignores the time before.
+    pub(crate) excused_until: Instant,
+    pub(crate) queue: RequestQueue,
+    pub(crate) output: Output,
+    pub(crate) sending: Sending,
+    /// When the output was last flushed.
+    pub(crate) flushed_at: Instant,
+    /// Whether the connection is listed for the next flush.
+    is_dirty: bool,
+    /// The last value of `last_active` that was reported to the replica.
+    last_reported: Instant,
+    /// The bytes that were unread in the socket at the last check.
+    unread: usize,
+    /// The bytes of `input` that count towards the limits.
+    read_ahead: usize,
+    /// See [`BackPressure::pause_bytes`].
+    pause_bytes: usize,
+    /// This connection's contribution to [`MemoryUsage::buffered`].
+    buffered: usize,
+    memory: Rc<MemoryUsage>,
+}
+
+impl Connection {
+    fn new(
+        id: ConnectionId,
+        (socket, peer): (Rc<dyn Socket>, SocketAddr),
+        identities: Identities,
+        memory: &Rc<MemoryUsage>,
+        pause_bytes: usize,
+        (now, since): (Instant, WallTime),
+    ) -> Self {
+        Self {
+            id,
+            peer,
+            since,
+            session: SessionId::NONE,
+            last_active: now,
+            stats: ConnectionStats::default(),
+            socket,
+            phase: Phase::New,
+            wait: Wait::Input,
+            timeout_ms: 0,
+            identities,
+            login: None,
+            input: InputBuffer::default(),
+            has_input_ended: false,
+            arrived: now,
+            required: Zxid::ZERO,
+            excused_until: now,
+            queue: RequestQueue::new(memory.clone()),
+            output: Output::default(),
+            sending: Sending::Ready,
+            flushed_at: now,
+            is_dirty: false,
+            last_reported: now,
+            unread: 0,
+            read_ahead: 0,
+            pause_bytes,
+            buffered: 0,
+            memory: memory.clone(),
+        }
+    }
+
+    /// What the host must do next for this connection.
+    #[inline]
+    pub fn interest(&self) -> Interest {
+        match self.wait {
+            _ if self.is_closing() || self.is_command() => Interest::Idle,
+            Wait::Input => Interest::Read,
+            Wait::Login => Interest::Login,
+            _ if self.reads_ahead() => Interest::Read,
+            _ => Interest::Idle,
+        }
+    }
+
+    /// Whether nothing more is added to the connection's output.
+    #[inline]
+    pub const fn is_closing(&self) -> bool {
+        matches!(self.phase, Phase::Closing(_) | Phase::Closed)
+    }
+
+    #[inline]
+    pub(crate) const fn is_command(&self) -> bool {
+        matches!(self.phase, Phase::Command)
+    }
+
+    /// Whether the connection is encrypted.
+    pub fn is_secure(&self) -> bool {
+        self.socket.is_secure()
+    }
+
+    /// Whether there is output to send.
+    pub fn has_unsent(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    /// Whether the output waits for the client to read.
+    pub fn is_blocked(&self) -> bool {
+        self.sending == Sending::Blocked
+    }
+
+    /// The number of requests that have started, but are not answered.
+    pub fn outstanding(&self) -> usize {
+        self.queue.len()
+    }
+
+    #[inline]
+    pub(crate) fn back_pressure(&self) -> BackPressure {
+        BackPressure { unsent: self.output.bytes(), read_ahead: self.read_ahead, pause_bytes: self.pause_bytes }
+    }
+
+    /// The total bytes of unsent output and unhandled input, including events that other connections share.
+    pub(crate) fn backlog(&self) -> usize {
+        self.output.bytes() + self.read_ahead
+    }
+
+    /// Whether the shard keeps reading this connection's requests although it cannot execute them yet.
+    fn reads_ahead(&self) -> bool {
+        matches!((&self.phase, self.wait, self.has_input_ended), (Phase::Open, Wait::Client, false))
+            && self.back_pressure().reads_ahead()
+            && self.memory.allows_reading_ahead()
+    }
+
+    /// Whether the client's pings would go unnoticed, because the connection is not open or has too much unsent output.
+    fn misses_pings(&self) -> bool {
+        !matches!(self.phase, Phase::Open) || self.wait == Wait::Client && !self.reads_ahead()
+    }
+
+    #[inline]
+    pub(crate) fn set_read_ahead(&mut self, len: usize) {
+        if self.read_ahead != len {
+            self.read_ahead = len;
+            self.account_buffers();
+        }
+    }
+
+    /// Updates the shard's memory count. Shared events are not included: the shard counts them only once.
+    #[inline]
+    pub(crate) fn account_buffers(&mut self) {
+        let now = self.output.own_bytes() + self.read_ahead;
+        if now != self.buffered {
+            self.memory.account(self.buffered, now);
+            self.buffered = now;
+        }
+    }
+
+    /// Lists the connection for the next flush.
+    #[inline]
+    pub(crate) fn mark_dirty(&mut self, dirty: &mut Vec<u32>) {
+        if !self.is_dirty {
+            self.is_dirty = true;
+            dirty.push(self.id.slot);
+        }
+    }
+
+    /// Enters one of the last two phases, and frees the requests that will not be answered.
+    fn stop(&mut self, phase: Phase) {
+        (self.phase, self.input, self.read_ahead) = (phase, InputBuffer::default(), 0);
+        self.queue.abandon();
+        self.account_buffers();
+    }
+}
+
+impl Slots<Connection> {
+    /// Looks up a connection. Returns `None` once it is removed.
+    #[inline]
+    pub(crate) fn find(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.get_mut(id.slot).filter(|connection| connection.id == id)
+    }
+
+    /// Like [`Self::find`], but skips a connection that is closing.
+    #[inline]
+    pub(crate) fn live(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.find(id).filter(|connection| !connection.is_closing())
+    }
+}

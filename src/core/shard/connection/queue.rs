@@ -1,0 +1,148 @@
+//! The unanswered requests of a connection.
+//!
+//! A session's requests are answered in arrival order. A read is answered at once if the queue is empty. Otherwise it
+//! waits here, and runs against the version of the tree that contains the write before it.
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+use std::rc::Rc;
+
+use smallvec::SmallVec;
+
+use crate::shard::limits::memory::MemoryUsage;
+use crate::time::Instant;
+use crate::wire::header::Xid;
+use crate::wire::op::OpCode;
+
+/// Reading from a connection pauses at this many pending requests.
+const QUEUE_MAX: usize = 4096;
+
+/// Capacity that an empty request queue may keep.
+const QUEUE_KEEP: usize = 64;
+
+/// The shard stops reading from a connection while its unanswered writes and queued reads total at least this many
+/// bytes.
+const QUEUE_PAUSE_BYTES: usize = 4 << 20;
+
+/// The shard stops reading from a connection that has this many queued read requests. A read request is queued while it
+/// waits for an earlier write.
+///
+/// This limit bounds the memory for the responses. When the write completes, the shard answers all queued reads at
+/// once, even if the client is not receiving. Each of these responses can hold a znode of the maximum size.
+const WAITING_READS_MAX: usize = 64;
+
+/// A request that is not answered yet.
+#[derive(Debug)]
+pub(crate) enum Queued {
+    /// A write or a sync that waits for the replica's response.
+    Write {
+        xid: Xid,
+        op: OpCode,
+        /// Size in bytes of the request body and the attached identities.
+        len: usize,
+        received: Instant,
+    },
+    /// A read that waits for the connection's earlier writes.
+    Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
+    /// A finished response that waits for earlier requests.
+    Response(Box<[u8]>),
+}
+
+impl Queued {
+    fn len(&self) -> usize {
+        match self {
+            Self::Write { len, .. } => *len,
+            Self::Read { body, .. } => body.len(),
+            Self::Response(frame) => frame.len(),
+        }
+    }
+
+    /// The request's contribution to [`MemoryUsage::multi_bytes`].
+    fn multi_len(&self) -> Option<usize> {
+        if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
+    }
+
+    /// Whether the request waits for a response from the replica, as a write or a sync does. Any other request is
+    /// queued only because earlier requests are still unanswered.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self, Self::Write { .. })
+    }
+
+    /// Whether the request counts towards [`WAITING_READS_MAX`].
+    fn is_read(&self) -> bool {
+        matches!(self, Self::Read { .. })
+    }
+}
+
+/// The requests in arrival order. Between turns the first is a write, unless it waits for postponed watch events.
+pub(crate) struct RequestQueue {
+    requests: VecDeque<Queued>,
+    bytes: usize,
+    reads: usize,
+    memory: Rc<MemoryUsage>,
+}
+
+impl RequestQueue {
+    pub(crate) const fn new(memory: Rc<MemoryUsage>) -> Self {
+        Self { requests: VecDeque::new(), bytes: 0, reads: 0, memory }
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.requests.len() >= QUEUE_MAX || self.bytes >= QUEUE_PAUSE_BYTES || self.reads >= WAITING_READS_MAX
+    }
+
+    /// Whether the oldest request can be answered without the replica.
+    pub(crate) fn is_ready_next(&self) -> bool {
+        self.requests.front().is_some_and(|request| !request.is_write())
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, request: Queued) {
+        self.bytes += request.len();
+        self.reads += usize::from(request.is_read());
+        self.memory.queued.update(|bytes| bytes + request.len());
+        if let Some(len) = request.multi_len() {
+            self.memory.multi_bytes.update(|bytes| bytes + len);
+        }
+        self.requests.push_back(request);
+    }
+
+    #[inline]
+    pub(crate) fn pop(&mut self) -> Option<Queued> {
+        let request = self.requests.pop_front()?;
+        self.bytes -= request.len();
+        self.reads -= usize::from(request.is_read());
+        self.memory.queued.update(|bytes| bytes - request.len());
+        if let Some(len) = request.multi_len() {
+            self.memory.multi_bytes.update(|bytes| bytes - len);
+        }
+        Some(request)
+    }
+
+    /// Forgets the requests of a connection that will get no more responses.
+    pub(crate) fn abandon(&mut self) {
+        let multis: usize = self.requests.drain(..).filter_map(|request| request.multi_len()).sum();
+        self.memory.abandoned_multi_bytes.update(|bytes| bytes + multis);
+        self.memory.queued.update(|bytes| bytes - self.bytes);
+        (self.bytes, self.reads) = (0, 0);
+    }
+
+    /// Frees the queue if it is empty, but still has a large capacity.
+    pub(crate) fn trim(&mut self) {
+        if self.requests.is_empty() && self.requests.capacity() > QUEUE_KEEP {
+            self.requests = VecDeque::new();
+        }
+    }
+}
+
+impl Deref for RequestQueue {
+    type Target = VecDeque<Queued>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.requests
+    }
+}

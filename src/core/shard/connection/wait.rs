@@ -1,0 +1,43 @@
+//! Why a connection's next request does not run.
+
+/// What a connection waits for before it executes its next request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Wait {
+    /// More bytes from the client.
+    Input,
+    /// The replica's answer to the handshake.
+    Session,
+    /// The responses to its own earlier requests.
+    Responses,
+    /// The client, which has too many unread responses.
+    Client,
+    /// The host's verdict on a login.
+    Login,
+    /// Its time slice in the queue of deferred work.
+    Slice,
+    /// Something that all connections of the shard share.
+    For(Resource),
+}
+
+/// What connections wait for in a queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Resource {
+    /// Space among the `multi` requests that the replica has not answered.
+    Multi,
+    /// Space among all requests that wait for the replica.
+    Space,
+    /// A valid lease.
+    Lease,
+    /// The newest version of the tree that any shard had when the request arrived.
+    Version,
+    /// The events of the postponed changes.
+    Watches,
+    /// The end of this turn. No request may run while a batch is only partly published.
+    TurnEnd,
+}
+
+impl Resource {
+    /// In the order in which their queues are served. Those that a request uses up come first.
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Multi, Self::Space, Self::Lease, Self::Version, Self::Watches, Self::TurnEnd];
+}

@@ -1,0 +1,7 @@
+//! The limits that keep one client from using up the server's memory or capacity.
+
+pub(crate) mod back_pressure;
+pub mod connection_throttle;
+pub(crate) mod memory;
+mod shedding;
+mod throttling;

@@ -1,0 +1,199 @@
+//! A shard: the state machine that serves a share of the clients, from its own version of the tree and its own watches.
+//!
+//! Bytes from clients and messages from the replica go in. Responses and a batch for the replica come out. The shard has
+//! no tasks, and never blocks. It reaches the world only through [`Clock`] and [`Socket`], so the server and the
+//! simulator run the same code. Whichever of them runs the shard is its *host*.
+//!
+//! | folder or file | purpose |
+//! |---|---|
+//! | `connection/` | the state of one connection, its buffers and its life cycle |
+//! | `requests/` | admits and executes requests |
+//! | `commits/` | turns committed batches into watch events and responses |
+//! | `schedule` | resumes waiting connections, and runs deferred work within one budget |
+//! | `lease` | silences the shard while the server has no lease |
+//! | `limits/` | limits on memory and load |
+//! | `stats/` | counters and latencies |
+//!
+//! After it has passed events to the shard, the host must:
+//!
+//! 1. call [`Shard::end_turn`], which sends each connection's output with one write;
+//! 2. while [`Shard::wants_inbox`], pass on all of the replica's messages, and call [`Shard::inbox_drained`];
+//! 3. pass [`Shard::take_outgoing`] to the replica;
+//! 4. if [`Shard::has_deferred`], poll its sockets, and then call [`Shard::run_deferred`].
+
+mod commits;
+mod connection;
+mod host;
+mod invariants;
+mod lease;
+mod limits;
+mod options;
+mod requests;
+mod schedule;
+mod shared;
+mod stats;
+#[cfg(test)]
+mod tests;
+
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::replica::message::{ConnectionId, ServingState, ShardBatch, ShardItem, ToShard};
+use crate::time::Instant;
+use crate::tree::Version;
+use crate::watch::WatchTable;
+
+use commits::PostponedChanges;
+pub use connection::{Connection, Slots};
+pub use host::{Clock, Interest, Login, Sent, Socket};
+use lease::LeaseCopy;
+pub use limits::connection_throttle;
+use limits::memory::MemoryUsage;
+pub use options::{FRAME_BYTES_MAX, Options};
+use schedule::Schedule;
+pub use shared::{Lease, Shared};
+use stats::Turn;
+pub use stats::{ConnectionStats, ReadMeter, ShardStats};
+
+/// Size of a frame's length prefix. Apache's size metrics exclude it.
+const LENGTH_FIELD_LEN: usize = 4;
+
+/// See the module documentation.
+pub struct Shard {
+    number: u8,
+    options: Options,
+    shared: Arc<Shared>,
+    clock: Rc<dyn Clock>,
+    serving_state: ServingState,
+    /// When `serving_state` last changed.
+    since: Instant,
+    last_tick: Instant,
+    lease: LeaseCopy,
+    version: Version,
+    watches: WatchTable,
+    /// Changes that `version` contains, but whose watches have not all fired.
+    postponed: Option<Box<PostponedChanges>>,
+    connections: Slots<Connection>,
+    /// The slots of the connections that the next flush must visit.
+    dirty: Vec<u32>,
+    /// The slots of the connections that were closed in this turn.
+    closed: Vec<u32>,
+    schedule: Schedule,
+    /// The next batch for the replica.
+    outgoing: ShardBatch,
+    memory: Rc<MemoryUsage>,
+    turn: Turn,
+    stats: ShardStats,
+}
+
+impl Shard {
+    /// Creates the shard with the given `number`, without connections.
+    pub fn new(
+        number: u8,
+        options: Options,
+        shared: Arc<Shared>,
+        clock: Rc<dyn Clock>,
+        (serving_state, version): (ServingState, Version),
+    ) -> Self {
+        Self {
+            number,
+            serving_state,
+            since: clock.now(),
+            last_tick: clock.now(),
+            lease: LeaseCopy::new(serving_state),
+            version,
+            watches: WatchTable::new(options.hash_seed),
+            postponed: None,
+            connections: Slots::default(),
+            dirty: Vec::new(),
+            closed: Vec::new(),
+            schedule: Schedule::default(),
+            outgoing: ShardBatch::default(),
+            memory: Rc::new(MemoryUsage::new(options.buffered_bytes_max, shared.shards(), shared.buffered.clone())),
+            turn: Turn::default(),
+            stats: ShardStats::default(),
+            options,
+            shared,
+            clock,
+        }
+    }
+
+    /// Handles a message from the replica. Queries are the host's task, and are ignored.
+    pub fn handle(&mut self, message: ToShard) {
+        match message {
+            ToShard::Published(published) => self.publish(&published),
+            ToShard::Disconnect(id) => self.abort(id),
+            ToShard::SessionMoved(id) => self.on_session_moved(id),
+            ToShard::ServingState(serving_state, version) => self.change_role(serving_state, version),
+            ToShard::Stop => self.fire_all_postponed(),
+            ToShard::Query(_) | ToShard::QueryResult(..) => {}
+        }
+    }
+
+    /// Closes all client connections, as Apache does, because the outcome of their unanswered requests is unknown.
+    fn change_role(&mut self, serving_state: ServingState, version: Version) {
+        // Send the responses that were published before, such as the one to the `reconfig` that caused the change.
+        self.flush_dirty();
+        tracing::debug!(
+            target: "client",
+            role = ?serving_state, zxid = %version.zxid(), "server role changed, closing this thread's client connections"
+        );
+        (self.serving_state, self.since, self.version) = (serving_state, self.clock.now(), version);
+        self.lease = LeaseCopy::new(serving_state);
+        self.postponed = None;
+        self.abort_all(|connection| !connection.is_command());
+    }
+
+    /// Whether something waits to be passed to the replica.
+    #[inline]
+    pub fn has_outgoing(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Takes the batch for the replica. Connections may wait for that, so end the turn afterwards.
+    pub fn take_outgoing(&mut self) -> ShardBatch {
+        mem::take(&mut self.outgoing)
+    }
+
+    /// Adds a message of the host to the batch for the replica.
+    pub fn send_to_replica(&mut self, item: ShardItem) {
+        self.outgoing.items.push(item);
+    }
+
+    /// The server's role.
+    pub const fn serving_state(&self) -> ServingState {
+        self.serving_state
+    }
+
+    /// When the server took its current role.
+    pub const fn role_since(&self) -> Instant {
+        self.since
+    }
+
+    /// The version of the tree that reads see.
+    pub const fn version(&self) -> &Version {
+        &self.version
+    }
+
+    /// The watches. A watcher's number is its connection's slot.
+    pub const fn watches(&self) -> &WatchTable {
+        &self.watches
+    }
+
+    /// All connections, by slot.
+    pub const fn connections(&self) -> &Slots<Connection> {
+        &self.connections
+    }
+
+    /// Looks up a connection. Returns `None` once it is removed.
+    #[inline]
+    pub fn connection(&self, id: ConnectionId) -> Option<&Connection> {
+        self.connections.get(id.slot).filter(|connection| connection.id == id)
+    }
+
+    /// The shard's metrics, which the host may add to or reset.
+    pub const fn stats_mut(&mut self) -> &mut ShardStats {
+        &mut self.stats
+    }
+}

@@ -1,0 +1,115 @@
+//! The settings and limits of a shard.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::limits::connection_throttle::ConnectionThrottle;
+use crate::pipeline;
+
+/// Apache's default for `jute.maxbuffer`.
+pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
+
+/// Options of a shard.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Maximum request size in bytes (`jute.maxbuffer`).
+    pub frame_bytes_max: usize,
+    /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
+    /// stops reading from connections that would add more.
+    pub queued_bytes_max: usize,
+    /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
+    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
+    /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
+    pub buffered_bytes_max: usize,
+    /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
+    /// the rest in slices. Must be at least 1.
+    pub watch_visits_max: usize,
+    /// The limits of a `multiRead`.
+    pub multi_read: pipeline::read::MultiReadLimits,
+    /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
+    pub throttled_op_wait: Option<Duration>,
+    /// Limits the rate of connect requests (`connection_throttle_tokens`).
+    pub connection_throttle: Option<Arc<ConnectionThrottle>>,
+    /// Seed of the watch table's hash.
+    pub hash_seed: u64,
+    /// Authentication and access control.
+    pub auth: pipeline::auth::Options,
+    /// A client must authenticate with one of these schemes before it sends other requests (`enforce.auth.schemes`). If
+    /// the set is empty, no authentication is required.
+    pub enforced_schemes: BTreeSet<String>,
+    /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
+    /// remains unauthenticated. This option has no effect if SASL is enforced.
+    pub sasl_failed_allowed: bool,
+    /// How long a connection may take to establish a session. Once a connection has a session, the server closes the
+    /// connection if it is silent for the session timeout plus this value.
+    pub sessionless_timeout: Duration,
+    /// Whether clients may connect while this server leads (`leaderServes`).
+    pub leader_serves: bool,
+    /// The length of a tick in milliseconds.
+    pub tick_ms: u32,
+    /// How long closing a connection or stopping the server may take.
+    pub drain_timeout: Duration,
+    /// No further `multi` starts while this many bytes of them are unanswered. The replica handles writes in order, so
+    /// without a limit, a write would wait for every `multi` that arrived before it.
+    pub multi_bytes_max: usize,
+    /// A connection's requests are not executed while this many bytes of its output are unsent.
+    pub unsent_pause_bytes: usize,
+    /// How long one connection or job may occupy the shard.
+    pub time_slice: Duration,
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
+    pub is_monitored: bool,
+}
+
+impl Options {
+    /// The interval of periodic work: a quarter of a tick, within bounds.
+    pub fn tick_period(&self) -> Duration {
+        Duration::from_millis(u64::from((self.tick_ms / 4).clamp(20, 500)))
+    }
+
+    /// A `multi` below this size counts as an ordinary write, if it is its connection's only unanswered request.
+    pub(crate) const fn small_multi_bytes(&self) -> usize {
+        self.multi_bytes_max / 64
+    }
+
+    /// Until a turn's output has this size, each watcher gets its own copy of an event. After that, the watchers share
+    /// one. By default, the copies take about 3 ms.
+    pub(crate) const fn copied_bytes_max(&self) -> usize {
+        self.watch_visits_max.saturating_mul(4)
+    }
+
+    /// Once a turn has visited this many watches, the remaining changes fire in bursts. A visit takes time even if it
+    /// produces no event.
+    pub(crate) const fn single_visits_max(&self) -> usize {
+        self.watch_visits_max / 8
+    }
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            frame_bytes_max: FRAME_BYTES_MAX,
+            queued_bytes_max: 256 << 20,
+            buffered_bytes_max: 256 << 20,
+            // Visiting this many watches takes about 2 ms.
+            watch_visits_max: 128 << 10,
+            multi_read: pipeline::read::MultiReadLimits::DEFAULT,
+            throttled_op_wait: None,
+            connection_throttle: None,
+            hash_seed: 0,
+            auth: pipeline::auth::Options::default(),
+            enforced_schemes: BTreeSet::new(),
+            sasl_failed_allowed: false,
+            sessionless_timeout: Duration::from_secs(10),
+            leader_serves: true,
+            tick_ms: 2000,
+            drain_timeout: Duration::from_millis(500),
+            // The replica needs about 7 ms for this amount.
+            multi_bytes_max: 256 << 10,
+            unsent_pause_bytes: 1 << 20,
+            // Thousands of short requests fit into a slice, so the polls between the slices cost little.
+            time_slice: Duration::from_millis(1),
+            is_monitored: false,
+        }
+    }
+}

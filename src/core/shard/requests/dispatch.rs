@@ -1,0 +1,162 @@
+//! Executes one request: answers it, queues it, or passes it to the replica.
+
+use smallvec::SmallVec;
+
+use super::Cost;
+use super::admission::cost_of_read;
+use crate::ids::SessionId;
+use crate::metrics::ResponseBytes;
+use crate::pipeline::{auth, read};
+use crate::replica::message::{ServingState, ShardItem, Write};
+use crate::shard::connection::{Identities, OUT_MAX_BYTES, Phase, Queued, Wait};
+use crate::shard::{Options, Shard};
+use crate::time::Instant;
+use crate::watch::Watcher;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
+use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
+use crate::wire::response::put_header_reply;
+
+/// A list may be this long, however little memory the server has.
+const LIST_BYTES_MIN: usize = 16 << 20;
+
+impl Shard {
+    /// Executes the request in `frame`, or returns what it must wait for.
+    #[inline]
+    pub(super) fn dispatch(&mut self, slot: u32, frame: &[u8], defers_large: bool) -> Result<Cost, Wait> {
+        let (connection, mut reader) = (&self.connections[slot], Reader::new(frame));
+        match (&connection.phase, RequestHeader::decode(&mut reader)) {
+            (Phase::New, _) => self.handle_connect(slot, frame),
+            (Phase::Moved(_), Ok(header)) if header.op != OpCode::CLOSE_SESSION => self.hang_up(slot),
+            (_, Ok(header)) => {
+                let body = reader.rest();
+                self.admit(slot, header.op, body, defers_large)?;
+                return match header.op {
+                    OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
+                    _ => Ok(self.execute(slot, header, body)),
+                };
+            }
+            (_, Err(_)) => {
+                tracing::debug!(target: "client", peer = %connection.peer, "malformed request header, closing connection");
+                self.hang_up(slot);
+            }
+        }
+        Ok(Cost::Short)
+    }
+
+    #[inline]
+    fn execute(&mut self, slot: u32, header: RequestHeader, body: &[u8]) -> Cost {
+        let connection = &mut self.connections[slot];
+        let (RequestHeader { xid, op }, received) = (header, connection.arrived);
+        connection.stats.received += 1;
+        self.stats.packets_received += 1;
+        if !auth::is_admitted(&connection.identities, &self.options.enforced_schemes) {
+            self.reject_unauthenticated(slot, xid);
+        } else if self
+            .options
+            .throttled_op_wait
+            .is_some_and(|limit| connection.is_throttled(op, self.clock.now(), limit))
+        {
+            self.answer_throttled(slot, xid);
+        } else if !read::is_read(op) {
+            self.write(slot, header, body, received);
+        } else if !connection.queue.is_empty() {
+            connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), received });
+        } else if op == OpCode::PING {
+            put_header_reply(&mut connection.output.tail, Xid::PING, self.version.zxid(), ErrorCode::OK);
+            ResponseBytes::record(&mut self.stats.response_bytes, ReplyHeader::LEN as u64);
+            connection.stats.answered(op, Xid::PING, self.version.zxid(), received);
+            self.turn.answered(slot, op, received, received);
+            self.count_sent(slot);
+        } else {
+            return self.answer_read(slot, header, body, received, received);
+        }
+        Cost::Short
+    }
+
+    /// Answers a read from the shard's current version of the tree.
+    pub(crate) fn answer_read(
+        &mut self,
+        slot: u32,
+        header: RequestHeader,
+        body: &[u8],
+        received: Instant,
+        now: Instant,
+    ) -> Cost {
+        let (connection, RequestHeader { xid, op }) = (&mut self.connections[slot], header);
+        let requester = requester(&self.options, slot, connection.session, &connection.identities);
+        let out = &mut connection.output.tail;
+        let start = out.len();
+        let err = read::answer(&self.version, &self.options.auth, &mut self.watches, &requester, xid, op, body, out);
+        if self.options.is_monitored && err == ErrorCode::OK {
+            self.stats.reads.answered(op, body, &out[start..]);
+        }
+        let len = out.len() - start;
+        self.turn.bytes += len;
+        self.stats.answered(len);
+        connection.stats.answered(op, xid, self.version.zxid(), now);
+        self.turn.answered(slot, op, received, now);
+        self.count_sent(slot);
+        cost_of_read(op, len, err)
+    }
+
+    /// Adds a write, or another request that needs the replica, to the outgoing batch.
+    fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
+        let connection = &mut self.connections[slot];
+        if self.serving_state == ServingState::ReadOnly && header.op != OpCode::CLOSE_SESSION {
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, only `closeSession` is
+            // ever queued. Respond only if the queue is empty, because a write after `closeSession` gets no response.
+            if connection.queue.is_empty() {
+                put_header_reply(
+                    &mut connection.output.tail,
+                    header.xid,
+                    self.version.zxid(),
+                    ErrorCode::NOT_READ_ONLY,
+                );
+                connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
+                self.turn.answered(slot, header.op, now, now);
+                self.count_sent(slot);
+            }
+            return;
+        }
+        let after_read = connection.queue.back().is_some_and(|last| !last.is_write());
+        let len = body.len() + connection.identities.bytes();
+        connection.queue.push(Queued::Write { xid: header.xid, op: header.op, len, received: now });
+        let start = self.outgoing.bodies.len();
+        self.outgoing.bodies.extend_from_slice(body);
+        self.outgoing.items.push(ShardItem::Write(Write {
+            connection: connection.id,
+            session: connection.session,
+            xid: header.xid,
+            op: header.op,
+            identities: connection.identities.share(),
+            body: start..self.outgoing.bodies.len(),
+            after_read,
+            enqueued_at: now,
+        }));
+    }
+
+    /// Sends a finished response after those to the connection's earlier requests.
+    pub(crate) fn respond_in_order(&mut self, slot: u32, frame: Vec<u8>) {
+        let connection = &mut self.connections[slot];
+        if connection.queue.is_empty() {
+            connection.output.tail.extend_from_slice(&frame);
+            self.count_sent(slot);
+        } else {
+            connection.queue.push(Queued::Response(frame.into()));
+        }
+    }
+}
+
+#[inline]
+pub(super) fn requester<'a>(
+    options: &Options,
+    slot: u32,
+    session: SessionId,
+    identities: &'a Identities,
+) -> read::Requester<'a> {
+    // All shards may build a list at the same time, so its limit is one shard's share of the memory for responses.
+    let list_bytes_max = options.buffered_bytes_max.clamp(LIST_BYTES_MIN, OUT_MAX_BYTES);
+    read::Requester { watcher: Watcher(slot), session, identities, list_bytes_max, multi_read: options.multi_read }
+}

@@ -1,0 +1,190 @@
+//! Handles `auth` and SASL requests.
+//!
+//! The host judges each of them first, because it may have to delay a password guess or ask Kerberos. The request stays
+//! in the input meanwhile. So the client's later requests wait too, and a successful login applies to all of them.
+
+use super::Cost;
+use super::dispatch::requester;
+use crate::ids::Zxid;
+use crate::metrics::Counter;
+use crate::pipeline::auth::{self, EnsembleScheme};
+use crate::pipeline::read;
+use crate::replica::message::ConnectionId;
+use crate::shard::connection::{Phase, TooMany, Wait};
+use crate::shard::{Login, Shard};
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
+use crate::wire::jute::{Put, Reader, put_frame};
+use crate::wire::op::OpCode;
+use crate::wire::request::AuthRequest;
+use crate::wire::response::put_header_reply;
+
+/// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
+/// name, so it can be very long.
+const SCHEME_LOGGED_MAX: usize = 32;
+
+impl Shard {
+    /// The operation and the body of the request that waits for [`Self::finish_login`].
+    pub fn pending_login(&self, id: ConnectionId) -> Option<(OpCode, &[u8])> {
+        let connection = self.connection(id).filter(|connection| connection.wait == Wait::Login)?;
+        let mut frame = Reader::new(Reader::new(connection.input.rest()).buffer().ok()??);
+        Some((RequestHeader::decode(&mut frame).ok()?.op, frame.rest()))
+    }
+
+    /// Answers the pending login with the host's verdict, and continues with the connection's requests.
+    pub fn finish_login(&mut self, id: ConnectionId, login: Login) {
+        if let Some(connection) = self.connections.live(id).filter(|connection| connection.wait == Wait::Login) {
+            connection.login = Some(Box::new(login));
+            self.run_requests(id.slot, &[], self.clock.now());
+        }
+    }
+
+    /// Answers a login, and then sends the missed events that the client may now see.
+    #[cold]
+    pub(super) fn log_in(&mut self, slot: u32, xid: Xid, body: &[u8]) -> Result<Cost, Wait> {
+        let connection = &mut self.connections[slot];
+        let login = connection.login.take().ok_or(Wait::Login)?;
+        connection.stats.received += 1;
+        self.stats.packets_received += 1;
+        match *login {
+            Login::Credentials => self.authenticate(slot, xid, body),
+            Login::Challenge(token) => self.answer_sasl(slot, xid, ErrorCode::OK, token),
+            Login::Proved { id, token } => {
+                match connection.identities.add(auth::sasl_identities(&id, &self.options.auth)) {
+                    Ok(()) => self.answer_sasl(slot, xid, ErrorCode::OK, token),
+                    Err(TooMany { .. }) => self.answer_sasl(slot, xid, ErrorCode::AUTH_FAILED, None),
+                }
+            }
+            Login::Failed(reason) => self.fail_sasl(slot, xid, &reason),
+        }
+        let connection = &mut self.connections[slot];
+        if matches!(connection.phase, Phase::Open) {
+            let requester = requester(&self.options, slot, connection.session, &connection.identities);
+            let out = &mut connection.output.tail;
+            read::send_missed_events(&self.version, &self.options.auth, &mut self.watches, &requester, out);
+            connection.mark_dirty(&mut self.dirty);
+        }
+        Ok(Cost::Long)
+    }
+
+    /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with
+    /// an error and closes the connection.
+    fn authenticate(&mut self, slot: u32, xid: Xid, body: &[u8]) {
+        let connection = &mut self.connections[slot];
+        let Ok(request) = AuthRequest::decode(&mut Reader::new(body)) else {
+            return self.hang_up(slot);
+        };
+        if let Some(counter) = ensemble_counter(&self.options.auth.ensemble, &request) {
+            self.stats.metrics.add(counter, 1);
+        }
+        if self.options.auth.ensemble.is_other(&request.scheme, request.auth.unwrap_or_default()) {
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, "client expects a different ensemble (ensembleAuthName), closing connection"
+            );
+            return self.hang_up(slot);
+        }
+        let proved = match request.auth {
+            // The connection already has its `x509` identity from the TLS handshake. Accept the request, and add
+            // nothing.
+            _ if request.scheme == "x509" && connection.identities.iter().any(|id| id.scheme == "x509") => {
+                Ok(Vec::new())
+            }
+            Some(auth) => auth::authenticate(&request.scheme, auth, connection.peer.ip(), &self.options.auth),
+            // Apache's digest provider fails on null credentials. The other schemes do not.
+            None if request.scheme == "digest" => Err(auth::AuthFailed),
+            None => auth::authenticate(&request.scheme, &[], connection.peer.ip(), &self.options.auth),
+        };
+        match proved {
+            Ok(new) => {
+                let err = match connection.identities.add(new) {
+                    Ok(()) => ErrorCode::OK,
+                    // The connection has too many credentials. Reject the new ones, but keep the connection, because
+                    // its earlier credentials are valid. If the shard closed it, the client would reconnect, resend all
+                    // its credentials and fail again, forever.
+                    Err(TooMany { is_first }) => {
+                        self.stats.auth_failed += 1;
+                        if is_first {
+                            tracing::warn!(
+                                target: "client",
+                                peer = %connection.peer,
+                                "client added too many credentials (addAuth), rejecting its new credentials; the \
+                                 connection stays open"
+                            );
+                        }
+                        ErrorCode::AUTH_FAILED
+                    }
+                };
+                put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, err);
+                self.count_sent(slot);
+            }
+            Err(auth::AuthFailed) => {
+                self.stats.auth_failed += 1;
+                let scheme: String = request.scheme.chars().take(SCHEME_LOGGED_MAX).collect();
+                tracing::warn!(
+                    target: "client",
+                    peer = %connection.peer, scheme, "authentication failed, closing connection"
+                );
+                put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, ErrorCode::AUTH_FAILED);
+                self.count_sent(slot);
+                self.close_after_output(slot);
+            }
+        }
+    }
+
+    fn fail_sasl(&mut self, slot: u32, xid: Xid, reason: &str) {
+        let err = match (self.options.enforced_schemes.contains("sasl"), self.options.sasl_failed_allowed) {
+            (true, _) => ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH,
+            (false, true) => ErrorCode::OK,
+            (false, false) => ErrorCode::AUTH_FAILED,
+        };
+        tracing::warn!(
+            target: "client",
+            peer = %self.connections[slot].peer, %reason, connection_kept = err == ErrorCode::OK,
+            "SASL authentication failed"
+        );
+        self.answer_sasl(slot, xid, err, None);
+    }
+
+    /// Responds like Apache's `ZooKeeperServer.processSasl`, but only after the session's earlier requests.
+    fn answer_sasl(&mut self, slot: u32, xid: Xid, err: ErrorCode, token: Option<Vec<u8>>) {
+        let mut frame = Vec::new();
+        put_frame(&mut frame, |out| {
+            ReplyHeader { xid, zxid: Zxid::ZERO, err }.encode(out);
+            out.put_buffer(token.as_deref());
+        });
+        self.respond_in_order(slot, frame);
+        if err != ErrorCode::OK {
+            self.connections[slot].phase = Phase::Draining;
+        }
+    }
+
+    #[cold]
+    pub(super) fn reject_unauthenticated(&mut self, slot: u32, xid: Xid) {
+        let connection = &mut self.connections[slot];
+        tracing::warn!(
+            target: "client",
+            peer = %connection.peer,
+            "client has not authenticated as required (enforce.auth.schemes or sessionRequireClientSASLAuth), closing \
+             connection"
+        );
+        put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
+        self.count_sent(slot);
+        self.close_after_output(slot);
+    }
+}
+
+/// Selects the metrics counter to increment for an `auth` request. Returns `None` unless the request uses the
+/// `ensemble` scheme and this server supports that scheme.
+fn ensemble_counter(ensemble: &EnsembleScheme, request: &AuthRequest<'_>) -> Option<Counter> {
+    let name = request.auth.unwrap_or_default();
+    match ensemble {
+        _ if request.scheme != "ensemble" => None,
+        EnsembleScheme::Unknown => None,
+        EnsembleScheme::Named(_) if !name.is_empty() => {
+            let is_other = ensemble.is_other(&request.scheme, name);
+            Some(if is_other { Counter::OtherEnsembleNamed } else { Counter::EnsembleNamed })
+        }
+        EnsembleScheme::Named(_) | EnsembleScheme::AnyName => Some(Counter::EnsembleNotCompared),
+    }
+}

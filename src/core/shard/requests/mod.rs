@@ -1,0 +1,175 @@
+//! Splits a client's bytes into frames, and executes them until the connection has to wait.
+
+mod admission;
+mod connect;
+mod dispatch;
+mod login;
+mod prefetch;
+
+use std::mem;
+
+use prefetch::prefetch;
+
+use super::connection::{Phase, Resource, Wait};
+use super::{LENGTH_FIELD_LEN, Shard};
+use crate::latency::Stage;
+use crate::metrics::Counter;
+use crate::replica::message::{ConnectionId, ShardItem};
+use crate::time::Instant;
+
+/// The shard checks the clock after at most this many short requests. That costs about a tenth as much as a request.
+const UNTIMED_MAX: u64 = 16;
+
+/// How long a request may have taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Cost {
+    Short,
+    /// The time counts towards the budget for long work.
+    Long,
+}
+
+/// One time slice of a connection.
+struct Slice {
+    start: Instant,
+    /// What the shard lacks for any request of this connection.
+    missing: Option<Resource>,
+    /// Whether large reads must go through the queue of deferred work.
+    defers_large: bool,
+    consumed: usize,
+    requests: u64,
+    has_long: bool,
+}
+
+impl Shard {
+    /// Handles bytes from a client. They count as a heartbeat.
+    pub fn receive(&mut self, id: ConnectionId, bytes: &[u8]) {
+        let now = self.clock.now();
+        self.stats.metrics.add(Counter::BytesReceived, bytes.len() as u64);
+        let Some(connection) = self.connections.live(id) else { return };
+        (connection.last_active, connection.arrived) = (now, now);
+        // A single shard cannot lag behind another.
+        if self.shared.shards() > 1 {
+            connection.required = self.shared.newest();
+        }
+        if connection.wait == Wait::Input {
+            return self.run_requests(id.slot, bytes, now);
+        }
+        connection.input.tail().extend_from_slice(bytes);
+        connection.set_read_ahead(connection.input.len());
+        if connection.wait == Wait::Client {
+            self.run_requests(id.slot, &[], now);
+        }
+    }
+
+    /// Executes the connection's buffered requests, and then those in `new`, for at most one time slice.
+    pub(crate) fn run_requests(&mut self, slot: u32, new: &[u8], start: Instant) {
+        let (missing, first_item) = (self.missing_resource(slot, start), self.outgoing.items.len());
+        let defers_large = self.connections[slot].wait != Wait::Slice && self.is_budget_spent();
+        let mut slice = Slice { start, missing, defers_large, consumed: 0, requests: 0, has_long: false };
+        let mut input = mem::take(&mut self.connections[slot].input);
+        let wait = input.consume_with(new, |bytes| (self.run_frames(slot, bytes, &mut slice), slice.consumed));
+        if slice.requests > 0 {
+            let now = self.record_dispatch(first_item, slice.requests, self.connections[slot].arrived);
+            if matches!(wait, Some(Wait::Client | Wait::Responses | Wait::Slice | Wait::For(_))) {
+                // The client's pings may come after the requests that are still in the buffer.
+                self.connections[slot].last_active = now;
+            }
+        }
+        let connection = &mut self.connections[slot];
+        match wait {
+            Some(Wait::Input) if connection.has_input_ended => self.on_client_gone(slot),
+            Some(wait) => {
+                let incomplete = if wait == Wait::Input { input.buffered_bytes() } else { 0 };
+                connection.set_read_ahead(if wait == Wait::Input { incomplete } else { input.len() });
+                connection.input = input;
+                // A buffer that has just become full ends the pause.
+                let is_released = wait == Wait::Client && !connection.back_pressure().pauses_requests();
+                self.set_wait(slot, if is_released { Wait::Slice } else { wait });
+                if incomplete > 0 {
+                    self.shed_backlogs();
+                }
+            }
+            None => {}
+        }
+        self.limit_watches();
+        if slice.has_long {
+            self.flush_dirty();
+            self.schedule.charge(self.clock.now().since(start));
+        }
+    }
+
+    /// Returns what the connection waits for next, or `None` if it is closing.
+    fn run_frames(&mut self, slot: u32, bytes: &[u8], slice: &mut Slice) -> Option<Wait> {
+        let (mut prefetched_until, mut timed_at) = (0, UNTIMED_MAX);
+        loop {
+            let connection = &self.connections[slot];
+            match connection.phase {
+                Phase::Open | Phase::Moved(_) if connection.back_pressure().pauses_requests() => {
+                    return Some(Wait::Client);
+                }
+                Phase::New | Phase::Open | Phase::Moved(_) => {}
+                Phase::Connecting { .. } => return Some(Wait::Session),
+                Phase::Draining if !connection.queue.is_empty() => return Some(Wait::Responses),
+                Phase::Draining => {
+                    self.close_after_output(slot);
+                    return None;
+                }
+                Phase::Command | Phase::Closing(_) | Phase::Closed => return None,
+            }
+            let rest = &bytes[slice.consumed..];
+            let Some((head, body)) = rest.split_first_chunk() else { return Some(Wait::Input) };
+            let len = i32::from_be_bytes(*head);
+            let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
+                self.reject_length(slot, len);
+                return None;
+            };
+            let Some(frame) = body.get(..len) else { return Some(Wait::Input) };
+            if let Some(resource) = slice.missing {
+                return Some(Wait::For(resource));
+            }
+            if slice.requests >= timed_at {
+                if self.clock.now().since(slice.start) >= self.options.time_slice {
+                    return Some(Wait::Slice);
+                }
+                timed_at = slice.requests + UNTIMED_MAX;
+            }
+            if slice.consumed >= prefetched_until {
+                prefetched_until = slice.consumed + prefetch(&self.version, rest).max(1);
+            }
+            match self.dispatch(slot, frame, slice.defers_large) {
+                Ok(Cost::Short) => {}
+                Ok(Cost::Long) => (slice.has_long, timed_at) = (true, 0),
+                Err(wait) => return Some(wait),
+            }
+            slice.consumed += LENGTH_FIELD_LEN + len;
+            slice.requests += 1;
+        }
+    }
+
+    #[cold]
+    fn reject_length(&mut self, slot: u32, len: i32) {
+        tracing::warn!(
+            target: "client",
+            peer = %self.connections[slot].peer, len, max = self.options.frame_bytes_max,
+            "request length is invalid or exceeds jute.maxbuffer, closing connection"
+        );
+        self.stats.metrics.add(Counter::LargeRequestsRejected, 1);
+        self.hang_up(slot);
+    }
+
+    /// Records the latencies of `requests` requests that arrived at `received`, and returns the current time. Those that
+    /// go to the replica begin at `first_item` in the outgoing batch.
+    fn record_dispatch(&mut self, first_item: usize, requests: u64, received: Instant) -> Instant {
+        let now = self.clock.now();
+        self.stats.stages.record_n(Stage::Decode, now.since(received), requests);
+        self.turn.ready(now);
+        for item in &mut self.outgoing.items[first_item..] {
+            match item {
+                ShardItem::Connect(connect) => connect.enqueued_at = now,
+                ShardItem::Write(write) => write.enqueued_at = now,
+                _ => {}
+            }
+        }
+        now
+    }
+}

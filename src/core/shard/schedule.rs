@@ -1,0 +1,213 @@
+//! Decides when waiting connections and long work run.
+//!
+//! **Short work runs at once.** A connection that cannot go on records one [`Wait`]. If it needs a [`Resource`] that the
+//! whole shard shares, it joins that resource's queue. A turn ends only when no waiting connection can run, so a new
+//! request never takes a resource from one that waits.
+//!
+//! **Long work is deferred.** It joins one queue of [jobs](Job), which take turns of one time slice each. Between two
+//! polls for I/O, all long work together may spend one budget of time. So however many clients cause such work, an
+//! ordinary request waits only for the budget and one more step.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::connection::{Resource, Wait};
+use super::{Interest, Shard};
+use crate::replica::message::ConnectionId;
+
+/// The budget, in time slices. A write needs several polls to complete, and may wait for the budget after each.
+const BUDGET_SLICES: u32 = 2;
+
+/// No request joins the batch for the replica while that batch holds more than this many bytes.
+const OUTGOING_BYTES_MAX: usize = 16 << 20;
+
+/// Work that may take too long for one turn.
+pub(crate) enum Job {
+    /// Execute a connection's buffered requests.
+    Requests(ConnectionId),
+    /// Send a connection's long output.
+    Send(ConnectionId),
+    /// Remove the watches of the closed connection in this slot.
+    Release(u32),
+    /// Fire the watches of the postponed changes.
+    Fire,
+    /// Work of the host. It returns whether it has another step.
+    Host(Box<dyn FnMut(&mut Shard) -> bool>),
+}
+
+#[derive(Default)]
+pub(crate) struct Schedule {
+    /// The connections that wait for each resource, oldest first. Some may have closed since.
+    waiting: [VecDeque<ConnectionId>; Resource::ALL.len()],
+    jobs: VecDeque<Job>,
+    /// The time that long work has taken since the last poll that the shard knows of.
+    spent: Duration,
+}
+
+impl Schedule {
+    pub(crate) fn push(&mut self, job: Job) {
+        if !(matches!(job, Job::Fire) && self.has_job(|queued| matches!(queued, Job::Fire))) {
+            self.jobs.push_back(job);
+        }
+    }
+
+    pub(crate) fn has_job(&self, is_wanted: impl Fn(&Job) -> bool) -> bool {
+        self.jobs.iter().any(is_wanted)
+    }
+
+    pub(crate) fn is_waiting(&self, resource: Resource, id: ConnectionId) -> bool {
+        self.waiting[resource as usize].contains(&id)
+    }
+
+    pub(crate) fn charge(&mut self, time: Duration) {
+        self.spent += time;
+    }
+
+    #[inline]
+    pub(crate) fn is_awaited(&self, resource: Resource) -> bool {
+        !self.waiting[resource as usize].is_empty()
+    }
+}
+
+impl Shard {
+    /// Sends the turn's output, and runs the connections that no longer have to wait.
+    pub fn end_turn(&mut self) {
+        loop {
+            self.flush_dirty();
+            self.release_closed();
+            let Some(id) = self.next_runnable() else { return };
+            self.resume(id);
+        }
+    }
+
+    /// Records why a connection cannot go on, and queues it for what it needs.
+    #[inline]
+    pub(crate) fn set_wait(&mut self, slot: u32, wait: Wait) {
+        let connection = &mut self.connections[slot];
+        if matches!(connection.wait, Wait::Session | Wait::Client) {
+            connection.excused_until = self.clock.now();
+        }
+        connection.wait = wait;
+        match wait {
+            Wait::For(resource) => self.schedule.waiting[resource as usize].push_back(connection.id),
+            Wait::Slice => self.schedule.push(Job::Requests(connection.id)),
+            Wait::Input | Wait::Session | Wait::Responses | Wait::Client | Wait::Login => {}
+        }
+    }
+
+    /// Whether the connection in `slot` can have `resource` now.
+    #[inline]
+    pub(crate) fn is_available(&self, resource: Resource, slot: u32) -> bool {
+        match resource {
+            Resource::Lease => self.lease.covers(self.clock.now()),
+            Resource::Version => {
+                // A role change can roll `newest` back. No shard serves the later version after that.
+                let own = self.version.zxid();
+                own >= self.connections[slot].required || own >= self.shared.newest()
+            }
+            Resource::Watches => self.postponed.is_none(),
+            Resource::Multi => self.memory.multi_bytes.get() < self.options.multi_bytes_max,
+            Resource::Space => {
+                self.memory.queued.get() <= self.options.queued_bytes_max
+                    && self.outgoing.bodies.len() <= OUTGOING_BYTES_MAX
+            }
+            Resource::TurnEnd => true,
+        }
+    }
+
+    fn next_runnable(&mut self) -> Option<ConnectionId> {
+        for resource in Resource::ALL {
+            while let Some(&id) = self.schedule.waiting[resource as usize].front() {
+                let is_live = self.connections.live(id).is_some();
+                if is_live && !self.is_available(resource, id.slot) {
+                    break;
+                }
+                self.schedule.waiting[resource as usize].pop_front();
+                if is_live {
+                    return Some(id);
+                }
+            }
+        }
+        None
+    }
+
+    /// Keeps the queues short while a resource stays unavailable.
+    pub(crate) fn forget_closed_waiters(&mut self) {
+        for waiting in &mut self.schedule.waiting {
+            waiting.retain(|id| self.connections.live(*id).is_some());
+        }
+    }
+
+    fn resume(&mut self, id: ConnectionId) {
+        if self.connections.live(id).is_some() {
+            self.run_requests(id.slot, &[], self.clock.now());
+            let connection = &self.connections[id.slot];
+            if connection.interest() != Interest::Idle {
+                connection.socket.wake();
+            }
+        }
+    }
+
+    /// Whether further long work must wait until the host has polled for I/O.
+    #[inline]
+    pub(crate) fn is_budget_spent(&self) -> bool {
+        !self.schedule.spent.is_zero() && self.schedule.spent >= self.options.time_slice * BUDGET_SLICES
+    }
+
+    /// Whether the host must poll for I/O, and then call [`Self::run_deferred`].
+    #[inline]
+    pub fn has_deferred(&self) -> bool {
+        !self.schedule.jobs.is_empty() || self.is_budget_spent()
+    }
+
+    /// Queues long work of the host, so that it shares the budget. The shard calls `step` until that returns false, and
+    /// then calls `finish`. Both get the work's `state`.
+    pub fn defer<S: 'static>(
+        &mut self,
+        state: S,
+        mut step: impl FnMut(&mut Self, &mut S) -> bool + 'static,
+        finish: impl FnOnce(&mut Self, S) + 'static,
+    ) {
+        let mut work = Some((state, finish));
+        self.schedule.push(Job::Host(Box::new(move |shard| {
+            if let Some((state, finish)) = work.take_if(|(state, _)| !step(shard, state)) {
+                finish(shard, state);
+            }
+            work.is_some()
+        })));
+    }
+
+    /// Starts a new budget, and spends it on deferred work. Takes at least one step, if there is any work.
+    pub fn run_deferred(&mut self) {
+        let start = self.clock.now();
+        self.schedule.spent = Duration::ZERO;
+        while let Some(mut job) = self.schedule.jobs.pop_front() {
+            let slice_end = start + self.schedule.spent + self.options.time_slice;
+            while self.step(&mut job) {
+                if self.clock.now() >= slice_end {
+                    self.schedule.push(job);
+                    break;
+                }
+            }
+            self.end_turn();
+            self.schedule.spent = self.clock.now().since(start);
+            if self.schedule.spent >= self.options.time_slice * BUDGET_SLICES {
+                return;
+            }
+        }
+    }
+
+    /// Takes one step of a job. Returns whether the job has more.
+    fn step(&mut self, job: &mut Job) -> bool {
+        match job {
+            Job::Requests(id) => {
+                self.resume(*id);
+                false
+            }
+            Job::Send(id) => self.send_deferred(*id),
+            Job::Release(slot) => !self.release_some(*slot),
+            Job::Fire => self.fire_some_postponed(),
+            Job::Host(step) => step(self),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The state that the shards of a server share with each other and with the replica.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+
+use crate::ids::Zxid;
+use crate::time::Instant;
+
+/// See the module documentation.
+#[derive(Debug, Default)]
+pub struct Shared {
+    /// Until when the shards may answer clients.
+    pub lease: Lease,
+    newest: AtomicI64,
+    /// Bytes of unsent output and unhandled input.
+    pub(crate) buffered: Arc<AtomicUsize>,
+    /// The memory of each shard's watches in bytes, as last reported by that shard.
+    pub(crate) watch_bytes: Vec<AtomicUsize>,
+}
+
+impl Shared {
+    /// The state for a number of `shards` that start with the version at `zxid`.
+    pub fn new(shards: usize, zxid: Zxid) -> Self {
+        let watch_bytes = (0..shards).map(|_| AtomicUsize::new(0)).collect();
+        Self { newest: AtomicI64::new(zxid.0), watch_bytes, ..Self::default() }
+    }
+
+    /// Announces a version. Call this before any shard receives it.
+    ///
+    /// Clients can tell each other about a write outside ZooKeeper. So once one client may have seen it, no shard
+    /// answers a later request from an older version.
+    #[inline]
+    pub fn announce(&self, zxid: Zxid) {
+        self.newest.store(zxid.0, Ordering::SeqCst);
+    }
+
+    /// The zxid of the version that was announced last.
+    #[inline]
+    pub fn newest(&self) -> Zxid {
+        Zxid(self.newest.load(Ordering::SeqCst))
+    }
+
+    pub(crate) const fn shards(&self) -> usize {
+        self.watch_bytes.len()
+    }
+}
+
+/// The lease that the replica extends and all shards read.
+#[derive(Debug, Default)]
+pub struct Lease {
+    until: AtomicU64,
+    /// Whether a connection is waiting for a renewal.
+    is_awaited: AtomicBool,
+}
+
+impl Lease {
+    /// Extends the lease, and returns whether the shards must be woken.
+    ///
+    /// The replica must send its queued messages to the shards before it calls this function. A shard needs those
+    /// messages before it answers clients under the new lease. For example, they tell the shard which sessions were
+    /// closed.
+    pub fn grant(&self, until: Instant) -> bool {
+        self.until.store(until.0, Ordering::SeqCst);
+        self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
+    }
+
+    /// The end of the lease.
+    pub fn until(&self) -> Instant {
+        Instant(self.until.load(Ordering::SeqCst))
+    }
+
+    /// Returns the end of the lease. If that is before `now`, the next [`Lease::grant`] wakes the shards.
+    pub(crate) fn poll(&self, now: Instant) -> Instant {
+        let until = self.until();
+        if now <= until {
+            return until;
+        }
+        // This function sets `is_awaited` and then reads `until`. `grant` writes `until` and then reads `is_awaited`.
+        // So at least one of them sees the other's write, and no wake-up is lost.
+        self.is_awaited.store(true, Ordering::SeqCst);
+        self.until()
+    }
+}

@@ -1,0 +1,340 @@
+//! Answers four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which
+//! collects the data from every shard.
+//!
+//! If a command's output is long or needs file access, a helper thread builds it. That way the shard's clients are not
+//! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
+//! the waiting requests share its output (see [`super::command_waiters`]).
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::replica::message::{ConnectionId, Part, Query, QueryKind, QueryResult, ShardItem};
+use zoo_core::shard::{Connection, Interest, Shard};
+use zoo_core::time::{Instant, WallTime};
+use zoo_core::watch::Watcher;
+
+use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
+use crate::admin::{self, FourLetterCommand};
+use crate::rt::{clock, limits};
+use crate::server::listings::{SMALL_BYTES_MAX, TooLarge};
+use crate::server::options::ServerInfo;
+use crate::server::shard::{Host, SharedState, ToShardInbox};
+
+use super::status_reports::{ShardLists, ShardPart, StatusReports, mode};
+
+/// Whether the command's output must be built on a helper thread.
+fn needs_helper_thread(command: FourLetterCommand) -> bool {
+    let needs = admin::needs(command);
+    needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
+}
+
+/// The data that a command needs from the replica and all shards.
+fn kind(command: FourLetterCommand) -> Option<QueryKind> {
+    match command {
+        FourLetterCommand::Ruok
+        | FourLetterCommand::Isro
+        | FourLetterCommand::Gtmk
+        | FourLetterCommand::Stmk
+        | FourLetterCommand::Envi
+        | FourLetterCommand::Conf
+        | FourLetterCommand::Dirs
+        | FourLetterCommand::TelnetClose => None,
+        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(QueryKind::Stats),
+        FourLetterCommand::Stat | FourLetterCommand::Cons => Some(QueryKind::Connections),
+        FourLetterCommand::Dump => Some(QueryKind::Sessions),
+        FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(QueryKind::Watches),
+        FourLetterCommand::Wchs => Some(QueryKind::WatchCounts),
+        FourLetterCommand::Srst => Some(QueryKind::ResetStats),
+        FourLetterCommand::Crst => Some(QueryKind::ResetConnections),
+    }
+}
+
+impl Host {
+    /// Handles a four-letter command of a new connection.
+    pub(in crate::server::shard) fn handle_four_letter(
+        &self,
+        shard: &mut Shard,
+        id: ConnectionId,
+        command: FourLetterCommand,
+        argument: &[u8],
+    ) {
+        shard.begin_command(id);
+        if !self.options.whitelist.allows(command) {
+            reply(shard, id, &admin::answer_not_allowed(command).into());
+            return;
+        }
+        if command == FourLetterCommand::Stmk
+            && let Ok(mask) = argument.try_into()
+        {
+            self.shared.trace_mask.store(i64::from_be_bytes(mask), Ordering::Relaxed);
+        }
+        if let Some(text) = self.answer_at_once(shard, command) {
+            reply(shard, id, &text.into());
+            return;
+        }
+        if !self.waiters.borrow_mut().add(command, id) {
+            reply(shard, id, &Bytes::new());
+            return;
+        }
+        self.begin_command(shard, command);
+    }
+
+    /// Returns the command's output if this shard can produce it immediately. Returns `None` if the command needs data
+    /// from the replica or from files.
+    fn answer_at_once(&self, shard: &Shard, command: FourLetterCommand) -> Option<String> {
+        let status = || self.local_status(shard, command);
+        match command {
+            FourLetterCommand::Envi => None,
+            _ if !shard.serves() => Some(admin::answer_not_serving(command, &status())),
+            _ if kind(command).is_none() && !needs_helper_thread(command) => Some(admin::answer(command, &status())),
+            _ => None,
+        }
+    }
+
+    /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection waits, or
+    /// if the command is already running.
+    fn begin_command(&self, shard: &mut Shard, command: FourLetterCommand) {
+        let Some(ticket) = self.waiters.borrow_mut().begin(command) else { return };
+        // The server may have stopped serving while these connections waited.
+        if let Some(text) = self.answer_at_once(shard, command) {
+            self.reply_to_waiters(shard, ticket, text.into());
+            return;
+        }
+        self.gather(shard, command, ticket);
+    }
+
+    /// Completes one run of a command, and sends its output to every connection that waits for it. If the command was
+    /// requested again meanwhile, starts the next run.
+    pub(in crate::server::shard) fn reply_to_waiters(&self, shard: &mut Shard, ticket: u32, text: Bytes) {
+        let Some((command, waiters)) = self.waiters.borrow_mut().end(ticket) else { return };
+        for id in waiters {
+            if needs_helper_thread(command) {
+                // The output may be long.
+                shard.defer(text.clone(), |_, _| false, move |shard, text| reply(shard, id, &text));
+            } else {
+                reply(shard, id, &text);
+            }
+        }
+        self.begin_command(shard, command);
+    }
+
+    /// Sends this shard's part of a query's answer to the replica.
+    pub(in crate::server::shard) fn answer_query(&self, shard: &mut Shard, query: Query) {
+        let mut lists = ShardLists::new(self.shared.listings.begin());
+        match query.kind {
+            QueryKind::Watches | QueryKind::WatchCounts => shard.defer(
+                Ok(lists),
+                move |shard, lists| list_some_watches(shard, query.kind, lists),
+                move |shard, lists| send_part(shard, query, lists),
+            ),
+            QueryKind::Connections | QueryKind::Sessions => {
+                let (now, wall) = (clock::now(), clock::wall());
+                let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
+                let status = |connection| connection_status(connection, self.options.core.sessionless_timeout, wall_of);
+                let connections = lists.reservation.collect(shard.connections().values().map(status));
+                send_part(shard, query, connections.map(|connections| ShardLists { connections, ..lists }));
+            }
+            _ => send_part(shard, query, Ok(lists)),
+        }
+    }
+
+    /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
+    pub(in crate::server::shard) fn answer_command(
+        &self,
+        shard: &mut Shard,
+        ticket: u32,
+        query_result: Option<Arc<QueryResult>>,
+    ) {
+        if let Some((command, reply)) = self.waiters.borrow_mut().end_inspection(ticket) {
+            // Ignore a failed send: it only means that the query has timed out.
+            let _ = reply.send(self.status_reports(shard, command, query_result));
+            return;
+        }
+        let Some(command) = self.waiters.borrow_mut().command(ticket) else { return };
+        let reports = self.status_reports(shard, command, query_result);
+        if !needs_helper_thread(command) {
+            self.reply_to_waiters(shard, ticket, reports.into_text());
+            return;
+        }
+        let inbox = self.own_inbox.clone();
+        let started = limits::spawn_thread("zoo-4lw", None, move || {
+            // The send fails only if the shard has stopped.
+            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, reports.into_text()));
+        });
+        if let Err(error) = started {
+            tracing::warn!(
+                target: "client",
+                %error, command = command.name(),
+                "could not start a thread for a four-letter command, closing connection"
+            );
+            self.reply_to_waiters(shard, ticket, Bytes::new());
+        }
+    }
+
+    /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to `reply`.
+    pub(in crate::server::shard) fn inspect(
+        &self,
+        shard: &mut Shard,
+        command: FourLetterCommand,
+        reply: oneshot::Sender<StatusReports>,
+    ) {
+        let ticket = self.waiters.borrow_mut().begin_inspection(command, reply);
+        self.gather(shard, command, ticket);
+    }
+
+    /// Asks the replica and the other shards for their reports, if the command needs them.
+    fn gather(&self, shard: &mut Shard, command: FourLetterCommand, ticket: u32) {
+        match kind(command) {
+            Some(kind) => shard.send_to_replica(ShardItem::Query(Query { shard: self.number, ticket, kind })),
+            None => self.answer_command(shard, ticket, None),
+        }
+    }
+
+    fn status_reports(
+        &self,
+        shard: &Shard,
+        command: FourLetterCommand,
+        query_result: Option<Arc<QueryResult>>,
+    ) -> StatusReports {
+        StatusReports {
+            command,
+            status: self.local_status(shard, command),
+            version: shard.version().clone(),
+            serving_state: shard.serving_state(),
+            is_serving: shard.serves(),
+            since: shard.role_since(),
+            listings: self.shared.listings.clone(),
+            query_result,
+            info: self.options.info.clone(),
+            connections_rejected: self.shared.rejected.load(Ordering::Relaxed),
+            handshakes: self.shared.handshakes.load(Ordering::Relaxed),
+            http_metrics: self.shared.http_metrics.get().cloned(),
+        }
+    }
+
+    /// Builds a status from only the information that is available on this shard.
+    fn local_status(&self, shard: &Shard, command: FourLetterCommand) -> Status {
+        let (info, shared) = (&self.options.info, &self.shared);
+        let mut status = Status {
+            server: ServerStatus {
+                mode: mode(shard.serving_state()),
+                client_port: match shared.client_port.load(Ordering::Relaxed) {
+                    0 => info.client_port,
+                    moved => moved,
+                },
+                connections: shared.connections(),
+                zxid: shard.version().zxid(),
+                node_count: shard.version().node_count() as u64,
+                ..ServerStatus::default()
+            },
+            about: current_about(info, shared),
+            io_backend: Some(shared.health_monitor.io_backend()),
+            trace_mask: shared.trace_mask.load(Ordering::Relaxed),
+            ..Status::default()
+        };
+        if matches!(command, FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Mntr) {
+            status.health = Some(shared.health());
+        }
+        if admin::needs(command).monitor {
+            status.monitor = MonitorStatus {
+                ephemerals: shard.version().ephemeral_count() as u64,
+                approximate_data_bytes: shard.version().approximate_data_size(),
+                uptime_ms: clock::now().since(info.started).as_millis() as u64,
+                open_files_max: limits::open_files().ok().map(|limit| limit.soft),
+                connection_drop_ppm: self.options.core.connection_throttle.as_ref().map_or(0, |own| own.drop_ppm()),
+                ..MonitorStatus::default()
+            };
+        }
+        status
+    }
+}
+
+/// Sends `text`, then closes the connection. A long text keeps its reservation until it is sent.
+fn reply(shard: &mut Shard, id: ConnectionId, text: &Bytes) {
+    shard.end_command(id, text, text.len() > SMALL_BYTES_MAX);
+}
+
+/// Adds the next portion of the shard's watches to the lists in `result`, and returns whether more remain.
+fn list_some_watches(shard: &Shard, kind: QueryKind, result: &mut Result<ShardLists, TooLarge>) -> bool {
+    let Ok(lists) = result else { return false };
+    let session_of = |watcher: Watcher| Some(shard.connections().get(watcher.0)?.session);
+    let has_more = match kind {
+        QueryKind::WatchCounts => {
+            lists.counted.add_slice(shard.watches(), |path| shard.version().hash(path), session_of)
+        }
+        _ => lists.watched.add_slice(shard.watches(), session_of),
+    };
+    if let Err(error) = lists.reservation.resize(lists.watched.bytes() + lists.counted.bytes()) {
+        *result = Err(error);
+    }
+    has_more
+}
+
+fn send_part(shard: &mut Shard, query: Query, lists: Result<ShardLists, TooLarge>) {
+    if query.kind == QueryKind::ResetConnections {
+        shard.reset_connection_stats();
+    }
+    let stats = shard.stats_mut();
+    let part = ShardPart {
+        stats: if query.kind == QueryKind::ResetStats { std::mem::take(stats) } else { stats.clone() },
+        outstanding: shard.connections().values().map(|connection| connection.outstanding() as u64).sum(),
+        watches: shard.watches().len() as u64,
+        lists,
+    };
+    shard.send_to_replica(ShardItem::QueryPart(query, Part(Arc::new(part))));
+}
+
+/// Returns the server information that commands print. Most of it is collected at startup. The membership, role, quorum
+/// port and election port reflect the latest reconfiguration.
+fn current_about(info: &ServerInfo, shared: &SharedState) -> admin::status::About {
+    let mut about = info.about.clone();
+    let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let (Some(member), Some(configuration)) = (&mut about.conf.member, configuration) {
+        member.membership = configuration.to_text();
+        if let Some(own) = configuration.members.get(&ServerId(about.conf.server_id)) {
+            member.is_observer = !own.is_participant();
+            if let Some(address) = own.addresses.first() {
+                (member.quorum_port, member.election_port) = (address.quorum.port, address.election.port);
+            }
+        }
+    }
+    about
+}
+
+pub(super) fn connection_status(
+    connection: &Connection,
+    sessionless_timeout: Duration,
+    wall_of: impl Fn(Instant) -> WallTime,
+) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
+        id: connection.session,
+        last_op: stats.last_op,
+        timeout_ms: connection.timeout().as_millis() as u32,
+        last_cxid: (stats.last_xid >= 0 && stats.last_op.is_some()).then_some(stats.last_xid),
+        last_zxid: stats.last_zxid,
+        last_response_ms: stats.last_answer.as_millis(),
+        last_latency_us: stats.latency_last_us,
+        latency: stats.latency,
+    });
+    let timeout = match connection.session {
+        SessionId::NONE => sessionless_timeout,
+        _ => connection.timeout(),
+    };
+    ConnectionStatus {
+        peer: connection.peer,
+        accepted: connection.since,
+        is_secure: connection.is_secure(),
+        reading: connection.interest() == Interest::Read,
+        writing: connection.is_blocked(),
+        queued: connection.outstanding() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        expires: Some(wall_of(connection.last_active + timeout)),
+        session,
+    }
+}

@@ -1,0 +1,109 @@
+//! Lists a shard's connections and watches for the web console.
+//!
+//! Unlike the commands `cons` and `wchp`, a list query runs in short slices and limits how much data it copies. Clients
+//! are served between the slices, so the result does not describe one exact moment.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use zoo_core::ids::SessionId;
+use zoo_core::shard::Shard;
+use zoo_core::time::WallTime;
+use zoo_core::watch::{WatchCounts, Watcher};
+
+use super::four_letter::connection_status;
+use crate::admin::status::ConnectionStatus;
+use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Reservation};
+use crate::server::shard::Host;
+
+/// Maximum total size, in bytes, of the watched paths that one list query copies from all shards.
+const PATH_BYTES_MAX: usize = 16 << 20;
+
+/// The memory that a copied path uses in addition to its text.
+const PATH_OVERHEAD_BYTES: usize = 64;
+
+/// A query that asks each shard to list its connections or watches.
+#[derive(Clone, Debug)]
+pub enum ListQuery {
+    /// All connections.
+    Connections,
+    /// All watched paths that contain the given text as a substring.
+    Watches(String),
+    /// The paths that one session watches.
+    WatchesOf(SessionId),
+}
+
+/// The result of a [`ListQuery`]. The shards add to it one after another.
+#[derive(Debug)]
+pub struct ListResult {
+    /// Each connection, with the number of paths that it watches.
+    pub connections: Vec<(ConnectionStatus, u32)>,
+    /// Watched paths, in no particular order. A path may occur more than once.
+    pub paths: Vec<(Box<str>, WatchCounts)>,
+    /// Whether paths or connections were left out because there are too many.
+    pub is_partial: bool,
+    /// The memory of the result, and of sorting and merging it.
+    pub reservation: Reservation,
+}
+
+impl ListResult {
+    pub(in crate::server) const fn new(reservation: Reservation) -> Self {
+        Self { connections: Vec::new(), paths: Vec::new(), is_partial: false, reservation }
+    }
+
+    /// Adds the connection in `slot`, if there is one. Returns `None` if the list query must end.
+    fn add_connection(&mut self, shard: &Shard, slot: u32, sessionless_timeout: Duration) -> Option<()> {
+        if let Some(connection) = shard.connections().get(slot) {
+            self.reserve(CONNECTION_BYTES)?;
+            let status = connection_status(connection, sessionless_timeout, |_| WallTime(0));
+            let watched = shard.watches().path_count_of(Watcher(slot));
+            self.connections.push((ConnectionStatus { expires: None, ..status }, watched));
+        }
+        shard.connections().slots().contains(&slot).then_some(())
+    }
+
+    /// Reserves memory for one more entry. Returns `None` if the list query must end.
+    fn reserve(&mut self, bytes: usize) -> Option<()> {
+        self.reservation.grow(bytes).inspect_err(|_| self.is_partial = true).ok()
+    }
+}
+
+impl Host {
+    /// Lists the connections or watches that `query` asks for as deferred work, and sends the result to `reply`.
+    pub(in crate::server::shard) fn list(
+        &self,
+        shard: &mut Shard,
+        query: ListQuery,
+        result: ListResult,
+        reply: oneshot::Sender<ListResult>,
+    ) {
+        let (timeout, mut space) = (self.options.core.sessionless_timeout, PATH_BYTES_MAX / self.shared.by_shard.len());
+        let owner = match query {
+            ListQuery::WatchesOf(session) => {
+                shard.connections().values().find(|own| own.session == session).map(|own| own.id)
+            }
+            _ => None,
+        };
+        let mut indexes = 0..u32::MAX;
+        let mut add_next = move |shard: &Shard, result: &mut ListResult| {
+            let index = indexes.next()?;
+            let ((path, counts), text) = match &query {
+                ListQuery::Connections => return result.add_connection(shard, index, timeout),
+                ListQuery::Watches(text) => (shard.watches().census(index)?, text.as_str()),
+                ListQuery::WatchesOf(_) => {
+                    (shard.watches().census_of(Watcher(shard.connection(owner?)?.id.slot), index)?, "")
+                }
+            };
+            if counts.total() > 0 && path.contains(text) {
+                let left = space.checked_sub(path.len() + PATH_OVERHEAD_BYTES);
+                result.is_partial |= left.is_none();
+                space = left?;
+                result.reserve(path.len() + ENTRY_BYTES)?;
+                result.paths.push((path.into(), counts));
+            }
+            Some(())
+        };
+        // The send fails if the query has timed out.
+        shard.defer(result, move |shard, result| add_next(shard, result).is_some(), |_, result| _ = reply.send(result));
+    }
+}

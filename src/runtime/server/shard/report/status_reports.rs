@@ -1,0 +1,318 @@
+//! Merges the reports of the replica and all shards into one status, for four-letter commands and the HTTP interfaces.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use zoo_core::ids::Zxid;
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, QueryResult, ReplicaReport, ServingState};
+use zoo_core::shard::ShardStats;
+use zoo_core::time::{Instant, WallTime};
+use zoo_core::tree::Version;
+
+use crate::admin::keyed::{self, Keyed};
+use crate::admin::metrics::{Counter, Metrics};
+use crate::admin::recorded::Recorded;
+use crate::admin::status::{
+    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
+    Status,
+};
+use crate::admin::{self, FourLetterCommand};
+use crate::rt::{clock, process};
+use crate::server::diagnosis::diagnose;
+use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservation, TooLarge, path_bytes};
+use crate::server::options::ServerInfo;
+
+use super::derived_metrics;
+use super::watch_list::{WatchCount, WatchList};
+
+/// The data that one shard contributes to the response to a command.
+#[derive(Debug)]
+pub(super) struct ShardPart {
+    pub(super) stats: ShardStats,
+    pub(super) outstanding: u64,
+    pub(super) watches: u64,
+    pub(super) lists: Result<ShardLists, TooLarge>,
+}
+
+/// The lists that a shard has copied for a command. Those that the command does not need are empty.
+#[derive(Debug)]
+pub(super) struct ShardLists {
+    pub(super) connections: Vec<ConnectionStatus>,
+    pub(super) watched: WatchList,
+    pub(super) counted: WatchCount,
+    pub(super) reservation: Reservation,
+}
+
+impl ShardLists {
+    pub(super) fn new(reservation: Reservation) -> Self {
+        Self { connections: Vec::new(), watched: WatchList::default(), counted: WatchCount::default(), reservation }
+    }
+}
+
+/// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
+/// thread and merged there.
+pub struct StatusReports {
+    pub(super) command: FourLetterCommand,
+    /// The status data that this shard can provide without asking other threads.
+    pub(super) status: Status,
+    pub(super) version: Version,
+    pub(super) serving_state: ServingState,
+    pub(super) is_serving: bool,
+    /// When the server took its current role.
+    pub(super) since: Instant,
+    pub(super) listings: Arc<Listings>,
+    /// The reports of the replica and all shards, if the command needs them.
+    pub(super) query_result: Option<Arc<QueryResult>>,
+    pub(super) info: Arc<ServerInfo>,
+    pub(super) connections_rejected: u64,
+    pub(super) handshakes: u64,
+    pub(super) http_metrics: Option<Arc<Mutex<Metrics>>>,
+}
+
+/// The state of a server at one moment.
+pub struct Inspection {
+    /// The parts of the status that the command needs ([`admin::needs`]).
+    pub status: Status,
+    /// The committed tree. Do not hold it for long, because that prevents freeing the data that later writes replace.
+    pub version: Version,
+    /// The server's role.
+    pub serving_state: ServingState,
+    /// Whether the server accepts clients in its current role.
+    pub is_serving: bool,
+    /// The replica's report, if the command needs it.
+    pub replica: Option<ReplicaReport>,
+    /// Time since startup, milliseconds.
+    pub uptime_ms: u64,
+    /// An empty reservation, for a caller that lists parts of the tree.
+    pub reservation: Reservation,
+}
+
+impl StatusReports {
+    /// Merges the reports with their lists of connections, sessions and watches, and formats them. The result counts
+    /// towards the memory limit for listings until it is dropped. This may block on file access, and may take long.
+    ///
+    /// # Errors
+    /// [`TooLarge`], or the error of `format`.
+    pub fn render<E: From<TooLarge>>(
+        mut self,
+        format: impl FnOnce(Inspection) -> Result<String, E>,
+    ) -> Result<Bytes, E> {
+        let mut reservation = self.listings.begin();
+        if let Some(query_result) = self.query_result.clone() {
+            self.add_lists(&query_result, &mut reservation)?;
+        }
+        Ok(reservation.keep_for(format(self.finish())?)?)
+    }
+
+    /// Merges the reports without their lists. This may block on file access.
+    pub fn finish(mut self) -> Inspection {
+        self.read_files();
+        let query_result = self.query_result.take();
+        if let Some(query_result) = &query_result {
+            self.add(query_result);
+        }
+        self.add_http_metrics();
+        let uptime_ms = clock::now().since(self.info.started).as_millis() as u64;
+        let Self { status, version, serving_state, is_serving, listings, .. } = self;
+        let replica = query_result.map(|query_result| Arc::unwrap_or_clone(query_result).replica);
+        Inspection { status, version, serving_state, is_serving, replica, uptime_ms, reservation: listings.begin() }
+    }
+
+    /// The output of the four-letter command. This may block, like [`StatusReports::render`].
+    pub(super) fn into_text(self) -> Bytes {
+        let command = self.command;
+        let text = self.render(|inspection| Ok(admin::answer(command, &inspection.status)));
+        text.unwrap_or_else(|TooLarge| admin::answer_too_large(command).into())
+    }
+
+    /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset these metrics, because Prometheus's
+    /// counters must not decrease.
+    fn add_http_metrics(&mut self) {
+        if let Some(metrics) = self.http_metrics.as_ref().filter(|_| self.command == FourLetterCommand::Mntr) {
+            self.status.monitor.metrics.merge(&metrics.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    /// Reads the status values that need file access: memory use, directory sizes and open files. Reads only those that
+    /// the command needs.
+    fn read_files(&mut self) {
+        let needs = admin::needs(self.command);
+        let memory = |(resident, limit): (u64, u64)| MemoryStatus {
+            free_mb: limit.saturating_sub(resident) >> 20,
+            max_mb: limit >> 20,
+            total_mb: resident >> 20,
+        };
+        if needs.memory {
+            self.status.memory = Some(memory(process::memory()));
+        }
+        if needs.dir_bytes {
+            self.status.data_dir_bytes = process::folder_bytes(&self.info.data_folder);
+            self.status.log_dir_bytes = process::folder_bytes(&self.info.log_folder);
+        }
+        if needs.monitor {
+            self.status.monitor.open_files = process::open_files();
+        }
+    }
+
+    /// Merges the reports of the replica and all shards.
+    fn add(&mut self, query_result: &QueryResult) {
+        let (command, status) = (self.command, &mut self.status);
+        let mut stats = ShardStats::default();
+        for part in parts::<ShardPart>(query_result) {
+            status.server.latency.merge(&part.stats.operations.tally());
+            stats.packets_received += part.stats.packets_received;
+            stats.packets_sent += part.stats.packets_sent;
+            stats.auth_failed += part.stats.auth_failed;
+            stats.response_bytes = ResponseBytes::merge(stats.response_bytes, part.stats.response_bytes);
+            status.server.outstanding += part.outstanding;
+            status.monitor.watches += part.watches;
+        }
+        status.server.packets_received = stats.packets_received;
+        status.server.packets_sent = stats.packets_sent;
+        if command == FourLetterCommand::Mntr {
+            status.monitor.set_recorded(recorded(query_result));
+            status.monitor.before_reset = query_result.parts.iter().find_map(|part| part.0.clone().downcast().ok());
+            status.monitor.keyed.quotas = keyed::quotas(&self.version);
+            status.monitor.metrics.add(Counter::TlsHandshakes, self.handshakes);
+            if let Some(ensemble) = &query_result.replica.ensemble {
+                derived_metrics::add_ensemble_counters(&mut status.monitor.metrics, ensemble);
+            }
+        } else {
+            let slow_syncs = parts::<Metrics>(query_result).filter_map(|metrics| metrics.counter(Counter::SlowSyncs));
+            status.monitor.metrics.add(Counter::SlowSyncs, slow_syncs.sum());
+        }
+        status.monitor.metrics.add(Counter::ConnectionsRejected, self.connections_rejected);
+        status.monitor.response_bytes = stats.response_bytes;
+        status.monitor.auth_failed = stats.auth_failed;
+        status.monitor.global_sessions = query_result.replica.session_count;
+        status.digests = query_result.replica.digests.clone();
+        // The server's role may have changed since the command began. Take it from the replica's report, so that the
+        // output is consistent.
+        if let Some(ensemble) = &query_result.replica.ensemble {
+            self.serving_state = ensemble.serving_state;
+            self.is_serving &= ensemble.serving_state != ServingState::Looking;
+            status.server.mode = mode(ensemble.serving_state);
+            if ensemble.serving_state == ServingState::Leading {
+                // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
+                status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
+            }
+            status.health.iter_mut().for_each(|health| health.diagnosis = Some(diagnose(ensemble)));
+            status.ensemble = Some(ensemble_status(ensemble, &query_result.replica, self.since));
+        }
+    }
+
+    /// Copies the lists into the status. First reserves the memory that copying and formatting them will take.
+    fn add_lists(&mut self, query_result: &QueryResult, reservation: &mut Reservation) -> Result<(), TooLarge> {
+        let shards = parts::<ShardPart>(query_result).map(|part| part.lists.as_ref().map_err(|error| *error));
+        let shards = shards.collect::<Result<Vec<_>, _>>()?;
+        let connections = || shards.iter().flat_map(|shard| &shard.connections);
+        let watched = || shards.iter().flat_map(|shard| shard.watched.iter());
+        let is_dump = self.command == FourLetterCommand::Dump;
+        let owners = || self.version.ephemeral_sessions().take_while(|_| is_dump);
+
+        // A shard stores a watched path once, but the output may repeat it for every session that watches it.
+        let watch_bytes = watched().map(|(path, sessions)| ENTRY_BYTES + path_bytes(path) * sessions.len());
+        let ephemeral_bytes = owners().flat_map(|session| self.version.ephemerals(session)).map(path_bytes);
+        let sessions = query_result.replica.sessions.len() + owners().count();
+        let other_bytes = connections().count() * CONNECTION_BYTES + sessions * ENTRY_BYTES;
+        // Reserve path by path, so that a refusal does not take the time of reading all paths.
+        watch_bytes.chain(ephemeral_bytes).chain([other_bytes]).try_for_each(|bytes| reservation.grow(bytes))?;
+
+        let status = &mut self.status;
+        status.connections = connections().cloned().collect();
+        for (path, sessions) in watched() {
+            for session in sessions {
+                status.watches.entry(*session).or_default().insert(path.to_owned());
+            }
+        }
+        status.watch_summary = WatchCount::summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
+        let wall = clock::wall();
+        for session in &query_result.replica.sessions {
+            let at = WallTime(wall.0 + session.expires_in_ms as i64);
+            status.sessions.expiring.entry(at).or_default().insert(session.session);
+        }
+        for session in owners() {
+            status.sessions.ephemerals.insert(session, self.version.ephemerals(session).map(str::to_owned).collect());
+        }
+        Ok(())
+    }
+}
+
+/// Returns only those reports in `query_result` that have type `T`. The reports differ in type: each shard sends a
+/// [`ShardPart`], while the replica's thread sends its own measurements.
+fn parts<T: 'static>(query_result: &QueryResult) -> impl Iterator<Item = &T> {
+    query_result.parts.iter().filter_map(|part| part.0.downcast_ref())
+}
+
+/// Merges the measurements that all threads have recorded since `srst` last reset the statistics.
+pub(in crate::server) fn recorded(query_result: &QueryResult) -> Recorded {
+    let mut stats = ShardStats::default();
+    for part in parts::<ShardPart>(query_result) {
+        stats.metrics.merge(&part.stats.metrics);
+        stats.reads.merge(&part.stats.reads);
+        stats.operations.merge(&part.stats.operations);
+        stats.stages.merge(&part.stats.stages);
+    }
+    stats.stages.merge(&query_result.replica.stages);
+    let mut metrics = derived_metrics::metrics(&stats, &query_result.replica);
+    parts::<Metrics>(query_result).chain([&stats.metrics]).for_each(|part| metrics.merge(part));
+    let keyed = Keyed {
+        reads: stats.reads.bytes,
+        quota_errors: query_result.replica.quota_errors.clone(),
+        ..parts::<Keyed>(query_result).next().cloned().unwrap_or_default()
+    };
+    Recorded { metrics, keyed, operations: stats.operations, stages: stats.stages }
+}
+
+pub(super) fn mode(serving_state: ServingState) -> Mode {
+    match serving_state {
+        ServingState::Standalone => Mode::Standalone,
+        ServingState::Leading => Mode::Leader,
+        ServingState::Following => Mode::Follower,
+        ServingState::Observing => Mode::Observer,
+        // The mode for `Looking` is arbitrary: no command reports the mode during an election.
+        ServingState::ReadOnly | ServingState::Looking => Mode::ReadOnly,
+    }
+}
+
+fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: Instant) -> EnsembleStatus {
+    let synced = |is_observer: bool| {
+        ensemble.learners.iter().filter(|learner| learner.is_synced && learner.is_observer == is_observer).count()
+            as u64
+    };
+    let leader = (ensemble.serving_state == ServingState::Leading).then(|| LeaderStatus {
+        learners: ensemble.learners.len() as u64,
+        synced_followers: synced(false),
+        synced_observers: synced(true),
+        pending_syncs: ensemble.pending_syncs,
+        uptime_ms: clock::now().since(since).as_millis() as u64,
+        proposal_size: Some(replica.proposal_size).filter(|sizes| *sizes != [0; 3]),
+    });
+    EnsembleStatus {
+        quorum_size: ensemble.voters,
+        observer_master: ensemble
+            .leader
+            .filter(|_| ensemble.serving_state == ServingState::Observing)
+            .map(|leader| leader.0),
+        elections: ensemble.elections,
+        commits: ensemble.commits.saturating_sub(replica.reconfigurations),
+        global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
+        leader,
+        lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),
+        leader_id: ensemble.leader,
+        observers: ensemble.learners.iter().filter_map(observer_status).collect(),
+    }
+}
+
+fn observer_status(learner: &LearnerReport) -> Option<ObserverStatus> {
+    let link = learner.link.filter(|_| learner.is_observer && learner.is_synced)?;
+    Some(ObserverStatus {
+        server: learner.server,
+        peer: link.peer,
+        established: link.opened,
+        queued: link.queued,
+        queued_bytes: link.queued_bytes,
+        counts: PacketCounts { received: link.received, sent: link.sent, requests: learner.requests },
+        last_zxid: link.last_sent,
+    })
+}
