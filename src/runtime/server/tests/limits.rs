@@ -79,7 +79,7 @@ fn large_multis_of_many_connections_are_all_answered() {
 }
 
 /// A client writes to a znode that it watches: first a large multi, then single writes. The multi produces so many
-/// watch events that the shard fires the remaining events of the batch in groups (see `shard::fan_out`). The event of
+/// watch events that the shard fires the remaining events of the batch in groups (see `shard::commits::fan_out`). The event of
 /// each single write must still arrive directly before that write's response.
 #[test]
 fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
@@ -110,7 +110,7 @@ fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
 
 /// Watch events must arrive before later responses, even when the watchers share the events. The `multi` requests in
 /// this test fire too many events for the shard to copy each one to every watcher. So the shard encodes most events
-/// only once, into shared blocks (see `shard::deferred`).
+/// only once, into shared blocks (see `shard::connection::output`).
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

@@ -1,5 +1,5 @@
 //! Checks the exact order of watch events and responses while clients send random requests concurrently. This includes
-//! the case in which a shard postpones firing the watches of a large batch (`shard::postponed`).
+//! the case in which a shard postpones firing the watches of a large batch (`shard::commits::postponed`).
 
 use std::collections::BTreeSet;
 
