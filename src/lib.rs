@@ -84,9 +84,7 @@
 //! - **io_uring:** used if it works. Otherwise the servers use epoll, and two more threads each for the disk.
 //! - **Locked memory:** at most 300 KiB per server with io_uring. The usual `ulimit -l` of 8 MiB is enough for 20 servers.
 //!   Further servers use epoll.
-//! - **seccomp:** with io_uring, a server installs a seccomp filter on its own threads, which also sets their `no_new_privs`.
-//!   The filter skips `membarrier`, and does not affect your threads. If the process already has a filter, the first start
-//!   tries the optional system calls in a short-lived child process.
+//! - **seccomp:** if the process has a filter, the first start tries the optional system calls in a short-lived child process.
 //! - **Disk:** at most 17 MiB for an empty server. See [`Builder::log_segment_size`].
 //! - **Threads and descriptors:** a stopped server leaves its executor idle for the next server to reuse, with at most two
 //!   threads and four descriptors. Their number does not grow with restarts.

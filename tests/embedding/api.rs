@@ -321,7 +321,7 @@ fn restarts_leak_no_thread_or_descriptor() -> TestResult {
         // The crate documentation promises that each idle executor keeps at most four descriptors and two threads.
         let with_idle_executors = |count: usize| match Choice::Auto.backend() {
             Backend::Uring => (descriptors + 4 * count, threads + 2 * count),
-            Backend::Epoll => (descriptors + 2 * count, threads + count),
+            Backend::Epoll => (descriptors, threads + count),
         };
         for _ in 0..5 {
             let server = ZookeeperServer::builder().start()?;

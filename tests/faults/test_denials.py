@@ -54,7 +54,7 @@ def serving(launch, backend, keys=None):
     ("io_uring_register", "ENOSYS"),  # gVisor
     ("io_uring_enter", "EPERM"), ("io_uring_enter", "KILL"), ("membarrier", "KILL"),
     ("io_uring_setup:2", "EINVAL"),  # only the ring of glommio's own probe, which then panics
-    ("io_uring_setup:4096", "ENOMEM"),  # only the large rings of the executors
+    ("io_uring_setup:16", "ENOMEM"),  # only the rings of the executors
 ])
 def test_io_uring_denied(call, error):
     """Every kind of failure of io_uring selects epoll, with one calm log line."""
@@ -72,7 +72,7 @@ def test_locked_memory_denied(soft, hard):
 @pytest.mark.parametrize("error", ["EPERM", "KILL"])
 @pytest.mark.parametrize("backend, keys", [(BEST, {}), ("epoll", {"zoo.io": "epoll"})], ids=["auto", "epoll"])
 def test_optimizations_denied(error, backend, keys):
-    """On both backends it runs without pinning, scheduler hints and its seccomp filter, even if the calls kill."""
+    """On both backends it runs without pinning and scheduler hints, even if the calls kill."""
     calls = ("sched_setaffinity", "sched_getattr", "sched_setattr", "setpriority", "seccomp", f"prctl:{PR_SET_SECCOMP}",
              "mlock", "mlockall")
     launch = [word for call in calls for word in ("--refuse", call, error)]

@@ -1,4 +1,4 @@
-//! Chooses how the runtime waits for sockets and reaches the disk.
+//! Chooses how the runtime runs tasks and reaches the disk. Both backends wait for sockets with epoll.
 //!
 //! Many containers and some kernels forbid io_uring, each in its own way. So the choice does not depend on error
 //! numbers or kernel versions. Every executor and every data folder tries io_uring, and any failure selects epoll for
@@ -20,9 +20,9 @@ static HAS_FALLEN_BACK: AtomicBool = AtomicBool::new(false);
 /// The system calls that the runtime uses for I/O. Durability and file formats do not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
-    /// glommio for sockets, and a ring for the disk.
+    /// glommio for tasks, and a ring for the disk.
     Uring,
-    /// epoll for sockets, and blocking system calls for the disk.
+    /// Our own run queue for tasks, and blocking system calls for the disk.
     Epoll,
 }
 
@@ -102,7 +102,7 @@ mod tests {
     use crate::skip::skip;
 
     fn refuse(call: libc::c_long) {
-        seccomp::install(call, None, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32).expect("a filter is allowed");
+        seccomp::install(call, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32).expect("a filter is allowed");
     }
 
     /// Without this test, the other tests could run on epoll unnoticed.

@@ -1,20 +1,15 @@
 //! An executor on its own thread. Its tasks can spawn, sleep, yield and be woken by other threads.
 //!
-//! With io_uring, the executor is glommio's. Otherwise it is the one in `epoll.rs`, which schedules tasks in the same way.
+//! With io_uring, glommio runs the tasks. Otherwise `run_queue.rs` does, in the same order. On both backends, one task
+//! waits for sockets, timers and other threads (`reactor.rs`). It does so only when no other task is ready, and the
+//! server's batching depends on that. So a busy task must call [`yield_now`], which waits until the sockets have been
+//! polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
 //!
 //! This module works around the following quirks of glommio 0.9.0 (see its `executor/mod.rs` and `sys/uring.rs`):
 //!
-//! - It can go to sleep although tasks are ready to run, if its preemption timer expires at the wrong moment. To make
-//!   that rare, the preemption interval is long and all tasks use the default queue. If it still happens, a periodic
-//!   timer wakes the executor.
-//! - Its wakers are slow, and have caused bugs, when another thread calls them. So other threads wake the executor
-//!   through an ordinary socket that one of the executor's tasks reads (`bell.rs`).
-//! - It polls its rings only when no task is ready. So a busy task must call [`yield_now`], which waits until the rings
-//!   have been polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
-//! - It interrupts the other cores each time it goes to sleep. Only glommio's cross-thread wakers need these
-//!   interrupts. This crate does not use those wakers, so `barrier.rs` disables the interrupts.
-//! - It stalls for tens of milliseconds before its first sleep, while it registers for the `membarrier` system call.
-//!   [`spawn`] returns only after that stall.
+//! - It can go to sleep although tasks are ready to run, if it preempts them at the wrong moment. So its preemption
+//!   timer never expires. If something else preempts the tasks, a timer ends that sleep.
+//! - Its wakers are slow, and have caused bugs, when another thread calls them. So other threads use `bell.rs`.
 //! - Dropping an executor does not drop its tasks. So this module cancels and drops every task from [`spawn_local`] at
 //!   the end, which closes their sockets.
 //! - Dropping an executor leaks its eventfd (DataDog/glommio issue 448). A process that starts executors repeatedly must
@@ -29,48 +24,41 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::mem::ManuallyDrop;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use futures_lite::future::{BoxedLocal, FutureExt};
-use glommio::{CpuSet, LocalExecutorBuilder, Placement, PoolPlacement};
-use socket2::Socket;
+use futures_lite::future::{self, BoxedLocal, FutureExt};
+use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
 use thiserror::Error;
 
 use crate::rt::backend::{Backend, BackendError, Choice};
-use crate::rt::barrier;
 use crate::rt::bell::{Bell, SLOTS_MAX};
-use crate::rt::epoll;
 use crate::rt::limits;
 use crate::rt::open_sockets;
-use crate::rt::raw_stream::RawStream;
+use crate::rt::reactor::{self, Reactor};
+use crate::rt::run_queue;
+
+/// The interval of glommio's preemption timer, which cannot be turned off: ten years.
+const PREEMPT_NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// The number of entries in each of glommio's rings. They hold only its own timers, and may count as locked memory.
+const RING_DEPTH: usize = 16;
+/// The size of glommio's I/O buffers, which nothing uses. This is the minimum. glommio locks three times as much.
+const IO_MEMORY: usize = 64 * 1024;
 
 /// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The backend. `preempt`, `tick`, `ring_depth` and `io_memory` apply only to io_uring.
+    /// The backend.
     pub io: Choice,
-    /// How long the executor polls its rings before it sleeps. This spinning occupies a whole core, so enable it only
+    /// How long the executor polls for work before it sleeps. This spinning occupies a whole core, so enable it only
     /// if the executor is pinned to a core that nothing else uses.
     pub spin: Duration,
-    /// How long tasks may run without a pause before glommio preempts their task queue. One such uninterrupted run is
-    /// called a *turn* of the executor. The default is long, because a preemption at the wrong moment can make glommio
-    /// sleep although tasks are ready (see the module documentation).
-    pub preempt: Duration,
-    /// The period of a timer that wakes the executor regularly. If glommio loses a wake-up, the task is delayed by at
-    /// most this long.
+    /// If glommio goes to sleep although tasks are ready, they are delayed by at most this long.
     pub tick: Duration,
-    /// The number of entries in each of the executor's io_urings. It must exceed the number of I/O operations that
-    /// complete during one uninterrupted run of tasks. Otherwise glommio preempts the tasks before the `preempt`
-    /// interval has passed.
-    pub ring_depth: usize,
-    /// The size of glommio's I/O buffers in bytes. glommio uses three times this amount of locked memory. Sockets do
-    /// not use these buffers, so the default is the minimum.
-    pub io_memory: usize,
     /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::request_time_slice`]).
     /// On a contended core, a thread with a shorter slice runs sooner after a wake-up.
     pub time_slice: Duration,
@@ -138,10 +126,7 @@ impl Default for Options {
         Self {
             io: Choice::Auto,
             spin: Duration::ZERO,
-            preempt: Duration::from_secs(10),
             tick: Duration::from_millis(50),
-            ring_depth: 4096,
-            io_memory: 64 * 1024,
             alarm: None,
             is_pooled: false,
             time_slice: Duration::from_micros(300),
@@ -186,9 +171,6 @@ impl JoinHandle {
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
 /// `core` if one is given and the system allows it.
 ///
-/// A new executor stalls for tens of milliseconds when it first sleeps. So this function blocks until the executor has
-/// created its io_urings and has slept once. The future starts after that stall.
-///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
 pub fn spawn<F, M>(name: &str, core: Option<usize>, options: Options, make: M) -> Result<JoinHandle, BackendError>
@@ -196,15 +178,15 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let Options { io, spin, preempt, tick, ring_depth, io_memory, time_slice, alarm, is_pooled } = options;
-    let ((bell, wake_socket), (worker, jobs)) = io.start(|backend| {
+    let Options { io, spin, tick, time_slice, alarm, is_pooled } = options;
+    let (reactor, (worker, jobs)) = io.start(|backend| {
         let name = name.to_owned();
-        let settings = Settings { backend, name, core, spin, preempt, tick, ring_depth, io_memory, time_slice };
-        let bell = Bell::for_executor()?;
+        let settings = Settings { backend, name, core, tick, time_slice };
+        let reactor = Reactor::new(spin)?;
         let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
-        Ok((bell, idle.map_or_else(|| Worker::start(settings), Ok)?))
+        Ok((reactor, idle.map_or_else(|| Worker::start(settings), Ok)?))
     })?;
-    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, wake_socket, make))) };
+    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(reactor, make))) };
     // Ignore a failed send. If the executor's thread has panicked, `join` reports the panic.
     let _ = jobs.send(job);
     Ok(JoinHandle { worker, jobs: is_pooled.then_some(jobs) })
@@ -216,11 +198,7 @@ struct Settings {
     backend: Backend,
     name: String,
     core: Option<usize>,
-    spin: Duration,
-    preempt: Duration,
     tick: Duration,
-    ring_depth: usize,
-    io_memory: usize,
     time_slice: Duration,
 }
 
@@ -287,10 +265,11 @@ fn work(
     // any task panics, that block is leaked, and the values in it are never dropped.
     let guard = PanicGuard::default();
     IS_PROBING.set(settings.backend == Backend::Uring);
-    let is_pinned = settings.core.is_some_and(limits::pin);
+    if let Some(core) = settings.core {
+        limits::pin(core);
+    }
     limits::request_time_slice(settings.time_slice);
     let serve = async {
-        sleep(Duration::from_millis(1)).await;
         let tick = (settings.backend == Backend::Uring).then(|| spawn_raw(tick_loop(settings.tick)));
         IS_PROBING.set(false);
         let _ = started.send(Ok(()));
@@ -307,8 +286,8 @@ fn work(
         }
     };
     let ran = match settings.backend {
-        Backend::Uring => build_glommio(settings, is_pinned).map(|executor| executor.run(serve)),
-        Backend::Epoll => epoll::Executor::new(settings.spin).map(|executor| executor.run(serve)),
+        Backend::Uring => build_glommio(settings).map(|executor| executor.run(serve)),
+        Backend::Epoll => return run_queue::Executor::new().run(serve),
     };
     if let Err(error) = ran {
         let _ = started.send(Err(error));
@@ -322,33 +301,22 @@ pub fn is_probing() -> bool {
 }
 
 /// Runs the future that `make` returns, then drops all tasks that remain on the executor.
-async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, wake_socket: Socket, make: impl FnOnce() -> F) {
-    let dispatcher = spawn_raw(dispatch_wakeups(Local::install(bell), RawStream::new(wake_socket.into())));
-    make().await;
+async fn run_job<F: Future<Output = ()>>(reactor: Reactor, make: impl FnOnce() -> F) {
+    let driver = spawn_raw(drive_reactor(Local::install(reactor.install())));
+    noting_runs(pin!(make())).await;
+    // Stop the reactor first. It would not notice that a canceled task wakes this one, and could block the thread.
+    driver.cancel().await;
     drop_all_tasks().await;
-    dispatcher.cancel().await;
-    // Sleep briefly, so that glommio cancels the I/O of the dropped tasks before the rings go idle or are destroyed.
-    sleep(Duration::from_millis(1)).await;
     Local::uninstall();
+    Reactor::uninstall();
 }
 
-fn build_glommio(settings: &Settings, is_pinned: bool) -> io::Result<glommio::LocalExecutor> {
-    // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
-    if let Err(error) = barrier::disable_membarrier() {
-        tracing::debug!(
-            target: "server",
-            executor = %settings.name, %error, "cannot install the seccomp filter that disables membarrier, latency may be higher"
-        );
-    }
-    // glommio spins only if it has pinned the thread itself. For that, it needs to find the core in /sys.
-    let is_listed = |core: &usize| CpuSet::online().is_ok_and(|online| online.iter().any(|cpu| cpu.cpu == *core));
-    let core = settings.core.filter(|_| is_pinned && !settings.spin.is_zero()).filter(is_listed);
-    let built = LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
+fn build_glommio(settings: &Settings) -> io::Result<glommio::LocalExecutor> {
+    let built = LocalExecutorBuilder::new(Placement::Unbound)
         .name(&settings.name)
-        .spin_before_park(settings.spin)
-        .preempt_timer(settings.preempt)
-        .ring_depth(settings.ring_depth)
-        .io_memory(settings.io_memory)
+        .preempt_timer(PREEMPT_NEVER)
+        .ring_depth(RING_DEPTH)
+        .io_memory(IO_MEMORY)
         .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
         .make();
     built.map_err(|error| match io::Error::from(error) {
@@ -372,7 +340,7 @@ pub fn spawn_local(future: impl Future<Output = ()> + 'static) {
     local.next_task.set(number + 1);
     let registry = Rc::downgrade(&local);
     let task = spawn_raw(async move {
-        future.await;
+        noting_runs(pin!(future)).await;
         // Detach the handle, because dropping it would cancel the task that is running this code.
         if let Some(task) = registry.upgrade().and_then(|local| local.tasks.borrow_mut().remove(&number)) {
             task.detach();
@@ -388,14 +356,10 @@ pub fn tasks_alive() -> usize {
 
 /// Sleeps for `duration`. Accurate to tens of microseconds on an idle executor, but may take longer under load.
 pub async fn sleep(duration: Duration) {
-    if epoll::is_running() { epoll::sleep(duration).await } else { glommio::timer::sleep(duration).await }
+    reactor::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds.
-///
-/// glommio polls only when no task is ready. A task that woke itself directly would stay ready and prevent the poll.
-/// The calling task therefore sends its wake-up through io_uring (`bell.rs`), and sleeps until the executor receives
-/// it.
+/// Lets all other ready tasks run, and lets the reactor poll the sockets. This takes one system call.
 pub async fn yield_now() {
     let local = Local::current();
     let before = local.yield_count.get();
@@ -410,14 +374,14 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Makes a busy task yield before it starves I/O. glommio polls its io_urings only when no task is ready. A task can
+/// Makes a busy task yield before it starves I/O. The reactor polls only when no task is ready. A task can
 /// stay ready forever, for example if two of its futures keep waking each other. This type therefore adds up the task's
 /// run time since the last poll, and yields at a limit.
 #[derive(Debug, Default)]
 pub struct RunBudget {
     worked: Duration,
     /// The value of the poll counter [`Local::polls`] when `worked` was last reset. If the counter has changed since
-    /// then, glommio has polled its io_urings, and `worked` restarts at zero.
+    /// then, the reactor has polled, and `worked` restarts at zero.
     polls: u64,
 }
 
@@ -443,7 +407,7 @@ impl RunBudget {
 }
 
 /// Returns the future's output and whether the future was ever pending. If it was never pending, no other task ran and
-/// no ring was polled in the meantime.
+/// no socket was polled in the meantime.
 pub async fn detect_wait<T>(future: impl Future<Output = T>) -> (T, bool) {
     let mut future = pin!(future);
     let mut has_waited = false;
@@ -470,8 +434,8 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Opt
 /// `RefCell` borrows.
 fn spawn_raw(future: impl Future<Output = ()> + 'static) -> Task {
     let future = future.boxed_local();
-    if epoll::is_running() {
-        return Task::Epoll(epoll::spawn(future));
+    if run_queue::is_running() {
+        return Task::Epoll(run_queue::spawn(future));
     }
     let task = glommio::spawn_local_into(future, glommio::executor().current_task_queue());
     Task::Uring(task.unwrap_or_else(|error| panic!("the current queue is gone: {error}")))
@@ -480,7 +444,7 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> Task {
 /// A handle to a task. It must be canceled or detached.
 enum Task {
     Uring(glommio::Task<()>),
-    Epoll(epoll::TaskId),
+    Epoll(run_queue::TaskId),
 }
 
 impl Task {
@@ -493,7 +457,7 @@ impl Task {
     async fn cancel(self) {
         match self {
             Self::Uring(task) => _ = task.cancel().await,
-            Self::Epoll(task) => epoll::cancel(task),
+            Self::Epoll(task) => run_queue::cancel(task),
         }
     }
 }
@@ -509,6 +473,8 @@ thread_local! {
     /// thread locals. Dropping the state's glommio handles at that point would abort the process, so `ManuallyDrop`
     /// leaks the state instead.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
+    /// Whether a task has run since [`drive_reactor`] last looked.
+    static HAS_RUN: Cell<bool> = const { Cell::new(false) };
     static IS_PROBING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -520,8 +486,7 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
     yield_count: Cell<u64>,
-    /// Tells a task whether glommio has polled its io_urings. The counter grows each time a pending read of the wake-up
-    /// socket (`bell`) completes, which happens only when glommio polls.
+    /// Counts how often the reactor has polled.
     polls: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, Task>>,
     next_task: Cell<u64>,
@@ -642,27 +607,33 @@ pub(crate) fn signal_space(bell: &Bell) {
     bell.wake(SPACE_SLOT);
 }
 
-async fn dispatch_wakeups(local: Rc<Local>, mut wake_socket: RawStream) {
-    // A read from `wake_socket` never sees end of file. `wake_socket` is one end of a socket pair. The other end
-    // belongs to the `Bell` that other threads use to wake this executor. That `Bell` outlives this task.
-    let mut signals = [0; 64];
+/// Wraps the future of a task, so that [`drive_reactor`] sees when it has run.
+fn noting_runs(mut future: Pin<&mut impl Future<Output = ()>>) -> impl Future<Output = ()> {
+    poll_fn(move |cx| {
+        HAS_RUN.set(true);
+        future.as_mut().poll(cx)
+    })
+}
+
+/// Blocks the thread in the reactor whenever no other task is ready.
+///
+/// This task keeps going to the back of the run queue. If it reaches the front and no other task has run meanwhile,
+/// nothing can have woken a task, so the queue is empty.
+async fn drive_reactor(local: Rc<Local>) {
     loop {
-        local.wake_signaled();
-        if !local.bell.arm() {
-            continue;
+        future::yield_now().await;
+        if !HAS_RUN.replace(false) {
+            reactor::wait();
+            local.polls.set(local.polls.get() + 1);
+            local.wake_signaled();
         }
-        let (read, has_waited) = detect_wait(poll_fn(|cx| wake_socket.poll_read(cx, &mut signals))).await;
-        if !matches!(read, Ok(1..)) {
-            panic!("an executor's bell is broken");
-        }
-        local.bell.disarm();
-        local.polls.set(local.polls.get() + u64::from(has_waited));
     }
 }
 
+/// Limits glommio's own sleep. The timer does not run while the thread sleeps in the reactor.
 async fn tick_loop(period: Duration) {
     loop {
-        sleep(period).await;
+        glommio::timer::sleep(period).await;
     }
 }
 
@@ -720,7 +691,7 @@ mod tests {
     fn a_pooled_executor_is_reused_until_it_panics() {
         let run = |panics: bool| {
             let (report, thread) = flume::bounded(1);
-            let options = Options { is_pooled: true, ring_depth: 8, ..Options::default() };
+            let options = Options { is_pooled: true, ..Options::default() };
             let handle = spawn("pooled", None, options, move || async move {
                 assert_eq!(tasks_alive(), 0, "the previous job has left a task");
                 report.send(thread::current().id()).expect("the test is still receiving");
@@ -761,9 +732,9 @@ mod tests {
     }
 
     /// Two futures in one task wake each other in turn, so one of them is always ready. The executor must still poll
-    /// its io_uring rings.
+    /// its sockets.
     #[test]
-    fn futures_that_wake_each_other_do_not_starve_ring_polling() {
+    fn futures_that_wake_each_other_do_not_starve_the_reactor() {
         const ITERATIONS_MAX: u32 = 2_000;
         let handle = spawn("halves", None, Options::default(), || async {
             let is_over = Rc::new(Cell::new(false));
@@ -784,7 +755,7 @@ mod tests {
                     iterations += 1;
                 }
                 drop(to_other);
-                assert!(iterations < ITERATIONS_MAX, "no ring was polled in {iterations} rounds");
+                assert!(iterations < ITERATIONS_MAX, "no socket was polled in {iterations} rounds");
             };
             let answers = async move {
                 while other.recv_many(&mut Vec::new(), 1).await.is_ok() {
@@ -797,7 +768,7 @@ mod tests {
     }
 
     #[test]
-    fn yielding_lets_the_executor_poll_its_rings() {
+    fn yielding_lets_the_executor_poll_its_reactor() {
         let handle = spawn("yields", None, Options::default(), || async {
             let done = Rc::new(Cell::new(false));
             let seen = Rc::clone(&done);

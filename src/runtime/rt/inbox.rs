@@ -640,7 +640,7 @@ mod tests {
 
     #[test]
     fn a_doorbell_rings_for_messages_sent_before_and_after_it_is_attached() {
-        let bell = Bell::for_ring().expect("an eventfd");
+        let bell = Bell::new().expect("an eventfd");
         let (sender, mut receiver) = channel(10);
         sender.try_send(1).expect("space");
         receiver.attach_doorbell(&Doorbell(Arc::clone(&bell)));

@@ -81,7 +81,7 @@ pub fn spawn_thread<T: Send + 'static>(
 ) -> io::Result<thread::JoinHandle<T>> {
     thread::Builder::new().name(name.to_owned()).spawn(move || {
         match core {
-            Some(core) => _ = pin(core),
+            Some(core) => pin(core),
             None => forget_inherited(),
         }
         run()
@@ -142,14 +142,13 @@ fn scheduling() -> Option<libc::sched_attr> {
     }
 }
 
-/// Pins this thread to `core`, and returns whether that worked. Only the first failure in the process is logged.
-pub(super) fn pin(core: usize) -> bool {
+/// Pins this thread to `core` if the system allows it. Only the first failure in the process is logged.
+pub(super) fn pin(core: usize) {
     static LOGGED: Once = Once::new();
-    let Err(reason) = try_pin(core) else { return true };
+    let Err(reason) = try_pin(core) else { return };
     LOGGED.call_once(|| {
         tracing::info!(target: "server", core, %reason, "cannot pin threads to cores, running them unpinned");
     });
-    false
 }
 
 fn try_pin(core: usize) -> io::Result<()> {

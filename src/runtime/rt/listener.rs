@@ -4,6 +4,7 @@
 //! glommio's own listener is not used, for two reasons. It sets SO_REUSEPORT, which lets a second server start on the
 //! same port without an error. It can also lose a connection when an accept is canceled.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -12,7 +13,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 
 use crate::rt::open_sockets;
-use crate::rt::raw_stream::RawStream;
+use crate::rt::reactor;
 
 /// Why a port could not be opened.
 #[derive(Debug, Error)]
@@ -152,7 +153,8 @@ impl Listener {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EAGAIN) => {
-                        RawStream::new(self.socket.as_fd().try_clone_to_owned()?).has_connection().await?
+                        let mut watched = reactor::Socket::new(self.socket.as_fd().try_clone_to_owned()?);
+                        poll_fn(|cx| watched.poll_readable(cx)).await?;
                     }
                     // The listener is still usable after these errors, so retry, as accept(2) advises.
                     Some(
@@ -182,7 +184,7 @@ impl Listener {
     }
 }
 
-/// Shuts the socket down, which frees the port at once. Closing alone is not enough, because a pending poll in the ring
+/// Shuts the socket down, which frees the port at once. Closing alone is not enough, because a copy of the descriptor
 /// would keep the socket and its port open.
 impl Drop for Listener {
     fn drop(&mut self) {

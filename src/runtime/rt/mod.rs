@@ -7,9 +7,9 @@
 //! |---|---|
 //! | [`backend`], `selftest` | the choice between io_uring and epoll |
 //! | [`executor`] | one executor on a named thread; tasks, sleep, yield |
-//! | `epoll`, `raw_stream` | the executor without io_uring; a socket on either backend |
+//! | `reactor` | waits for an executor's sockets and timers |
+//! | `run_queue` | runs the tasks where glommio cannot start |
 //! | `seccomp` | finds the optional system calls that would kill the process |
-//! | `barrier` | disables glommio's memory barrier, which interrupts all other cores at each sleep |
 //! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
 //! | [`listener`], [`socket`] | TCP listeners and connections; an idle connection holds no buffer |
@@ -28,16 +28,14 @@
 //! | [`faulty`] | disk fault injection |
 //! | [`limits`], [`cgroup`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
-//! | [`poller`] | epoll over plain sockets, for the epoll backend and the load generator |
+//! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
 pub mod archive_folder;
 pub mod backend;
-mod barrier;
 mod bell;
 pub mod cgroup;
 pub mod clock;
-mod epoll;
 pub mod exchange;
 pub mod executor;
 pub mod faulty;
@@ -54,10 +52,11 @@ pub mod memory;
 mod open_sockets;
 pub mod poller;
 pub mod process;
-mod raw_stream;
+mod reactor;
 pub mod read_only;
 pub mod resolver;
 pub mod ring;
+mod run_queue;
 pub mod scratch;
 mod seccomp;
 mod selftest;

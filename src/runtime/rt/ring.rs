@@ -180,7 +180,7 @@ impl Ring {
                 folders.push(LockedFolder::open(other, options)?);
             }
         }
-        let bell = Bell::for_ring().map_err(|source| OpenError::Folder {
+        let bell = Bell::new().map_err(|source| OpenError::Folder {
             folder: folder.to_owned(),
             action: "creating an eventfd",
             source,

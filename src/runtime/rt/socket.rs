@@ -1,4 +1,4 @@
-//! A TCP connection within one executor. An idle connection holds no buffer, only a pending poll.
+//! A TCP connection within one executor. An idle connection holds no buffer.
 //!
 //! A read waits until the poll reports data. It then receives the data into a large scratch buffer, so that one read
 //! returns all requests that have arrived. All connections of the executor share that buffer.
@@ -6,23 +6,22 @@
 //! A write tries the system call first, and polls only if the kernel's buffer is full. Reads and writes are
 //! independent: a task that waits for requests does not block a task that writes responses.
 //!
-//! A read costs only one system call: glommio's stream calls recv(2). If the received data does not fill the buffer,
-//! glommio immediately queues a poll in the ring to wait for more. That poll needs no system call of its own, because
-//! the executor submits all queued entries together anyway. With epoll, such a read is likewise followed by a wait.
+//! A read costs only one system call. If the data does not fill the buffer, the next read waits without trying first.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::rt::executor::timeout;
 use crate::rt::listener::Accepted;
 use crate::rt::open_sockets;
-use crate::rt::raw_stream::RawStream;
+use crate::rt::reactor::Socket;
 
 /// The maximum number of bytes per read.
 pub const READ_MAX: usize = 256 * 1024;
@@ -36,11 +35,11 @@ thread_local! {
 /// A TCP connection. The tasks of one executor share it through an `Rc`. At any time, at most one task reads and at
 /// most one task writes.
 ///
-/// When a stream is dropped, it calls `shutdown` on its socket. Closing the descriptor is not enough, because a pending
-/// poll in the io_uring also holds the socket. The connection would stay open until the ring releases the socket.
+/// When a stream is dropped, it calls `shutdown` on its socket. Closing the descriptor is not enough, because a child
+/// process holds a copy of it between `fork` and `exec`.
 #[derive(Debug)]
 pub struct Stream {
-    stream: RefCell<RawStream>,
+    stream: RefCell<Socket>,
     peer: SocketAddr,
     reading: Cell<bool>,
     writing: Cell<bool>,
@@ -49,31 +48,28 @@ pub struct Stream {
 impl Stream {
     /// Takes over an accepted connection for use on this executor. Sets TCP_NODELAY, so that small responses are sent
     /// immediately.
-    ///
-    /// # Panics
-    /// If called outside an executor.
     pub fn adopt(accepted: Accepted) -> Self {
         // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
         open_sockets::register(accepted.fd.as_raw_fd());
-        let stream = RawStream::new(accepted.fd);
+        let stream = Socket::new(accepted.fd);
         Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
     }
 
     /// Connects to `peer`, and times out after `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
-        let stream = RawStream::connect(peer, limit).await?;
+        let stream = timeout(limit, Socket::connect(peer)).await;
+        let stream = stream.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "connection timed out"))??;
         // If `peer` is a local port without a listener, Linux may pick that same port as the source port. The socket is
         // then connected to itself. Reject this connection, because it would keep a server from starting on that port.
-        // SAFETY: the stream owns the descriptor and lives as long as the borrow.
-        let fd = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
+        let fd = stream.as_fd();
         if SockRef::from(&fd).local_addr()?.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         // Ignore errors. `set_nodelay` fails if the connection was already reset, and the first read will report that
         // reset.
         let _ = SockRef::from(&fd).set_nodelay(true);
-        open_sockets::register(stream.as_raw_fd());
+        open_sockets::register(fd.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
     }
 
@@ -178,12 +174,12 @@ impl Stream {
         let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Read);
     }
 
-    fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(&self, cx: &Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.stream.borrow_mut().poll_read(cx, buffer)
     }
 
     fn fd(&self) -> BorrowedFd<'_> {
-        let fd = self.stream.borrow().as_raw_fd();
+        let fd = self.stream.borrow().as_fd().as_raw_fd();
         // SAFETY: the stream owns the descriptor and lives as long as `self`. The result borrows `self`, so it cannot
         // outlive the descriptor.
         unsafe { BorrowedFd::borrow_raw(fd) }
@@ -193,7 +189,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.shutdown();
-        open_sockets::unregister(self.stream.get_mut().as_raw_fd());
+        open_sockets::unregister(self.stream.get_mut().as_fd().as_raw_fd());
     }
 }
 

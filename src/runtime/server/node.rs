@@ -100,31 +100,14 @@ pub enum StartError {
     Thread(std::io::Error),
 }
 
-/// The number of entries in each io_uring of an embedded server's executor. It is small so that many servers can run at
-/// once. Some kernels count io_uring queues as locked memory, which is usually limited to 8 MiB (`ulimit -l`). With
-/// this value, one server locks at most 300 KiB, so more than 20 servers fit.
-const EMBEDDED_RING_DEPTH: usize = 256;
-
 /// Whether a server runs alone in its process, or is embedded in another program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hosting {
     /// The process runs this one server until it exits.
     Dedicated,
     /// The process may start and stop many servers, so each server uses few resources. The replica shares the first
-    /// shard's executor, which has small io_uring queues. When the server stops, that executor is kept for a later
-    /// server to reuse.
+    /// shard's executor.
     Embedded,
-}
-
-impl Hosting {
-    fn executor_options(self) -> executor::Options {
-        let defaults = executor::Options::default();
-        match self {
-            // The admin command `restore` starts the server again, and a dropped executor would leak a descriptor.
-            Self::Dedicated => executor::Options { is_pooled: true, ..defaults },
-            Self::Embedded => executor::Options { ring_depth: EMBEDDED_RING_DEPTH, is_pooled: true, ..defaults },
-        }
-    }
 }
 
 /// A running server. If dropped, it keeps running until the process exits. [`Server::stop`] shuts it down cleanly.
@@ -365,7 +348,9 @@ fn spawn_executors(
         spin: cores.spin,
         time_slice,
         alarm: Some(senders.alarm()),
-        ..hosting.executor_options()
+        // Embedding and `restore` start servers repeatedly, and a dropped executor would leak a descriptor.
+        is_pooled: true,
+        ..executor::Options::default()
     };
     let (serving_state, version, shared) =
         (replica.serving_state(), replica.published_version().clone(), wiring.shared.clone());

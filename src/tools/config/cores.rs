@@ -26,7 +26,7 @@
 //!
 //! On two cores, adding a second shard on the log's core (`zoo.shards=2`) lowers throughput. Pipelined reads drop by
 //! 40%, and 256 connections with one outstanding read each drop by 50%. The reason is that each shard finds half as
-//! much work per event loop iteration, so it sleeps twice as often. Sleeping is expensive in glommio.
+//! much work per event loop iteration, so it sleeps twice as often.
 
 use std::path::Path;
 
