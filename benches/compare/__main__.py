@@ -25,14 +25,13 @@ import traceback
 
 from benches.compare.lib import machine
 from benches.compare.lib.begin import set_up
-from benches.compare.lib.figures import Samples, markdown, number
+from benches.compare.lib.figures import Samples, markdown, number, write_tables
 from benches.compare.lib.load import Load
 from benches.compare.lib.rows import ROWS, SWEEP
 from benches.compare.lib.sides import HEAP, KINDS, NAMES, ROOT, server_binary
 from benches.compare.lib.stages import RATE, SNAPSHOT_RATE, STAGES, WRITE_PERCENT, Stages, Times
 
 OUT = os.path.join(ROOT, "target", "compare")
-MARKS = ("<!-- benches/compare/run --readme writes this -->", "<!-- to here -->")
 
 
 def measure(stages, rounds, names, say):
@@ -92,18 +91,6 @@ def conditions(where, rounds, times):
         f"`{' '.join(HEAP)}`; 100 bytes of data. After a warm-up of {times.warm_up:g} s (three servers: twice that) {times.measure:g} s are "
         f"measured, {times.rate:g} s at the fixed rate, {times.rate / 2:g} s beside snapshots, {times.short:g} s a point with one request outstanding."
     )
-
-
-def write_readme(text):
-    """Writes the text between the two markers."""
-    path = os.path.join(ROOT, "benches", "README.md")
-    with open(path) as file:
-        readme = file.read()
-    begin, end = (readme.find(mark) for mark in MARKS)
-    if begin < 0 or end < begin:
-        raise SystemExit(f"benches/README.md lacks the markers {MARKS}")
-    with open(path, "w") as file:
-        file.write(readme[: begin + len(MARKS[0])] + "\n\n" + text + "\n" + readme[end:])
 
 
 def main():
@@ -189,7 +176,7 @@ def main():
     if missing:
         print(f"NOT MEASURED {', '.join(missing)}")
     if options.readme and not (failures or missing):
-        write_readme(text)
+        write_tables("benches/README.md", "run", text)
     met = sum(line.met for line in found)
     print(f"{met} of {len(found)} targets met, in {time.monotonic() - begin:.0f} s")
     return 2 if failures or missing else 0 if met == len(found) else 1

@@ -43,7 +43,7 @@ def measure(load, binaries, setup, workloads):
 
 def program(path):
     if not (os.path.isfile(path) and os.access(path, os.X_OK)):
-        raise argparse.ArgumentTypeError(f"{path} is not an executable file; pass the path of a zoo-server binary")
+        raise argparse.ArgumentTypeError(f"{path} is not an executable file")
     return os.path.abspath(path)
 
 

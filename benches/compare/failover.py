@@ -19,6 +19,7 @@ import sys
 import threading
 import time
 
+from benches.compare.lib.sides import choose_programs
 from tests.lib.client import NODE_EXISTS, OK, Client, Gone, Refused
 from tests.lib.ensemble import SAMPLE_CONFIG, Ensemble
 
@@ -78,22 +79,19 @@ class Prober:
 class Side:
     """One ensemble and its probers."""
 
-    def __init__(self, kind, java):
-        self.kind = kind
-        self.ensemble = Ensemble([kind] * 3, config=SAMPLE_CONFIG, label="failover", plain_jvm_flags=java.split() if java else None,
-                                 jvm_flags=["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"])
-        self.seconds = []
+    def __init__(self, kind, ensemble):
+        self.kind, self.ensemble = kind, ensemble
+        self.seconds, self.probers = [], []
 
     def start(self):
-        self.ensemble.start()
+        """Starts the probers. The ensemble must be running."""
         self.probers = [Prober(self.ensemble, identity) for identity in self.ensemble.ids]
 
-    def close(self):
-        for prober in getattr(self, "probers", []):
+    def stop(self):
+        for prober in self.probers:
             prober.stop.set()
-        for prober in getattr(self, "probers", []):
+        for prober in self.probers:
             prober.thread.join()
-        self.ensemble.close()
 
     def fail_over(self):
         ensemble = self.ensemble
@@ -132,9 +130,13 @@ def main():
     parser.add_argument("--at-most", type=float, help="fail if our time divided by Apache's exceeds this ratio")
     parser.add_argument("--java", metavar="FLAGS", help="JVM flags, instead of those of the tests")
     options = parser.parse_args()
-    sides = [Side(kind, options.java) for kind in options.kinds.split(",")]
+    settings = {"config": SAMPLE_CONFIG, "label": "failover", "plain_jvm_flags": options.java and options.java.split(),
+                "jvm_flags": ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]}
+    sides = [Side(kind, Ensemble([kind] * 3, **settings)) for kind in options.kinds.split(",")]
     try:
         for side in sides:
+            choose_programs(side.ensemble)
+            side.ensemble.start()
             side.start()
         for number in range(options.rounds):
             for side in sides:
@@ -146,7 +148,8 @@ def main():
         raise
     finally:
         for side in sides:
-            side.close()
+            side.stop()
+            side.ensemble.close()
     worst = 0.0
     for side in sides:
         median, longest = statistics.median(side.seconds), max(side.seconds)

@@ -2,6 +2,9 @@
 
 import statistics
 from collections import defaultdict
+from pathlib import Path
+
+from tests import ROOT
 
 
 class Samples:
@@ -64,6 +67,15 @@ def markdown(header, rows):
     """A table."""
     lines = ["| " + " | ".join(header) + " |", "|" + "---|" * len(header)]
     return "\n".join(lines + ["| " + " | ".join(str(cell) for cell in row) + " |" for row in rows])
+
+
+def write_tables(page, tool, text):
+    """Replaces the text between the tool's markers in a page of the project."""
+    path, begin, end = Path(ROOT, page), f"<!-- benches/compare/{tool} --readme writes this -->", "<!-- to here -->"
+    before, _, rest = path.read_text().partition(begin)
+    if end not in rest:
+        raise SystemExit(f"{page} lacks the markers {begin} and {end}")
+    path.write_text(f"{before}{begin}\n\n{text.strip()}\n\n{rest[rest.index(end):]}")
 
 
 def plain(header, rows, indent=""):

@@ -68,7 +68,7 @@ class Load:
         self.files = []  # results of the finished runs, for the report
         os.makedirs(folder, exist_ok=True)
 
-    def start(self, work, hosts, *, name, **options):
+    def start(self, work, hosts, *, name, root=ROOT_ZNODE, **options):
         """Begins a run; `Running.result` waits for it."""
         file = os.path.join(self.folder, re.sub(r"[^A-Za-z0-9.]+", "-", name) + ".json")
         if os.path.exists(file):
@@ -83,7 +83,7 @@ class Load:
             name,
             "--quiet",
             "--root",
-            ROOT_ZNODE,
+            root,
             "--json",
             file,
         ]

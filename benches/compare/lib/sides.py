@@ -46,17 +46,38 @@ def resident_bytes(pid):
     return int(told["VmRSS"].split()[0]) << 10, int(told["VmHWM"].split()[0]) << 10
 
 
+def written_bytes(pid):
+    with open(f"/proc/{pid}/io") as file:
+        return int(re.search(r"^write_bytes: (\d+)$", file.read(), re.MULTILINE).group(1))
+
+
+def wait_quiet(pids, seconds=QUIET_SECONDS):
+    """Waits until the servers have written nothing for `seconds`. One server's background work (zero-filling, snapshots)
+    must not affect another's measurement."""
+    end, still_since, before = time.monotonic() + QUIET_SECONDS_MAX, 0.0, None
+    while (now := time.monotonic()) < end:
+        written = sum(map(written_bytes, pids))
+        # Markers and the JVM's statistics are a few blocks, which disturb nobody.
+        if before is None or written - before > 128 << 10:
+            still_since, before = now, written
+        elif now - still_since >= seconds:
+            return
+        time.sleep(0.02)  # the polling interval of a bounded wait
+    raise RuntimeError(f"a server still writes, {QUIET_SECONDS_MAX:.0f} s after the load ended")
+
+
 class One:
     """A standalone server."""
 
-    def __init__(self, kind, config=None, heap=HEAP):
-        self.kind = kind
+    def __init__(self, kind, config=None, heap=HEAP, binary=None):
+        self.kind, self.binary = kind, binary
         self.folder = tempfile.mkdtemp(prefix=f"one-{kind}-", dir=os.environ["ZOO_TEST_TMP"])
         self.heap = heap
         self.server = self._server(config)
 
     def _server(self, config):
-        return Server(self.kind, {"maxClientCnxns": 0, **(config or {})}, folder=self.folder, jvm_flags=[*self.heap, *QUIET])
+        return Server(self.kind, {"maxClientCnxns": 0, **(config or {})}, folder=self.folder, jvm_flags=[*self.heap, *QUIET],
+                      binary=self.binary)
 
     def __enter__(self):
         try:
@@ -129,20 +150,6 @@ class One:
                 )
             time.sleep(0.002)  # the polling interval of a bounded wait
 
-    def wait_quiet(self):
-        """Waits until the server stops writing. Its background work (zero-filling, snapshots) must not affect the other
-        server's measurement."""
-        end, still_since, before = time.monotonic() + QUIET_SECONDS_MAX, 0.0, None
-        while (now := time.monotonic()) < end:
-            with open(f"/proc/{self.server.pid}/io") as file:
-                written = re.search(r"^write_bytes: (\d+)$", file.read(), re.MULTILINE).group(1)
-            if written != before:
-                still_since, before = now, written
-            elif now - still_since >= QUIET_SECONDS:
-                return
-            time.sleep(0.02)  # the polling interval of a bounded wait
-        raise RuntimeError(f"{self.kind} still writes, {QUIET_SECONDS_MAX:.0f} s after the load ended")
-
     def watch_snapshots(self):
         return SnapshotWatch(self.kind, self.server.data_folder)
 
@@ -210,12 +217,20 @@ class SnapshotWatch:
             self.busy += time.monotonic() - grown_at < self.STILL_SECONDS
 
 
+def choose_programs(ensemble, binary=None):
+    """Lets the members run `binary` or ZOO_APACHE_CP. In the tests, "apache" members always run Debian's release."""
+    for member in ensemble.members.values():
+        member.binary, member.class_path = binary, os.environ.get("ZOO_APACHE_CP", member.class_path)
+
+
 class Three:
     """An ensemble of three of one kind, on one machine."""
 
-    def __init__(self, kind, members=3, heap=HEAP):
+    def __init__(self, kind, members=3, heap=HEAP, config=None, binary=None):
         self.kind = kind
-        self.ensemble = Ensemble([kind] * members, config=SAMPLE_CONFIG, label="compare", plain_jvm_flags=[*heap, *QUIET])
+        self.ensemble = Ensemble([kind] * members, config=SAMPLE_CONFIG | (config or {}), label="compare",
+                                 plain_jvm_flags=[*heap, *QUIET])
+        choose_programs(self.ensemble, binary)
 
     def __enter__(self):
         try:
@@ -239,3 +254,7 @@ class Three:
     @property
     def pids(self):
         return [member.pid for member in self.ensemble.members.values()]
+
+    def host_of(self, mode):
+        """The address of the "leader" or of a "follower"."""
+        return next(member.address for member in self.ensemble.members.values() if member.mode() == mode)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from benches.compare.lib import device
 from benches.compare.lib.responder import Responder
 from benches.compare.lib.rows import SWEEP
-from benches.compare.lib.sides import HEAP, NAMES, QUIET, One, Three, resident_bytes
+from benches.compare.lib.sides import HEAP, NAMES, QUIET, One, Three, resident_bytes, wait_quiet
 from tests.lib.servers import die_with_parent
 
 KEYS = 1000
@@ -161,8 +161,7 @@ class Stages:
                 told = {side: [] for side in servers}
                 for at, clients in enumerate(SWEEP):
                     for side in sorted(servers, reverse=(at + number) % 2 == 0):
-                        for server in servers.values():
-                            server.wait_quiet()
+                        wait_quiet(apache.pids + zoo.pids)
                         result = self._run(
                             work,
                             servers[side],
