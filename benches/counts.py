@@ -117,7 +117,7 @@ def one_load(binary, name, kind, connections, outstanding, bursts):
     # Avoid periodic work: no session expires and nothing is purged. Use a real file system, because /tmp may be tmpfs.
     os.makedirs(os.path.join(ROOT, "target"), exist_ok=True)
     with tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder, \
-            Server("zoo", {"maxClientCnxns": 0}, folder=folder) as server:
+            Server("zoo", {"maxClientCnxns": 0, "zoo.spin": 0}, folder=folder) as server:
         command = [binary, "load", "--server", server.address, "--kind", kind, "--connections", str(connections),
                    "--outstanding", str(outstanding), "--bursts", str(bursts)]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:

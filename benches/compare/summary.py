@@ -131,7 +131,7 @@ class Summary:
     def cpu(self):
         """Gives the replica a thread of its own, as on a larger machine. Of three members, the busiest counts."""
         cores = sorted(os.sched_getaffinity(0))
-        config = {"zoo.replica.core": cores[0], "zoo.log.core": cores[0], "zoo.shard.cores": cores[1]}
+        config = {"zoo.replica.core": cores[0], "zoo.log.core": cores[0], "zoo.shard.cores": cores[1], "zoo.spin": 0}
         for setup, works in ((One, (tables.SINGLE_READS, tables.READS, tables.WRITES)), (Three, (tables.WRITES_THREE,))):
             with setup("zoo", config=config) as servers:
                 self.load.prepare(servers.hosts, keys=KEYS, data=DATA)

@@ -54,8 +54,7 @@ const IO_MEMORY: usize = 64 * 1024;
 pub struct Options {
     /// The backend.
     pub io: Choice,
-    /// How long the executor polls for work before it sleeps. This spinning occupies a whole core, so enable it only
-    /// if the executor is pinned to a core that nothing else uses.
+    /// The longest time for which the executor polls before it sleeps (`spin.rs`). Use it only on an exclusive core.
     pub spin: Duration,
     /// If glommio goes to sleep although tasks are ready, they are delayed by at most this long.
     pub tick: Duration,
@@ -782,6 +781,31 @@ mod tests {
         })
         .expect("starts");
         handle.join().expect("no panic");
+    }
+
+    /// No timer or socket would end a sleep here. The chain runs against the order of the run queue.
+    #[test]
+    fn the_reactor_waits_until_no_task_is_ready() {
+        for io in [Choice::Auto, Choice::Only(Backend::Epoll)] {
+            let (report, polls) = flume::bounded(1);
+            let handle = spawn("chain", None, Options { io, ..Options::default() }, || async move {
+                let (mut first, mut last) = inbox::channel::<()>(1);
+                for _ in 0..10 {
+                    let (sender, mut receiver) = inbox::channel(1);
+                    let next = std::mem::replace(&mut first, sender);
+                    spawn_local(async move {
+                        receiver.recv_many(&mut Vec::new(), 1).await.expect_err("closed");
+                        future::yield_now().await;
+                        drop(next);
+                    });
+                }
+                drop(first);
+                last.recv_many(&mut Vec::new(), 1).await.expect_err("closed");
+                report.send(Local::current().polls.get()).expect("the test is still receiving");
+            });
+            assert_eq!(polls.recv_timeout(Duration::from_secs(60)), Ok(0));
+            handle.expect("starts").join().expect("no panic");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | [`executor`] | one executor on a named thread; tasks, sleep, yield |
 //! | `reactor` | waits for an executor's sockets and timers |
 //! | `run_queue` | runs the tasks where glommio cannot start |
+//! | `spin` | polls before a thread sleeps, while that pays off |
 //! | `seccomp` | finds the optional system calls that would kill the process |
 //! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
@@ -62,6 +63,7 @@ mod seccomp;
 mod selftest;
 pub mod signal;
 pub mod socket;
+mod spin;
 pub mod temp_dir;
 pub mod tmpfs;
 pub mod workers;

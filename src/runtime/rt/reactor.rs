@@ -21,6 +21,7 @@ use socket2::{Domain, Protocol, SockRef, Type};
 
 use crate::rt::bell::Bell;
 use crate::rt::poller::Poller;
+use crate::rt::spin::Spin;
 
 thread_local! {
     /// The reactor of this thread. A panic leaks it, because its wakers must not be dropped after their executor.
@@ -33,7 +34,7 @@ fn with_current<T>(run: impl FnOnce(&Reactor) -> T) -> T {
 
 pub(super) struct Reactor {
     bell: Arc<Bell>,
-    spin: Duration,
+    spin: RefCell<Spin>,
     poller: RefCell<Poller>,
     sockets: RefCell<Slab<Readiness>>,
     /// The key is the deadline and a serial number.
@@ -42,14 +43,14 @@ pub(super) struct Reactor {
 }
 
 impl Reactor {
-    /// The reactor polls for `spin` before it sleeps.
+    /// The reactor polls for at most `spin` before it sleeps.
     pub(super) fn new(spin: Duration) -> io::Result<Self> {
         let (bell, poller, mut sockets) = (Bell::new()?, Poller::new()?, Slab::new());
         // Every write to an eventfd causes an event, so it never has to be read.
         poller.add(&bell.event_fd(), sockets.insert(Readiness::default()))?;
         Ok(Self {
             bell,
-            spin,
+            spin: Spin::new(spin).into(),
             poller: poller.into(),
             sockets: sockets.into(),
             timers: RefCell::default(),
@@ -76,14 +77,14 @@ impl Reactor {
     /// Polls the sockets at least once, and returns the number of events. The bell is armed only for the sleep, so
     /// signaling a busy or spinning executor takes no system call.
     fn poll(&self, poller: &mut Poller, deadline: Option<Instant>) -> io::Result<usize> {
-        if !self.spin.is_zero() {
-            let begun = Instant::now();
-            let end = deadline.map_or(begun + self.spin, |deadline| deadline.min(begun + self.spin));
-            while !self.bell.is_signaled() && Instant::now() < end {
-                if let count @ 1.. = poller.wait_until(Some(begun))? {
-                    return Ok(count);
-                }
-            }
+        let mut polled = Ok(0);
+        let has_work = || {
+            let now = Instant::now();
+            polled = poller.wait_until(Some(now));
+            !matches!(polled, Ok(0)) || self.bell.is_signaled() || deadline.is_some_and(|deadline| deadline <= now)
+        };
+        if self.spin.borrow_mut().until(has_work) {
+            return polled;
         }
         let waited = poller.wait_until(if self.bell.arm() { deadline } else { Some(Instant::now()) });
         self.bell.disarm();

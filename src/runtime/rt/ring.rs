@@ -94,6 +94,7 @@ use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, is_same, rese
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
+use crate::rt::spin::Spin;
 
 /// The test file that is written, read back and removed at startup.
 const PROBE_FILE: &str = ".zoo-server.probe";
@@ -106,7 +107,7 @@ pub struct Ring {
     queue: Queue,
     /// The log folder, then the snapshot folder if it is separate.
     folders: Vec<LockedFolder>,
-    spin: Duration,
+    spin: Spin,
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     in_flight: [Option<InFlight>; UNDER_WAY_MAX],
@@ -188,7 +189,7 @@ impl Ring {
         let mut this = Self {
             queue: options.io.start(|backend| Queue::new(backend, &bell))?,
             folders,
-            spin: options.spin,
+            spin: Spin::new(options.spin),
             files: BTreeMap::new(),
             next_file: 0,
             in_flight: [const { None }; UNDER_WAY_MAX],
@@ -720,16 +721,13 @@ impl Disk for Ring {
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError> {
         let before = done.len();
         done.append(&mut self.finished);
-        let mut spin_until = (block && !self.spin.is_zero()).then(|| Instant::now() + self.spin);
         loop {
             self.collect(done);
             let rung = self.bell.take() != 0;
             if rung || done.len() > before || !block {
                 return Ok(());
             }
-            if let Some(until) = spin_until {
-                spin_until = (Instant::now() < until).then_some(until);
-                std::hint::spin_loop();
+            if self.spin.until(|| self.bell.is_signaled() || self.queue.has_outcome()) {
                 continue;
             }
             self.queue.sleep(&self.bell, None).map_err(|error| disk_error("wait", ".", 0, &error))?;

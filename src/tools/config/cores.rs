@@ -40,17 +40,13 @@ pub const SHARDS_MAX: usize = 256;
 /// limits. This many already answer millions of reads per second.
 const DEFAULT_SHARDS_MAX: usize = 8;
 
-/// On a machine with this many cores or fewer, the replica thread shares its core by default. On such a machine, idle
-/// threads also sleep at once by default, instead of polling for work.
+/// On a machine with this many cores or fewer, the replica thread shares its core by default.
 const SHARED_CORES_MAX: usize = 4;
 
-/// How long a thread polls for work (spins) by default before it sleeps, in microseconds. This applies to a replica or
-/// log thread that has its own core.
-///
-/// The value is close to the cost of waking a thread on another core, which is 5 to 40 us. Work that arrives during the
-/// spin needs no wake-up. Work that arrives later costs both the spin and a wake-up. So the worst case costs only about
-/// twice as much as not spinning.
-pub const SPIN_US_DEFAULT: u32 = 50;
+/// The longest time for which a thread with its own core polls for work (spins) before it sleeps, in microseconds. It
+/// covers the sync of a fast disk, or the round trip to a nearby client. After a longer wait, a wake-up adds less than a
+/// tenth. `rt/spin.rs` decides when a thread spins.
+pub const SPIN_US_DEFAULT: u32 = 400;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
 pub const SPIN_US_MAX: u32 = 10_000;
@@ -214,7 +210,7 @@ impl Cores {
             // The log thread gets one of the two cores. The shard and the replica share the second core.
             let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
             let other = if log == *first { *second } else { *first };
-            return Ok(Self { shards: vec![other], replica: other, log, spin_us: 0, is_pinned: true });
+            return Ok(Self { shards: vec![other], replica: other, log, spin_us: SPIN_US_DEFAULT, is_pinned: true });
         }
         // The log thread waits for disk I/O. So if it does not share a core with the replica, put it on the core that
         // receives the disk's interrupts.
@@ -330,9 +326,9 @@ mod tests {
     fn defaults_follow_the_number_of_cores() {
         let cores = |n: usize| lay_out(&(0..n).collect::<Vec<_>>(), CoreSettings::default());
         assert_eq!(cores(1), pinned(&[0], 0, 0, 0));
-        assert_eq!(cores(2), pinned(&[1], 1, 0, 0));
+        assert_eq!(cores(2), pinned(&[1], 1, 0, SPIN_US_DEFAULT));
         let moved = lay_out(&[0, 1], CoreSettings { log: Some(1), ..Default::default() });
-        assert_eq!(moved, pinned(&[0], 0, 1, 0), "the other core is not left idle");
+        assert_eq!(moved, pinned(&[0], 0, 1, SPIN_US_DEFAULT), "the other core is not left idle");
         let two = lay_out(&[0, 1], CoreSettings { shards: Some(2), ..Default::default() });
         assert_eq!(two.shards, [0, 1], "the first shard shares the replica's core");
         assert_eq!(cores(3), pinned(&[1, 2], 0, 0, 0));
@@ -348,10 +344,10 @@ mod tests {
         let cores =
             |n: usize, disk| Cores::lay_out(&(0..n).collect::<Vec<_>>(), Some(disk), &CoreSettings::default()).unwrap();
         assert_eq!(cores(1, 0), pinned(&[0], 0, 0, 0));
-        assert_eq!(cores(2, 1), pinned(&[0], 0, 1, 0));
+        assert_eq!(cores(2, 1), pinned(&[0], 0, 1, SPIN_US_DEFAULT));
         assert_eq!(cores(4, 2), pinned(&[0, 1, 3], 2, 2, 0));
         assert_eq!(cores(6, 3), pinned(&[1, 2, 4, 5], 0, 3, SPIN_US_DEFAULT));
-        assert_eq!(cores(2, 7), pinned(&[1], 1, 0, 0), "unavailable disk core");
+        assert_eq!(cores(2, 7), pinned(&[1], 1, 0, SPIN_US_DEFAULT), "unavailable disk core");
         let set = CoreSettings { shards: Some(2), replica: Some(0), log: Some(1), ..Default::default() };
         assert_eq!(
             Cores::lay_out(&[0, 1], Some(1), &set).unwrap(),

@@ -14,7 +14,7 @@
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
 //! | `zoo.scrub.interval` | time between two passes that read all data files; 0 turns them off | `7d` |
 //! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
-//! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 50 if pinned to more than 4 cores, else 0 |
+//! | `zoo.spin` | the most microseconds that a thread polls for work before it sleeps | 400 if each thread is pinned to its own core, else 0 |
 //!
 //! There are three deliberate differences from Apache's server:
 //!

@@ -89,14 +89,18 @@ impl Queue {
         }
     }
 
+    /// Whether [`Queue::next_outcome`] has something to do.
+    pub(super) fn has_outcome(&mut self) -> bool {
+        match self {
+            Self::Uring(uring) => !uring.ring.completion().is_empty(),
+            Self::Threads(threads) => !threads.outcomes.is_empty(),
+        }
+    }
+
     /// Sleeps until an operation finishes, `bell` is signaled or `limit` has passed. Consumes neither the outcome nor
     /// the signal, and may return early.
     pub(super) fn sleep(&mut self, bell: &Bell, limit: Option<Duration>) -> io::Result<()> {
-        let is_empty = match self {
-            Self::Uring(uring) => uring.ring.completion().is_empty(),
-            Self::Threads(threads) => threads.outcomes.is_empty(),
-        };
-        if !is_empty || !bell.arm() {
+        if self.has_outcome() || !bell.arm() {
             return Ok(());
         }
         let slept = match self {

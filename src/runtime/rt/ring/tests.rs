@@ -302,6 +302,7 @@ fn a_spinning_wait_eventually_sleeps() {
     let folder = folder();
     let options = Options { spin: Duration::from_micros(200), ..Options::default() };
     let mut ring = Ring::open(folder.path(), &options).expect("opens");
+    crate::rt::spin::note_message_sent();
     let ringer = ring_when_asleep(&ring);
     ring.wait(true, &mut Vec::new()).expect("waits");
     ringer.join().expect("rang");
