@@ -160,7 +160,7 @@ STAGES = ("one", "three", "cpu", "memory")
 def parse():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5, help="default: 5")
-    parser.add_argument("--seconds", type=float, default=1.0, help="the length of one measurement (default: 1)")
+    parser.add_argument("--seconds", type=float, default=0.8, help="the length of one measurement (default: 0.8)")
     parser.add_argument("--quick", action="store_true", help="a smoke test whose figures mean nothing")
     parser.add_argument("--only", action="append", choices=STAGES, help="only this stage; may be repeated")
     parser.add_argument("--earlier", type=program, metavar="OLD")

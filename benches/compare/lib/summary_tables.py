@@ -60,6 +60,8 @@ AGAINST = {
         *(Line(work.what, at_least=1.5) for work in LOCKS),
         Line(ELECTION.what),
         Line(SINGLE_READS.what),
+        # A latency at a rate that a server does not sustain only measures its queue, so the rate is shown too.
+        Line(FIXED_RATE.what),
         Line(FIXED_RATE.figure("p99"), "us"),
         Line(READS.what, at_least=8),
         Line(WRITES.what, at_least=5),
