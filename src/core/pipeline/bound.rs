@@ -53,7 +53,7 @@ impl Pipeline {
                 // member's stored text is therefore up to 16 times as long as its text in the request.
                 CONFIG_PATH.len() + 64 + present + 16 * request.body.len()
             }
-            OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,
+            OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER | OpCode::ERROR => 0,
             _ => return 0,
         };
         // The bound need not exceed `txn_bytes_max`, because the server rejects any longer transaction.

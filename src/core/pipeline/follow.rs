@@ -86,6 +86,11 @@ impl Followed<'_> {
         }
     }
 
+    /// Whether this is a [move record](Pipeline::record_move).
+    pub fn is_move(&self) -> bool {
+        self.header.cxid == Xid::MOVE.0 && self.err() == ErrorCode::SESSION_MOVED
+    }
+
     /// The session that the transaction created, if any.
     pub const fn created(&self) -> Option<Created> {
         self.created

@@ -17,6 +17,7 @@ use crate::session::{Mode, Owner, SessionError};
 use crate::time::{Instant, WallTime};
 use crate::tree::{Change, Tree, Version};
 use crate::wire::error_code::ErrorCode;
+use crate::wire::header::Xid;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::txn::Txn;
@@ -183,10 +184,18 @@ impl Pipeline {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
                 self.commit_error(header, ErrorCode::UNIMPLEMENTED, sink)
             }
+            OpCode::ERROR if request.xid == Xid::MOVE => self.record_move(now, request.session, sink),
             _ => self.unlogged(ErrorCode::OK),
         };
         sink.reply.truncate(answered);
         Done { close: false, ..done }
+    }
+
+    /// Logs a *move record*: the session was resumed on another member. Its former member learns this from any later
+    /// leader, and then sends no more of its writes (S8). To Apache's servers, the record is an ordinary error.
+    pub fn record_move(&mut self, now: WallTime, session: SessionId, sink: &mut Sink<'_>) -> Done {
+        let header = self.next_header(now, session, Xid::MOVE.0, OpCode::ERROR);
+        self.commit_error(header, ErrorCode::SESSION_MOVED, sink)
     }
 
     fn create_session_for(&mut self, now: WallTime, mono: Instant, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {

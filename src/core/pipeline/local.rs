@@ -180,7 +180,7 @@ impl Pipeline {
     }
 
     /// On a learner: whether a global or local session no longer belongs to `connection`. A global session without an
-    /// owner has left all its connections, because they date from before the last change of role.
+    /// owner has left all its connections, because this server has closed them.
     pub fn has_moved_from(&self, session: SessionId, connection: Owner) -> bool {
         match self.local_owner(session).or_else(|| self.local.owner(session)) {
             Some(owner) => owner != connection,
@@ -389,6 +389,11 @@ impl Pipeline {
     /// to this server, if any.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
         self.awaited.remove(&session).map(|awaited| awaited.owner)
+    }
+
+    /// The connections whose session waits for its `createSession` transaction.
+    pub fn awaiting_owners(&self) -> Vec<Owner> {
+        self.awaited.values().map(|awaited| awaited.owner).collect()
     }
 
     /// Stops waiting for the `createSession` transactions of the sessions in `awaited`. Called after a leader change,

@@ -20,6 +20,7 @@ use crate::zab::LinkId;
 
 use super::batch::Published;
 pub use super::connection_id::ConnectionId;
+use super::transfer::{Transfer, TransferRefused};
 
 /// The messages that a shard has collected for the replica since it sent its previous batch.
 #[derive(Debug, Default)]
@@ -169,6 +170,8 @@ pub enum QueryKind {
     ResetStats,
     /// Reset the counters of each connection.
     ResetConnections,
+    /// Begin a transfer of the leadership.
+    Transfer(Transfer),
 }
 
 /// A message from the replica to a shard.
@@ -186,9 +189,11 @@ pub enum ToShard {
     Query(Query),
     /// The complete answer to this shard's query.
     QueryResult(Query, Arc<QueryResult>),
-    /// The server's role has changed. The shard must serve clients according to the new role, starting from this tree
-    /// version.
+    /// The server's role has changed. The shard closes its connections, and serves new ones according to the new role,
+    /// starting from this tree version.
     ServingState(ServingState, Version),
+    /// The server's role has changed, but its connections stay. The shard keeps its version and its lease.
+    RoleChanged(ServingState),
     /// Shut down. This is the last message.
     Stop,
 }
@@ -198,7 +203,7 @@ pub enum ToShard {
 pub enum ServingState {
     /// Not part of an ensemble. Serves clients.
     Standalone,
-    /// The server has no leader. It closes its client connections and refuses new ones.
+    /// The server has no leader. It refuses new connections.
     Looking,
     /// No leader. Serves read-only clients (`readonlymode.enabled`).
     ReadOnly,
@@ -267,6 +272,8 @@ pub struct ReplicaReport {
     pub reconfigurations: u64,
     /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
     pub digests: Vec<(Zxid, u64)>,
+    /// For `QueryKind::Transfer`: why the transfer has not begun.
+    pub transfer_refused: Option<TransferRefused>,
     /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
 }

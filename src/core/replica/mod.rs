@@ -46,6 +46,7 @@ mod node;
 mod primary;
 mod queries;
 mod standalone;
+mod transfer;
 
 pub use self::common::LOG_SPACE_EXTRA_BYTES;
 pub use crate::storage::epochs::Epochs;
@@ -53,3 +54,4 @@ pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;
 pub use memory::could_hold;
 pub use node::Replica;
+pub use transfer::{Transfer, TransferRefused};

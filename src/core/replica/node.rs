@@ -13,6 +13,7 @@ use super::message::{
 };
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
+use super::transfer::{Transfer, TransferRefused};
 use crate::ids::HistoryId;
 use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
@@ -93,6 +94,23 @@ impl Replica {
         }
     }
 
+    /// Begins a transfer of the leadership. It ends or fails within about two ticks. Call [`Self::end_turn`] next.
+    ///
+    /// # Errors
+    /// If the transfer cannot succeed. The server then goes on as before.
+    pub fn transfer(&mut self, now: Now, transfer: Transfer) -> Result<(), TransferRefused> {
+        self.begin(now);
+        match &mut self.mode {
+            Mode::Standalone(_) => Err(TransferRefused::Standalone),
+            Mode::Member(member) => member.transfer(&mut self.common, transfer),
+        }
+    }
+
+    /// Whether this server leads, and is passing its leadership on.
+    pub fn is_transferring(&self) -> bool {
+        self.member().is_some_and(Member::is_transferring)
+    }
+
     /// Call this before closing the log, because the log cannot ask for the state afterwards.
     pub fn prepare_to_stop(&mut self, now: Now) {
         self.offer_snapshot(now);
@@ -157,7 +175,10 @@ impl Replica {
 
     fn handle_query_part(&mut self, query: Query, part: Part) {
         if let Some(parts) = self.queries.add_part(query, part, self.common.shards()) {
-            let query_result = QueryResult { replica: self.report(query.kind), parts };
+            let mut query_result = QueryResult { replica: self.report(query.kind), parts };
+            if let QueryKind::Transfer(transfer) = query.kind {
+                query_result.replica.transfer_refused = self.transfer(self.common.now(), transfer).err();
+            }
             // Reset only after all shards have answered. Queries complete in order, so no query sees a partial reset.
             if query.kind == QueryKind::ResetStats {
                 queries::reset(&mut self.common);
@@ -265,8 +286,8 @@ impl Replica {
     }
 
     /// The end of this server's *lease*. Until then, the server may answer reads and pings without hearing from its
-    /// leader or quorum. A standalone server's lease never ends. A member without a leader has no lease, but in
-    /// read-only mode it answers anyway.
+    /// leader or quorum. A standalone server's lease never ends. A member without a leader cannot renew its
+    /// lease, but in read-only mode it answers anyway.
     pub fn serves_until(&self) -> Instant {
         self.member().map_or(Instant(u64::MAX), Member::serves_until)
     }

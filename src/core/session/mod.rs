@@ -190,11 +190,11 @@ impl Sessions {
 
     /// Switches to leader mode. The timeout of every session restarts, because the new leader does not know which
     /// clients were active during the election. Apache does the same: it builds a new session tracker from the
-    /// committed sessions. A session has no owner until its client reconnects.
+    /// committed sessions. A session of another member has no owner until it writes or is resumed.
     pub fn lead(&mut self, now: Instant) {
         self.reset(Mode::Leader);
         for (id, session) in &mut self.by_id {
-            session.expires = self.queue.bucket(now, session.timeout_ms);
+            session.expires = self.queue.bucket(now, session.granted_ms);
             session.queued_bucket = session.expires;
             self.queue.file(*id, session.expires);
         }
@@ -209,7 +209,8 @@ impl Sessions {
         self.reset(Mode::Learner);
     }
 
-    /// Switches to `mode`, and resets all state of the previous mode, such as the expiry queue and the owners.
+    /// Switches to `mode`, and resets all state of the previous mode, such as the expiry queue. Only the
+    /// connections of this server stay owners, because they can outlast a role.
     ///
     /// A session that was only marked as closing becomes live again. However, a close can take several transactions. If
     /// the first has already been applied, the session stays in the closing state.
@@ -219,9 +220,20 @@ impl Sessions {
         self.touched.clear();
         for session in self.by_id.values_mut() {
             let closing = session.timeout_ms == PARTLY_CLOSED_MS;
-            let (granted_ms, owner, touched, queued_bucket) = (session.timeout_ms, None, false, NO_BUCKET);
-            *session = Session { granted_ms, owner, closing, touched, queued_bucket, ..*session };
+            let owner = session.owner.filter(|owner| !closing && owner.as_learner().is_none());
+            let granted_ms = if owner.is_some() { session.granted_ms } else { session.timeout_ms };
+            *session = Session { granted_ms, owner, closing, touched: false, queued_bucket: NO_BUCKET, ..*session };
         }
+    }
+
+    /// Takes the session from its owner, and returns that owner.
+    pub fn disown(&mut self, id: SessionId) -> Option<Owner> {
+        self.by_id.get_mut(&id)?.owner.take()
+    }
+
+    /// Takes all sessions from their owners. Call this when the server closes all its connections.
+    pub fn disown_all(&mut self) {
+        self.by_id.values_mut().for_each(|session| session.owner = None);
     }
 
     /// Replaces all sessions with those of a snapshot. The table's mode does not change.
@@ -477,7 +489,7 @@ impl Sessions {
         self.by_id.get(&id)?.owner
     }
 
-    /// Whether the session exists, but no connection has owned it since the last restart or change of role.
+    /// Whether the session exists, but has no owner that this server knows.
     pub fn is_unowned(&self, id: SessionId) -> bool {
         self.by_id.get(&id).is_some_and(|session| session.owner.is_none())
     }

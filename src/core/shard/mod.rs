@@ -126,8 +126,17 @@ impl Shard {
             ToShard::Disconnect(id) => self.abort(id),
             ToShard::SessionMoved(id) => self.on_session_moved(id),
             ToShard::ServingState(serving_state, version) => self.change_role(serving_state, version),
+            ToShard::RoleChanged(serving_state) => self.continue_as(serving_state),
             ToShard::Stop => self.fire_all_postponed(),
             ToShard::Query(_) | ToShard::QueryResult(..) => {}
+        }
+    }
+
+    /// Changes the role, but keeps the connections, unless this is now a leader that serves no clients.
+    fn continue_as(&mut self, serving_state: ServingState) {
+        (self.serving_state, self.since) = (serving_state, self.clock.now());
+        if serving_state == ServingState::Leading && !self.options.leader_serves {
+            self.abort_all(|connection| !connection.is_command());
         }
     }
 

@@ -39,6 +39,9 @@ impl Capabilities {
     /// The server has a session key in use.
     const SESSION_KEY_IN_USE: Self = Self(1 << 4);
 
+    /// The server takes part in a transfer of the leadership. As leader, it logs a record for each session that moves.
+    pub const TRANSFER: Self = Self(1 << 5);
+
     /// The capabilities of this server.
     pub const fn own(key: KeyUse) -> Self {
         let key = match key {
@@ -46,7 +49,7 @@ impl Capabilities {
             KeyUse::Unused => Self::SESSION_KEY.0,
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
-        Self(Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | key)
+        Self(Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | Self::TRANSFER.0 | key)
     }
 
     /// Whether this set includes all of `other`.
@@ -82,9 +85,9 @@ mod tests {
     #[test]
     fn the_flags_keep_their_places() {
         for (key, word) in [
-            (KeyUse::Unable, b"zooc\0\0\0\x07"),
-            (KeyUse::Unused, b"zooc\0\0\0\x0f"),
-            (KeyUse::InUse, b"zooc\0\0\0\x1f"),
+            (KeyUse::Unable, b"zooc\0\0\0\x27"),
+            (KeyUse::Unused, b"zooc\0\0\0\x2f"),
+            (KeyUse::InUse, b"zooc\0\0\0\x3f"),
         ] {
             let mut out = Vec::new();
             Capabilities::own(key).encode(&mut out);

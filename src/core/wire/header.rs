@@ -19,6 +19,8 @@ impl Xid {
     pub const AUTH: Self = Self(-4);
     /// The xid of a `setWatches` or `setWatches2` request.
     pub const SET_WATCHES: Self = Self(-8);
+    /// The cxid of a *move record*: the error transaction which shows that a session was resumed on another member.
+    pub const MOVE: Self = Self(i32::MIN);
 }
 
 /// The header of every request.

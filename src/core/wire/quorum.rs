@@ -42,7 +42,7 @@ macro_rules! packet_types {
         impl PacketType {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// The name of this packet type in Apache's `Leader` class, or `None` for an unknown type.
+            /// The name of this packet type, as in Apache's `Leader` class, or `None` for an unknown type.
             pub const fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $($value => Some(stringify!($name)),)*
@@ -95,6 +95,13 @@ packet_types! {
     ACKEPOCH = 18;
     /// Leader to observer: a committed configuration to activate.
     INFORMANDACTIVATE = 19;
+    /// Leader to follower: asks whether it could lead. The answer has the same type, with the zxid 1 for yes and 0 for
+    /// no. This type and the next two need [`Capabilities::TRANSFER`].
+    CANVASS = 100;
+    /// Leader to learner: the term is over. The zxid is the id of the next leader.
+    SUCCESSOR = 101;
+    /// Follower to leader: asks to become the leader.
+    CLAIM = 102;
 }
 
 impl fmt::Debug for PacketType {

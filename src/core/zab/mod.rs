@@ -50,7 +50,8 @@
 //!
 //! - `history`: the last committed records, from which a DIFF is made.
 //! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER),
-//!   `throttle` (slower commits during a catch-up), `broadcast` (proposals, acks, commits, syncs), `link`.
+//!   `throttle` (slower commits during a catch-up), `broadcast` (proposals, acks, commits, syncs), `transfer`
+//!   (the choice of a successor), `link`.
 //! - `learner`: `handshake` registers with the leader, and `sync` synchronizes with it until UPTODATE. After that,
 //!   `follow` handles the leader's proposals and commits.
 //!
@@ -94,7 +95,7 @@ pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan};
 pub use leader::{
     KeyPlan, LINK_BYTES_MAX, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus,
-    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX,
+    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Prospect,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 pub use settings::Settings;

@@ -62,6 +62,8 @@ pub fn needs(command: FourLetterCommand) -> Needs {
         | FourLetterCommand::Srst
         | FourLetterCommand::Srvr
         | FourLetterCommand::Stmk
+        | FourLetterCommand::Rqld
+        | FourLetterCommand::Ydld
         | FourLetterCommand::TelnetClose => nothing,
     }
 }
@@ -129,6 +131,14 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
         FourLetterCommand::Srvr => srvr(out, status, false),
         FourLetterCommand::Stat => srvr(out, status, true),
         FourLetterCommand::TelnetClose => {}
+        FourLetterCommand::Rqld | FourLetterCommand::Ydld => {
+            // ClickHouse Keeper's texts, with the reason of a failure.
+            let request = if command == FourLetterCommand::Ydld { "yield leadership" } else { "leadership" };
+            match status.transfer_refused {
+                None => put(out, format_args!("Sent {request} request to leader.")),
+                Some(why) => put(out, format_args!("Failed to send {request} request to leader: {why}.\n")),
+            }
+        }
         FourLetterCommand::Wchc => {
             for (session, paths) in &status.watches {
                 group(out, format_args!("{session}"), paths);

@@ -28,6 +28,8 @@ pub enum FourLetterCommand {
     Isro,
     /// All metrics, for monitoring.
     Mntr,
+    /// Asks the leader to transfer its leadership to this member, as in ClickHouse Keeper.
+    Rqld,
     /// Checks whether the server is alive.
     Ruok,
     /// Resets the server's statistics.
@@ -44,12 +46,14 @@ pub enum FourLetterCommand {
     Wchp,
     /// Watch counts.
     Wchs,
+    /// Makes this leader transfer its leadership, as in ClickHouse Keeper.
+    Ydld,
     /// Sent by telnet when the user interrupts it. If whitelisted, it closes the connection without a response.
     TelnetClose,
 }
 
 /// All commands.
-pub const ALL_COMMANDS: [FourLetterCommand; 19] = [
+pub const ALL_COMMANDS: [FourLetterCommand; 21] = [
     FourLetterCommand::Conf,
     FourLetterCommand::Cons,
     FourLetterCommand::Crst,
@@ -60,6 +64,7 @@ pub const ALL_COMMANDS: [FourLetterCommand; 19] = [
     FourLetterCommand::Hash,
     FourLetterCommand::Isro,
     FourLetterCommand::Mntr,
+    FourLetterCommand::Rqld,
     FourLetterCommand::Ruok,
     FourLetterCommand::Srst,
     FourLetterCommand::Srvr,
@@ -68,6 +73,7 @@ pub const ALL_COMMANDS: [FourLetterCommand; 19] = [
     FourLetterCommand::Wchc,
     FourLetterCommand::Wchp,
     FourLetterCommand::Wchs,
+    FourLetterCommand::Ydld,
     FourLetterCommand::TelnetClose,
 ];
 
@@ -79,6 +85,11 @@ impl FourLetterCommand {
     /// Parses a command. Use it only on the first four bytes of a connection; later frames always start with a length.
     pub fn parse(bytes: [u8; 4]) -> Option<Self> {
         ALL_COMMANDS.into_iter().find(|command| command.bytes() == bytes)
+    }
+
+    /// Whether the command moves the leadership.
+    const fn is_transfer(self) -> bool {
+        matches!(self, Self::Ydld | Self::Rqld)
     }
 
     /// The command's four bytes.
@@ -94,6 +105,7 @@ impl FourLetterCommand {
             Self::Hash => *b"hash",
             Self::Isro => *b"isro",
             Self::Mntr => *b"mntr",
+            Self::Rqld => *b"rqld",
             Self::Ruok => *b"ruok",
             Self::Srst => *b"srst",
             Self::Srvr => *b"srvr",
@@ -102,6 +114,7 @@ impl FourLetterCommand {
             Self::Wchc => *b"wchc",
             Self::Wchp => *b"wchp",
             Self::Wchs => *b"wchs",
+            Self::Ydld => *b"ydld",
             Self::TelnetClose => [0xff, 0xf4, 0xff, 0xfd],
         }
     }
@@ -119,6 +132,7 @@ impl FourLetterCommand {
             Self::Hash => "hash",
             Self::Isro => "isro",
             Self::Mntr => "mntr",
+            Self::Rqld => "rqld",
             Self::Ruok => "ruok",
             Self::Srst => "srst",
             Self::Srvr => "srvr",
@@ -127,6 +141,7 @@ impl FourLetterCommand {
             Self::Wchc => "wchc",
             Self::Wchp => "wchp",
             Self::Wchs => "wchs",
+            Self::Ydld => "ydld",
             Self::TelnetClose => "telnet close",
         }
     }
@@ -139,6 +154,8 @@ pub struct Whitelist(BTreeSet<FourLetterCommand>);
 impl Whitelist {
     /// Parses `4lw.commands.whitelist`: comma-separated names, or `*` for all. Unknown names are ignored. `srvr` is
     /// always allowed because zkServer.sh uses it. `isro` is allowed in read-only mode because clients use it.
+    ///
+    /// `ydld` and `rqld` must be named. Many files for Apache have `*`, and do not mean that any client may depose the leader.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Self {
         let mut commands = BTreeSet::from([FourLetterCommand::Srvr]);
         if read_only_mode {
@@ -146,7 +163,7 @@ impl Whitelist {
         }
         for name in list.unwrap_or_default().split(',').map(str::trim) {
             if name == "*" {
-                commands.extend(ALL_COMMANDS);
+                commands.extend(ALL_COMMANDS.into_iter().filter(|command| !command.is_transfer()));
             }
             commands.extend(ALL_COMMANDS.into_iter().filter(|command| command.name() == name));
         }
@@ -186,7 +203,7 @@ mod tests {
             allowed,
             [FourLetterCommand::Isro, FourLetterCommand::Ruok, FourLetterCommand::Srvr, FourLetterCommand::Stat]
         );
-        let all = Whitelist::parse(Some("stat, *"), false);
-        assert!(ALL_COMMANDS.into_iter().all(|command| all.allows(command)));
+        let all = Whitelist::parse(Some("stat, *, rqld"), false);
+        assert!(ALL_COMMANDS.into_iter().all(|command| all.allows(command) != (command == FourLetterCommand::Ydld)));
     }
 }

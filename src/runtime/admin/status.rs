@@ -8,6 +8,7 @@ use std::sync::Arc;
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::latency::{Operations, Stages};
 pub use zoo_core::metrics::ResponseBytes;
+use zoo_core::replica::TransferRefused;
 use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
@@ -51,6 +52,8 @@ pub struct Status {
     /// For the `hash` command: the tree's digest at every 128th zxid, oldest first. Only the last [`DIGESTS_MAX`] are
     /// kept.
     pub digests: Vec<(Zxid, u64)>,
+    /// For `ydld` and `rqld`: why the transfer has not begun.
+    pub transfer_refused: Option<TransferRefused>,
     /// The trace mask that `gtmk` and `stmk` report. For `stmk`, this is the newly set value. The mask has no effect on
     /// the server.
     pub trace_mask: i64,

@@ -84,6 +84,12 @@ pub(crate) fn notify_moved(common: &mut Common, connection: ConnectionId) {
     common.send_to_shard(connection.shard, ToShard::SessionMoved(connection));
 }
 
+/// Closes the connection of a global session at once, and rejects the writes that are still on their way from it.
+pub(crate) fn release(common: &mut Common, session: SessionId) {
+    let owner = common.pipeline_mut().sessions_mut().disown(session);
+    close_previous(common, owner);
+}
+
 /// Closes the connection of an ended session, after its queued responses are sent.
 ///
 /// This function handles only connections to this server. If the client is connected to another server, that server

@@ -22,6 +22,6 @@ pub use log_space::LOG_SPACE_EXTRA_BYTES;
 pub(super) use log_space::SESSION_RESERVE_BYTES;
 pub(super) use meter::SyncKind;
 pub(super) use open_batch::BATCH_COST_MAX;
-pub(super) use request::{ClientRequest, request_of};
+pub(super) use request::{ClientRequest, SavedWrite, request_of};
 pub(super) use state::{Common, SubmitOptions};
 pub(super) use timestamps::Timestamps;

@@ -1,5 +1,7 @@
 //! Represents the handshakes and writes of this server's own clients, and converts the writes to pipeline requests.
 
+use std::sync::Arc;
+
 use crate::pipeline::Request;
 use crate::replica::message::{Connect, ConnectionId, Write};
 
@@ -18,6 +20,9 @@ impl ClientRequest {
         }
     }
 }
+
+/// A write that may have to be handled later, with the request bodies of its shard batch.
+pub(crate) type SavedWrite = (Arc<Vec<u8>>, Write);
 
 /// Converts a shard's write to a request for the pipeline. `bodies` holds the request bodies of the shard batch in
 /// which the write arrived.

@@ -251,8 +251,11 @@ impl Common {
         self.queue.push(self.now.instant, batch, submit_batch.awaits_configuration, sessions);
     }
 
-    /// Hands the open batch's records to the log, and drops the batch's responses.
+    /// If the open batch has records, hands them to the log, and drops the batch's responses.
     pub(crate) fn append_unanswered(&mut self) {
+        if self.open.last().is_none() {
+            return;
+        }
         let version = self.freeze_sub_batch_version();
         if let (batch, Some(log)) = self.open.seal(version) {
             self.append(log, batch.records());
@@ -383,11 +386,9 @@ impl Common {
         self.queue.clear();
     }
 
-    /// Ends this server's role as a leader or learner. Drops all unpublished batches, and prepares the pipeline for the
-    /// next role.
+    /// Ends this server's role as a leader or learner. Prepares the pipeline for the next role.
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
-        self.drop_batches();
         // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, it
         // will order a truncation.
         let head = self.pipeline.create_version();

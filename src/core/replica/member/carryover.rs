@@ -6,7 +6,7 @@ use crate::replica::event::DialId;
 /// Information from this server's earlier roles that affects its next election and its next role.
 #[derive(Default)]
 pub(crate) struct Carryover {
-    /// The server to accept as leader without an election. It is set when a reconfiguration names the next leader, or
+    /// The server to accept as leader without an election. It is set when a leader names its successor, or
     /// when this server reconnects to its leader to request a snapshot.
     designated: Option<ServerId>,
     /// Whether this server requests a snapshot the next time it tries to follow a leader. The flag is set when the

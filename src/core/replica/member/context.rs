@@ -5,13 +5,14 @@ use super::carryover::Carryover;
 use super::configurations::Configurations;
 use super::disk::Disk;
 use super::full_disk::FullDisk;
+use super::kept::Kept;
 use super::lease::Lease;
 use super::options::MemberOptions;
 use super::stats::Stats;
 use crate::election::Election;
 use crate::ids::Epoch;
-use crate::replica::common::Common;
-use crate::replica::message::ConnectionId;
+use crate::replica::common::{Common, SavedWrite};
+use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::time::Instant;
 use crate::zab::History;
 
@@ -59,6 +60,8 @@ pub(crate) struct Context<'a> {
     pub(super) full_disk: &'a mut FullDisk,
     pub(super) lease: &'a mut Lease,
     pub(super) stats: &'a mut Stats,
+    /// `Some` while the member has client connections, but does not serve.
+    pub(super) kept: &'a mut Option<Kept>,
 }
 
 impl Context<'_> {
@@ -76,13 +79,40 @@ impl Context<'_> {
         self.common.publish_ready(Some(self.lease.until()));
     }
 
-    /// Records that this member starts serving clients under the leader of `epoch`.
-    pub(super) fn note_serving(&mut self, epoch: Epoch) {
+    /// Starts serving clients under the leader of `epoch`. Returns the writes of the kept connections, which the role
+    /// must handle before any other request.
+    #[must_use]
+    pub(super) fn begin_serving(&mut self, epoch: Epoch, serving_state: ServingState) -> Vec<SavedWrite> {
         self.election.established(epoch);
         self.stats.begin_epoch(epoch);
         *self.backoff = Backoff::default();
         self.carryover.note_serving();
         self.full_disk.note_serving();
+        let Some(kept) = self.kept.take() else {
+            self.common.publish_head();
+            self.common.announce(serving_state);
+            return Vec::new();
+        };
+        let writes = kept.end(self.common);
+        self.common.send_to_shards(&ToShard::RoleChanged(serving_state));
+        self.publish_ready();
+        writes
+    }
+
+    /// Closes all client connections, and drops their responses.
+    pub(super) fn close_connections(&mut self) {
+        self.lease.end();
+        self.common.drop_batches();
+        self.common.pipeline_mut().sessions_mut().disown_all();
+        self.common.announce(ServingState::Looking);
+    }
+
+    /// Closes the connections that the member has kept since it last served, if any.
+    pub(super) fn close_kept(&mut self, why: &str) {
+        if self.kept.take().is_some() {
+            tracing::info!(target: "ensemble", why, "cannot keep the client connections, closing them");
+            self.close_connections();
+        }
     }
 
     /// Makes this server sit out the next election. Call it before stepping down if an immediate retry would fail in the

@@ -50,14 +50,21 @@ impl Lease {
     /// While a configuration is being saved, committed transactions are held back from the shards. Some of these
     /// transactions may close sessions. The lease is not extended during that time, or the shards could keep serving
     /// the closed sessions.
+    ///
+    /// A lease outlasts the role that confirmed it, because the connections may do so too.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, awaits_configuration: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
-        if confirmed <= self.until || !awaits_configuration() {
+        if confirmed > self.until && !awaits_configuration() {
             self.until = confirmed;
         }
         if confirmed == Instant(0) {
             self.gap_start = None;
         }
+    }
+
+    /// Ends the lease. Call this when the member closes all its connections.
+    pub(super) const fn end(&mut self) {
+        self.until = Instant(0);
     }
 
     /// Tracks gaps, which are periods without a lease. The leader calls this function at each tick, because it must not
@@ -106,9 +113,11 @@ mod tests {
     #[test]
     fn a_lease_can_end_but_not_grow_while_commits_wait_for_a_configuration() {
         let mut lease = Lease::new(Instant(1));
-        for (confirmed, is_waiting, until) in [(Some(5), false, 5), (Some(9), true, 5), (None, true, 0)] {
+        for (confirmed, is_waiting, until) in [(Some(5), false, 5), (Some(9), true, 5), (None, true, 5)] {
             lease.update(confirmed.map(Instant), || is_waiting);
             assert_eq!(lease.until(), Instant(until));
         }
+        lease.end();
+        assert_eq!(lease.until(), Instant(0));
     }
 }

@@ -77,6 +77,7 @@ impl Looking {
         }
         let may_serve = cx.options.read_only_mode() && trust != Trust::Diverged && !cx.carryover.has_wrong_tree();
         if may_serve && !self.is_read_only && waited >= delay {
+            cx.close_kept("read-only mode begins");
             self.enter_read_only(cx.common);
         }
         if !self.has_logged_wait

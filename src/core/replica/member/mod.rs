@@ -23,7 +23,9 @@ mod context;
 mod disk;
 mod events;
 mod following;
+mod forwarding;
 mod full_disk;
+mod kept;
 mod leading;
 mod lease;
 mod looking;
@@ -36,6 +38,7 @@ mod state;
 mod stats;
 mod transitions;
 mod trust;
+mod waiting;
 
 pub use options::EnsembleOptions;
 pub(super) use state::Member;

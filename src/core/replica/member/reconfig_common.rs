@@ -32,7 +32,7 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// answer. By then, the remaining members must be able to restart without them.
 ///
 /// This function also carries out a pending step-down, but never in the same call in which it answers a client.
-/// Stepping down closes all connections, so the response would be lost.
+/// Stepping down may close all connections, and the response would then be lost.
 ///
 /// A call that answers a client keeps `pending_step_down` for a later turn. Any other call takes the step-down and
 /// returns it as an `Err`.
@@ -59,7 +59,11 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
     let (text, now) = (active.to_text(), cx.common.now().wall);
     let shown = cx.common.pipeline().view().znode(CONFIG_PATH);
     if shown.and_then(|znode| znode.data()) != Some(text.as_bytes()) {
-        cx.common.pipeline_mut().set_config(now, &text, active.version, &mut Vec::new());
+        let has_watchers = cx.kept.is_some();
+        cx.common.with_sink(|pipeline, sink| {
+            let mut unwatched = Vec::new();
+            pipeline.set_config(now, &text, active.version, if has_watchers { sink.changes } else { &mut unwatched });
+        });
     }
 }
 

@@ -12,6 +12,7 @@ use super::configurations::Configurations;
 use super::context::{Context, Step, StepDown};
 use super::disk::Disk;
 use super::full_disk::FullDisk;
+use super::kept::Kept;
 use super::leading::Leading;
 use super::lease::Lease;
 use super::options::{EnsembleOptions, MemberOptions};
@@ -27,6 +28,7 @@ use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::message::{ConnectionId, EnsembleReport, HistoryReport, ServingState};
+use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
 use crate::wire::trust::Trust;
@@ -51,6 +53,7 @@ pub(crate) struct Member {
     outbox: Outbox,
     lease: Lease,
     stats: Stats,
+    kept: Option<Kept>,
 }
 
 /// Startup and event handling.
@@ -91,6 +94,7 @@ impl Member {
             outbox: Outbox::default(),
             lease: Lease::new(now),
             stats: Stats::default(),
+            kept: None,
         };
         reconfig_common::reconcile_with_data(&mut member.split(common).1, DataSource::Disk);
         trust::at_start(&mut member.split(common).1);
@@ -112,6 +116,7 @@ impl Member {
             full_disk: &mut self.full_disk,
             lease: &mut self.lease,
             stats: &mut self.stats,
+            kept: &mut self.kept,
         };
         (&mut self.role, cx)
     }
@@ -144,11 +149,24 @@ impl Member {
     }
 
     pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
+        if let Some(kept) = &mut self.kept {
+            return kept.handle_request(common, bodies, request);
+        }
         match &mut self.role {
             Role::Settling => common.disconnect(request.connection()),
             Role::Looking(looking) => looking.handle_request(common, bodies, &request),
-            Role::Following(following) => following.handle_request(common, bodies, &request),
+            Role::Following(following) => following.handle_request(common, bodies, request),
             Role::Leading(_) => self.run_leader(common, |leading, cx| leading.handle_request(cx, bodies, request)),
+        }
+    }
+
+    pub(crate) fn transfer(&mut self, common: &mut Common, transfer: Transfer) -> Result<(), TransferRefused> {
+        let (role, cx) = self.split(common);
+        match (role, transfer) {
+            (Role::Leading(leading), _) if leading.is_established() => leading.transfer(&cx, transfer),
+            (Role::Following(following), Transfer::Claim) if following.is_serving() => following.claim_leadership(&cx),
+            (Role::Following(following), _) if following.is_serving() => Err(TransferRefused::NotLeader),
+            _ => Err(TransferRefused::NoLeader),
         }
     }
 
@@ -174,6 +192,9 @@ impl Member {
     pub(crate) fn tick(&mut self, common: &mut Common) {
         let now = common.now().instant;
         self.lease.log_if_expired(now);
+        if self.kept.as_ref().is_some_and(|kept| now >= kept.until()) {
+            self.split(common).1.close_kept("no new leader within two ticks");
+        }
         self.run(common, |role, cx| match role {
             Role::Settling => Ok(()),
             Role::Looking(looking) => {
@@ -264,7 +285,8 @@ impl Member {
     /// turn.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
         self.run_leader(common, Leading::process_close_queue);
-        if common.queue().len() < BATCHES_IN_FLIGHT_MAX && !common.open().is_empty() {
+        self.run_leader(common, Leading::advance_transfer);
+        if self.kept.is_none() && common.queue().len() < BATCHES_IN_FLIGHT_MAX && !common.open().is_empty() {
             match &mut self.role {
                 Role::Settling | Role::Looking(_) => common.submit_batch(SubmitOptions::default()),
                 Role::Leading(leading) => leading.submit_batch(common),
@@ -310,10 +332,10 @@ impl Member {
         let of_role = match &self.role {
             Role::Settling => self.full_disk.abstains_until(),
             Role::Looking(_) => None,
-            Role::Leading(leading) => leading.zab().timer(),
+            Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
         };
-        of_role.into_iter().chain(self.election.timer()).min()
+        of_role.into_iter().chain(self.election.timer()).chain(self.kept.as_ref().map(Kept::until)).min()
     }
 
     pub(crate) fn serving_state(&self) -> ServingState {
@@ -326,6 +348,10 @@ impl Member {
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.leading().is_none_or(|leading| leading.is_drained(common))
+    }
+
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.leading().is_some_and(Leading::is_transferring)
     }
 
     pub(crate) fn read_pause(&self) -> Duration {

@@ -8,7 +8,7 @@ use super::role::Role;
 use super::trust;
 use crate::election::Outcome;
 use crate::ids::{Epoch, Zxid};
-use crate::replica::message::ServingState;
+use crate::replica::message::{ServingState, ToShard};
 use crate::wire::election::ServerState;
 use crate::wire::trust::Trust;
 use crate::zab;
@@ -91,8 +91,11 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
         Role::Settling | Role::Looking(_) => panic!("cannot step down during an election"),
     }
     cx.common.end_role();
-    if had_clients {
-        cx.common.announce(ServingState::Looking);
+    match (had_clients, cx.kept.is_some()) {
+        (true, true) => cx.common.send_to_shards(&ToShard::RoleChanged(ServingState::Looking)),
+        (true, false) => cx.close_connections(),
+        (false, true) => {}
+        (false, false) => cx.common.drop_batches(),
     }
     // A voter with a full disk sits out the next election. If the next leader is already designated, there is no
     // election to sit out.
@@ -100,6 +103,9 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
         cx.configurations.active().is_participant(cx.options.my_id()) && cx.carryover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
         cx.election.abstain();
+    }
+    if cx.full_disk.abstains_until().is_some() {
+        cx.close_kept("this member sits out the election");
     }
     if let Some(connection) = rejected {
         cx.common.disconnect(connection);

@@ -88,6 +88,6 @@ fn add_record(primary: &mut impl Primary, common: &mut Common, zxid: Zxid) {
 
 /// Whether the log has space for a record that creates a session. Such a record may use the log space that is reserved
 /// for sessions.
-fn has_space_for_session(common: &Common) -> bool {
+pub(super) fn has_space_for_session(common: &Common) -> bool {
     common.has_space_for(common.pipeline().create_len_bound(), 0)
 }

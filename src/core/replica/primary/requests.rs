@@ -24,13 +24,13 @@ pub(crate) fn can_handle_now(common: &Common, bodies: &[u8], request: &ClientReq
 }
 
 /// Whether the log has space for all records that this request can produce. Part of the log space is reserved for
-/// creating and closing sessions. Other requests must fit without that reserve.
+/// creating, moving and closing sessions. Other requests must fit without that reserve.
 pub(crate) fn has_space_for_write(common: &Common, request: &Request<'_>) -> bool {
     if request.op == OpCode::SYNC {
         return true;
     }
     let pipeline = common.pipeline();
-    let is_of_session = matches!(request.op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION);
+    let is_of_session = matches!(request.op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::ERROR);
     let reserve = if is_of_session { 0 } else { SESSION_RESERVE_BYTES };
     let upgrade = pipeline.create_len_bound() + RECORD_HEADER_LEN;
     // Fast path: if the longest possible record fits, there is no need to compute this one's length.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::link::Handshake;
+use super::link::{Candidacy, Handshake};
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::Membership;
@@ -58,6 +58,9 @@ impl Leader {
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
         link.config_version = info.config_version;
         link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
+        if info.capabilities.contains(Capabilities::TRANSFER) {
+            link.candidacy = Candidacy::Unwilling;
+        }
         if info.capabilities.contains(Capabilities::STEPWISE_CLOSE) {
             self.stepwise_close_servers.insert(server);
         } else {

@@ -37,6 +37,25 @@ pub(super) enum Handshake {
     Serving,
 }
 
+/// Whether a learner would take over the leadership.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Candidacy {
+    /// An Apache server, which knows no transfers.
+    Unsupported,
+    /// It has declined, or was not asked.
+    Unwilling,
+    Asked,
+    Willing,
+}
+
+impl Candidacy {
+    pub(super) fn answer(&mut self, is_willing: bool) {
+        if *self == Self::Asked {
+            *self = if is_willing { Self::Willing } else { Self::Unwilling };
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) stage: Handshake,
@@ -50,6 +69,7 @@ pub(super) struct Link {
     /// Whether the learner reports that it has saved the configuration of a handover. See
     /// [`crate::wire::capabilities`].
     pub(super) reports_saved: bool,
+    pub(super) candidacy: Candidacy,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, while the leader defers it because the learner does not support the session password
@@ -107,6 +127,7 @@ impl Link {
             config_version: 0,
             has_acked_up_to_date: false,
             reports_saved: false,
+            candidacy: Candidacy::Unsupported,
             key: KeyUse::Unable,
             deferred_greeting: None,
             accepted: Epoch(0),
@@ -224,6 +245,11 @@ impl Lag {
         if self.oldest.is_some_and(|(zxid, _)| zxid <= through) {
             self.oldest = self.newest.take().filter(|(zxid, _)| *zxid > through);
         }
+    }
+
+    /// Whether the learner has acknowledged every proposal since it joined.
+    pub(super) const fn is_zero(&self) -> bool {
+        self.oldest.is_none()
     }
 
     pub(super) fn is_overdue(&self, now: Instant, limit: Duration) -> bool {

@@ -21,6 +21,7 @@ mod link;
 mod reconfig;
 pub(super) mod sync;
 mod throttle;
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use self::lease::PingTimes;
 use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 use self::throttle::Throttle;
+pub use self::transfer::Prospect;
 use super::{History, LinkId, Options, next_action};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Lineage;
@@ -194,6 +196,11 @@ pub enum LeaderAction {
     /// The oldest pending `sync` request from this server's own clients is complete. Such requests are queued with
     /// [`Leader::sync_request`].
     SyncDone,
+    /// A follower asks to become the leader.
+    Claimed {
+        /// The follower.
+        by: ServerId,
+    },
     /// The term is over: close all links and start an election. This is the last action.
     StepDown {
         /// The reason, for the log message.
@@ -473,6 +480,8 @@ impl Leader {
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
             PacketType::SYNC => self.handle_saved_report(id),
+            PacketType::CANVASS => link.candidacy.answer(packet.zxid != Zxid::ZERO),
+            PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::sync::record_of;
 use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
-use crate::ids::{SessionId, Zxid};
+use crate::ids::{ServerId, SessionId, Zxid};
 use crate::wire::acl::Id;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
@@ -74,6 +74,14 @@ impl Learner {
                 } else {
                     self.act(LearnerAction::Revalidated { session, valid });
                 }
+                Ok(())
+            }
+            PacketType::CANVASS if self.supports_transfer() => {
+                self.act(LearnerAction::Canvassed);
+                Ok(())
+            }
+            PacketType::SUCCESSOR if self.supports_transfer() => {
+                self.act(LearnerAction::Successor(ServerId(zxid.0)));
                 Ok(())
             }
             PacketType::SNAP
@@ -178,6 +186,25 @@ impl Learner {
     pub fn report_handover_saved(&mut self, version: i64) {
         if self.can_send() {
             self.send(QuorumPacket::new(PacketType::SYNC, Zxid(version)));
+        }
+    }
+
+    /// Whether the leader can transfer its leadership, and logs the moves of sessions. Apache's leader does neither.
+    pub const fn supports_transfer(&self) -> bool {
+        self.leader_has(Capabilities::TRANSFER)
+    }
+
+    /// Answers [`LearnerAction::Canvassed`].
+    pub fn answer_canvass(&mut self, is_willing: bool) {
+        if self.can_send() {
+            self.send(QuorumPacket::new(PacketType::CANVASS, Zxid(is_willing.into())));
+        }
+    }
+
+    /// Asks the leader to transfer its leadership to this server.
+    pub fn claim_leadership(&mut self) {
+        if self.can_send() {
+            self.send(QuorumPacket::new(PacketType::CLAIM, Zxid::ZERO));
         }
     }
 

@@ -124,6 +124,10 @@ pub enum LearnerAction {
     SyncDone,
     /// The answer to [`Learner::report_handover_saved`]: a quorum has saved the new configuration.
     HandoverConfirmed,
+    /// The leader asks whether this server could lead. Answer with [`Learner::answer_canvass`].
+    Canvassed,
+    /// The leader's term is over. Close the link, and accept this server as leader without an election.
+    Successor(ServerId),
     /// The leader's answer to a request to revalidate a session.
     Revalidated {
         /// The session id.

@@ -839,6 +839,7 @@ impl Cluster {
             LeaderAction::SyncDone => self.check_sync(id),
             LeaderAction::Saved => panic!("unexpected reconfiguration"),
             LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
+            LeaderAction::Claimed { .. } => panic!("this cluster has no transfers"),
             LeaderAction::StepDown { .. } => self.end_term(id),
         }
     }
@@ -905,6 +906,7 @@ impl Cluster {
             LearnerAction::SyncDone => self.check_sync(id),
             LearnerAction::Revalidated { .. } | LearnerAction::SessionMoved { .. } => {}
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),
+            LearnerAction::Canvassed | LearnerAction::Successor(_) => panic!("this cluster has no transfers"),
             LearnerAction::Abandon { want_snapshot, .. } => {
                 node.want_snapshot = want_snapshot;
                 self.end_term(id);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use self::output::{ClientPorts, Output};
 pub(super) use self::stopwatch::Recovery;
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{Event, Now, Replica};
+use zoo_core::replica::{Event, Now, Replica, Transfer};
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 
@@ -100,7 +100,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.check_resources(now);
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
-        if event_loop.stop_at.is_some_and(|stop_at| event_loop.replica.is_drained() || now.instant >= stop_at) {
+        if event_loop.advance_shutdown(now.instant).is_break() {
             event_loop.meet_archiver();
             event_loop.replica.prepare_to_stop(now);
             event_loop.output.perform(&mut event_loop.replica).await;
@@ -138,9 +138,23 @@ struct EventLoop {
     /// healthy peers.
     quiet_until: Instant,
     drain_timeout: Duration,
-    /// The deadline of the shutdown, if one is in progress. The replica stops at this time even if requests are
-    /// unfinished.
-    stop_at: Option<Instant>,
+    shutdown: Shutdown,
+}
+
+/// The progress of a clean shutdown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shutdown {
+    NotRequested,
+    /// A leader passes its leadership on. The replica limits the time for that.
+    Transferring,
+    /// The replica finishes the accepted requests, but stops at this time in any case. It gets no more ticks.
+    Draining(Instant),
+}
+
+impl Shutdown {
+    const fn allows_ticks(self) -> bool {
+        !matches!(self, Self::Draining(_))
+    }
 }
 
 impl EventLoop {
@@ -182,7 +196,7 @@ impl EventLoop {
             next_log_tick: started + wiring.tick,
             quiet_until: started,
             drain_timeout: wiring.drain_timeout,
-            stop_at: None,
+            shutdown: Shutdown::NotRequested,
         }
     }
 
@@ -195,7 +209,7 @@ impl EventLoop {
         let peers = self.output.peers.as_ref();
         // An ensemble member handles its timers only when it gets a tick. It gets no ticks during a shutdown or before
         // `quiet_until`. Ignore the timers in these periods, because an overdue timer would make this loop spin.
-        let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
+        let has_timers = peers.is_none() || self.shutdown.allows_ticks() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
         let done = clock::now();
@@ -249,10 +263,25 @@ impl EventLoop {
                     self.count_stall(now.instant);
                 }
             }
-            ToReplicaInbox::Stop => self.stop_at = Some(now.instant + self.drain_timeout),
+            ToReplicaInbox::Stop => {
+                // A server that does not lead, or has no successor, just stops.
+                let _ = self.replica.transfer(now, Transfer::Leave);
+                self.shutdown = Shutdown::Transferring;
+            }
             ToReplicaInbox::Log(LogMessage::Failed) | ToReplicaInbox::Crash => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
+    }
+
+    /// Returns `ControlFlow::Break` once a clean shutdown may close the log.
+    fn advance_shutdown(&mut self, now: Instant) -> ControlFlow<()> {
+        if self.shutdown == Shutdown::Transferring && !self.replica.is_transferring() {
+            self.shutdown = Shutdown::Draining(now + self.drain_timeout);
+        }
+        match self.shutdown {
+            Shutdown::Draining(deadline) if self.replica.is_drained() || now >= deadline => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
     }
 
     /// Sends the replica a tick if one is due.
@@ -264,7 +293,7 @@ impl EventLoop {
         }
         if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
             self.next_tick = now.instant + self.tick;
-            if self.stop_at.is_none() && now.instant >= self.quiet_until {
+            if self.shutdown.allows_ticks() && now.instant >= self.quiet_until {
                 self.replica.handle(now, Event::Tick);
             }
         }

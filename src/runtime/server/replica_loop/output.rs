@@ -144,16 +144,19 @@ impl Output {
             }
             ToShard::ServingState(serving_state, version) => {
                 if shard == 0 {
-                    self.stopwatch.role_changed(*serving_state, clock::now());
+                    self.role_changed(*serving_state);
                     self.audit(Recorder::role_ended);
-                    self.peers
-                        .iter()
-                        .for_each(|peers| peers.relay_observers(*serving_state == ServingState::Following));
                 }
                 self.announce(version);
             }
+            ToShard::RoleChanged(serving_state) if shard == 0 => self.role_changed(*serving_state),
             _ => {}
         }
+    }
+
+    fn role_changed(&mut self, serving_state: ServingState) {
+        self.stopwatch.role_changed(serving_state, clock::now());
+        self.peers.iter().for_each(|peers| peers.relay_observers(serving_state == ServingState::Following));
     }
 
     fn add_send_queues(&self, query_result: &mut QueryResult) {

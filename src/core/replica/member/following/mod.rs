@@ -3,12 +3,10 @@
 mod backlog;
 mod digests;
 mod divergence;
-mod forwarding;
 mod masters;
 mod reconfig;
 mod state;
 mod uplink;
-mod waiting;
 
 pub(super) use state::Following;
 #[cfg(test)]

@@ -45,6 +45,11 @@ impl Reconfiguration {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum())
     }
 
+    /// Whether the open batch holds the response to a `reconfig` request.
+    pub(super) const fn is_answer_open(&self) -> bool {
+        self.is_answer_open
+    }
+
     fn awaits_quorum(&self) -> bool {
         self.unconfirmed > 0 || self.handover.is_some()
     }

@@ -2,6 +2,7 @@
 //! the log and the network link to the leader.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use super::backlog::Backlog;
 use super::digests::Digests;
 use super::divergence;
-use super::forwarding::Forwarding;
 use super::masters;
 use super::reconfig::{self, Reconfiguration};
 use super::uplink::Uplink;
@@ -21,8 +21,11 @@ use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::forwarding::Forwarding;
+use crate::replica::member::kept::Kept;
 use crate::replica::member::{rebuild, reconfig_common, trust};
 use crate::replica::message::ServingState;
+use crate::replica::transfer::TransferRefused;
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
@@ -112,8 +115,7 @@ impl Following {
         cx.common.pipeline_mut().end_fuzzy();
         cx.common.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfig_common::write_config_znode(cx);
-        cx.common.publish_head();
-        cx.note_serving(epoch);
+        let kept_writes = cx.begin_serving(epoch, self.serving_state());
         self.zab.renew_lease(cx.now());
         if trust::current(cx) == Trust::Complete {
             self.zab.ack_up_to_date();
@@ -123,7 +125,9 @@ impl Following {
             epoch = epoch.0, zxid = %cx.common.published().zxid(), leader = self.zab.leader().0,
             observer = self.zab.is_observer(), synchronized_by = by, "synchronized with the leader"
         );
-        cx.common.announce(self.serving_state());
+        for (bodies, write) in kept_writes {
+            self.forwarding.forward_write(cx.common, &mut self.zab, &bodies, write);
+        }
         self.complete_if_durable(cx);
     }
 
@@ -176,12 +180,49 @@ impl Following {
         StepDown::because(format!("{why}: requesting a snapshot"))
     }
 
+    /// Whether the next leader's history will show all that this member's clients have missed. An Apache leader does not
+    /// log the moves of sessions. The response to a `reconfig` needs a confirmation from this very leader.
+    fn can_keep_connections(&self, cx: &Context<'_>) -> bool {
+        let awaits_confirmation = self.reconfiguration.is_answer_open() || !cx.common.queue().is_empty();
+        self.is_serving() && self.zab.supports_transfer() && !awaits_confirmation
+    }
+
+    /// Closes the kept connections if `action` shows that their requests cannot be decided from this leader's records.
+    fn check_kept(&self, cx: &mut Context<'_>, action: &LearnerAction) {
+        let Some(kept) = cx.kept.as_ref().filter(|_| self.zab.relation().is_some()) else { return };
+        let why = match action {
+            LearnerAction::Abandon { .. } => return,
+            LearnerAction::Truncate { .. } | LearnerAction::ReceiveSnapshot { .. } => "the leader replaces the tree",
+            LearnerAction::ConfigurationActivated { designated: Some(_), .. } => "the ensemble is being reconfigured",
+            _ if !self.zab.supports_transfer() => "the leader is an Apache server",
+            _ if self.zab.relation() != Some(Relation::Shared) => "the leader's history is unverified",
+            _ if !kept.is_decided_by(self.zab.epoch()) => "this member has only lost its connection to the leader",
+            _ => return,
+        };
+        cx.close_kept(why);
+    }
+
+    /// Asks the leader to transfer its leadership to this member.
+    pub(crate) fn claim_leadership(&mut self, cx: &Context<'_>) -> Result<(), TransferRefused> {
+        if !self.zab.supports_transfer() {
+            return Err(TransferRefused::ApacheLeader);
+        }
+        if !could_lead(cx) {
+            return Err(TransferRefused::Unfit);
+        }
+        self.zab.claim_leadership();
+        Ok(())
+    }
+
     /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
     pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
         tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
         if !self.is_serving() {
             cx.election.avoid(self.zab.leader(), cx.now() + cx.backoff.count_failed_join(cx.options));
+        }
+        if self.can_keep_connections(cx) {
+            *cx.kept = Some(Kept::begin(cx.common, cx.options, self.zab.epoch(), self.forwarding));
         }
         self.uplink.hang_up(cx.common);
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
@@ -190,7 +231,7 @@ impl Following {
         let log_end = cx.common.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
             // A digest that differs here also differs after the next leader's first record, which handles it.
-            if let Err(error) = apply_silently(cx.common, &record) {
+            if let Err(error) = catch_up(cx, &record) {
                 panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
             }
             add_to_history(cx, zxid, record);
@@ -274,14 +315,14 @@ impl Following {
         Ok(())
     }
 
-    pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &[u8], request: &ClientRequest) {
+    pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
         let now = common.now().instant;
         match request {
             _ if !self.is_serving() => common.disconnect(request.connection()),
             ClientRequest::Connect(connect) => {
-                if !clients::close_if_ahead(common, connect, Zxid::new(self.zab.epoch(), 0)) {
+                if !clients::close_if_ahead(common, &connect, Zxid::new(self.zab.epoch(), 0)) {
                     common.meter_mut().record_forwarded(now, connect.enqueued_at);
-                    self.forwarding.forward_connect(common, &mut self.zab, connect);
+                    self.forwarding.forward_connect(common, &mut self.zab, &connect);
                 }
             }
             ClientRequest::Write(write) => {
@@ -354,6 +395,7 @@ impl Following {
     /// Performs all actions that the ZAB learner has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll() {
+            self.check_kept(cx, &action);
             self.perform(cx, action)?;
         }
         Ok(())
@@ -397,6 +439,11 @@ impl Following {
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
+            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx)),
+            LearnerAction::Successor(successor) => {
+                cx.carryover.designate(Some(successor));
+                return Err(StepDown::because("the leadership was transferred"));
+            }
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.common, &mut self.zab, session, valid);
             }
@@ -471,7 +518,7 @@ impl Following {
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             let applied = match self.phase {
-                Phase::Synchronizing { .. } => apply_silently(cx.common, &record),
+                Phase::Synchronizing { .. } => catch_up(cx, &record),
                 Phase::Serving { .. } => self.apply_and_answer(cx.common, &record),
             };
             let mismatch = applied.map_err(|error| {
@@ -485,16 +532,11 @@ impl Following {
 
     /// Applies a record to the newest state, and queues its responses and watch events.
     fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
-        let now = common.now();
-        self.forwarding.prepare_sub_batch(common, record);
-        let followed = common.with_sink(|pipeline, sink| pipeline.follow(now.instant, record, sink.changes))?;
-        common.open_mut().note_applied();
-        common.meter_mut().count_followed(now.wall, followed.header.time);
-        if self.forwarding.answer_followed(common, &followed) && followed.header.op == OpCode::RECONFIG {
+        let now = common.now().wall;
+        let (followed, is_answered) = self.forwarding.apply(common, record)?;
+        common.meter_mut().count_followed(now, followed.header.time);
+        if is_answered && followed.header.op == OpCode::RECONFIG {
             self.reconfiguration.note_answer(followed.header.session);
-        }
-        if followed.withdraws_key {
-            clients::close_users_of_key(common);
         }
         Ok(followed.mismatch)
     }
@@ -540,10 +582,19 @@ impl Following {
     }
 }
 
-/// Applies a record to the newest state without responses or watch events, because this server has no clients yet.
-fn apply_silently(common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
-    let now = common.now().instant;
-    Ok(common.pipeline_mut().follow(now, record, &mut Vec::new())?.mismatch)
+fn could_lead(cx: &Context<'_>) -> bool {
+    let (active, my_id) = (cx.configurations.active(), cx.options.my_id());
+    let has_vote = active.is_participant(my_id) && active.weight(my_id) != 0;
+    has_vote && trust::current(cx) == Trust::Complete && !cx.common.space().is_disk_full() && !cx.disk.has_lost_files()
+}
+
+/// Applies a record while this server does not serve. Only kept connections need responses and watch events.
+fn catch_up(cx: &mut Context<'_>, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
+    let now = cx.now();
+    match cx.kept {
+        Some(kept) => kept.apply(cx.common, record),
+        None => Ok(cx.common.pipeline_mut().follow(now, record, &mut Vec::new())?.mismatch),
+    }
 }
 
 fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {

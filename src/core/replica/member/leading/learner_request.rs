@@ -1,10 +1,14 @@
 //! A request that a learner forwards for its client.
 
+use bytes::Bytes;
+
+use crate::ids::SessionId;
 use crate::pipeline::Request;
 use crate::replica::event::LinkId;
 use crate::session::Owner;
 use crate::wire::acl::Id;
 use crate::wire::header::Xid;
+use crate::wire::op::OpCode;
 use crate::wire::quorum::ForwardedRequest;
 
 /// A client request that a learner has forwarded to the leader.
@@ -21,6 +25,12 @@ pub(super) struct LearnerRequest {
 impl LearnerRequest {
     pub(super) const fn new(request: ForwardedRequest, identities: Vec<Id<'static>>, link: LinkId) -> Self {
         Self { request, identities, owner: Owner::learner(link.0) }
+    }
+
+    /// The request for a move record, which the leader makes for the learner that resumes `session`.
+    pub(super) const fn for_move(session: SessionId, link: LinkId) -> Self {
+        let request = ForwardedRequest { session, cxid: Xid::MOVE.0, op: OpCode::ERROR, body: Bytes::new() };
+        Self::new(request, Vec::new(), link)
     }
 
     /// Notes that the request's session now belongs to the server `owner`. Unless that server forwarded the request,

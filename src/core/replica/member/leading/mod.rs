@@ -8,5 +8,6 @@ mod links;
 mod proposals;
 mod stalled;
 mod state;
+mod succession;
 
 pub(super) use state::Leading;

@@ -1,5 +1,5 @@
-//! Queues for the requests that wait for log space, one queue per *origin*. An origin is either one learner's link, or
-//! all shards of this server together.
+//! Queues for the requests that wait for log space or for a transfer, one queue per *origin*. An origin is either one
+//! learner's link, or all shards of this server together.
 //!
 //! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
 //! in request order. Requests of different origins may overtake each other. So if one learner's request waits for disk

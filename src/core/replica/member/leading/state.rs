@@ -9,6 +9,7 @@ use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
 use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
+use super::succession::{Progress, Succession};
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
@@ -18,10 +19,13 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
 use crate::replica::event::{Action, Event, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::forwarding::Forwarding;
+use crate::replica::member::kept::Kept;
 use crate::replica::member::lease::Gap;
 use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
 use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
+use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::session::{Owner, SessionError};
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
@@ -40,8 +44,9 @@ pub(crate) struct Leading {
     proposals: Proposals,
     /// The newest committed version, used for learners' snapshots.
     committed_version: Version,
-    /// Requests that wait for log space.
+    /// Requests that wait for log space, or for the end of a transfer.
     stalled: StalledQueues,
+    succession: Option<Succession>,
     close_queue: CloseQueue,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
@@ -90,7 +95,6 @@ impl Leading {
         let epochs = cx.disk.epochs();
         let accepted = epochs.accepted.max(cx.carryover.higher_accepted_epoch());
         let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.common.log_end());
-        cx.common.publish_head();
         cx.common.emit(Action::Listen(true));
         Self {
             zab,
@@ -98,8 +102,9 @@ impl Leading {
             since: cx.now(),
             links: Links::default(),
             proposals: Proposals::default(),
-            committed_version: cx.common.published().clone(),
+            committed_version: cx.common.pipeline_mut().create_version(),
             stalled: StalledQueues::default(),
+            succession: None,
             close_queue: CloseQueue::default(),
             moved_sessions: BTreeMap::new(),
             is_configuration_saved: false,
@@ -115,13 +120,14 @@ impl Leading {
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
         reconfig_common::write_config_znode(cx);
-        cx.common.publish_head();
+        let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
         self.committed_version = cx.common.published().clone();
-        cx.note_serving(epoch);
         cx.history.epoch_started(epoch);
         cx.common.meter_mut().begin_term();
         tracing::info!(target: "ensemble", epoch = epoch.0, zxid = %cx.common.published().zxid(), "quorum established, now the leader");
-        cx.common.announce(ServingState::Leading);
+        for (bodies, write) in kept_writes {
+            self.handle_request(cx, &bodies, ClientRequest::Write(write))?;
+        }
         self.update_key(cx.common)
     }
 
@@ -140,7 +146,7 @@ impl Leading {
     }
 
     /// Ends the role. `why` and `next` are for the log message.
-    pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
+    pub(crate) fn stop(mut self, cx: &mut Context<'_>, why: &str, next: &str) {
         let led_ms = cx.now().since(self.since).as_millis() as u64;
         tracing::warn!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
         if !self.has_clients() {
@@ -148,12 +154,76 @@ impl Leading {
         }
         cx.carryover.note_accepted_epoch(self.zab.higher_accepted_epoch().unwrap_or_default());
         cx.common.emit(Action::Listen(false));
+        self.keep_connections_if_drained(cx);
         // The leader has already applied its uncommitted records to the tree. Add them to the history and the log,
         // because both must contain every applied record.
         self.proposals.move_to_history(cx.history);
         // The start of this epoch is no record. The next leader's history may lack it, and continue the epoch before.
         cx.history.truncate(cx.history.last_record());
         cx.common.append_unanswered();
+    }
+}
+
+/// The methods that transfer the leadership.
+impl Leading {
+    pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
+        match (&mut self.succession, transfer) {
+            (Some(succession), Transfer::Leave) => succession.leave(),
+            (Some(_), _) => return Err(TransferRefused::InProgress),
+            (None, Transfer::Claim) => {}
+            (None, _) => {
+                self.succession = Some(Succession::begin(&mut self.zab, cx, None, transfer == Transfer::Yield)?)
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_claim(&mut self, cx: &Context<'_>, by: ServerId) {
+        let begun = match self.succession {
+            Some(_) => Err(TransferRefused::InProgress),
+            None => Succession::begin(&mut self.zab, cx, Some(by), true),
+        };
+        match begun {
+            Ok(succession) => self.succession = Some(succession),
+            Err(why) => {
+                tracing::warn!(target: "ensemble", server = by.0, %why, "ignoring a request for the leadership")
+            }
+        }
+    }
+
+    pub(crate) const fn is_transferring(&self) -> bool {
+        self.succession.is_some()
+    }
+
+    fn holds_requests(&self) -> bool {
+        self.succession.as_ref().is_some_and(Succession::holds_requests)
+    }
+
+    pub(crate) fn advance_transfer(&mut self, cx: &mut Context<'_>) -> Step {
+        let Some(succession) = &mut self.succession else { return Ok(()) };
+        let is_busy = self.address_change != AddressChange::None
+            || cx.configurations.is_saving()
+            || !self.close_queue.is_drained(cx.common.pipeline().sessions());
+        if succession.advance(&mut self.zab, cx, is_busy)? == Progress::Failed {
+            self.succession = None;
+            self.resume_stalled(cx)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the connections after a transfer. Every request is then either answered, or was never processed.
+    fn keep_connections_if_drained(&mut self, cx: &mut Context<'_>) {
+        let is_drained = cx.common.queue().is_empty() && cx.common.open().last().is_none();
+        if !is_drained || !self.succession.as_ref().is_some_and(Succession::rejoins) {
+            return;
+        }
+        self.moved_sessions.values().for_each(|(_, connection)| cx.common.disconnect(*connection));
+        let kept = cx.kept.insert(Kept::begin(cx.common, cx.options, self.zab.epoch(), Forwarding::default()));
+        while let Some(stalled) = self.stalled.pop_if(|_| true) {
+            if let Stalled::Local(bodies, request) = stalled {
+                kept.handle_request(cx.common, &bodies, request);
+            }
+        }
     }
 }
 
@@ -185,6 +255,10 @@ impl Leading {
     /// clients.
     pub(crate) fn lease(&self) -> Option<Instant> {
         self.has_clients().then(|| self.zab.serves_until())
+    }
+
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        self.zab.timer().into_iter().chain(self.succession.as_ref().map(Succession::deadline)).min()
     }
 
     /// Whether this connection waits for the response to its `closeSession`.
@@ -245,7 +319,7 @@ impl Leading {
             Gap::Open => cx.common.schedule_mut().forbid_expiry_at(now),
             Gap::Closed(length) => cx.common.pipeline_mut().sessions_mut().postpone(length, now),
         }
-        primary::maintain(self, cx.common)
+        if self.holds_requests() { Ok(()) } else { primary::maintain(self, cx.common) }
     }
 
     pub(crate) fn process_close_queue(&mut self, cx: &mut Context<'_>) -> Step {
@@ -477,9 +551,10 @@ impl Leading {
                 self.zab.revalidated(link, session, false);
             }
             LeaderAction::Revalidate { link, session, timeout_ms, .. } => {
-                self.revalidate(cx, link, session, timeout_ms)
+                self.revalidate(cx, link, session, timeout_ms)?;
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
+            LeaderAction::Claimed { by } => self.handle_claim(cx, by),
             LeaderAction::SyncDone => {
                 cx.common.confirm_sync();
                 cx.publish_ready();
@@ -510,9 +585,10 @@ impl Leading {
 
     /// Handles a learner's request to revalidate a session, after the session's client has connected to that learner.
     /// If the request is accepted, the learner becomes the session's owner.
-    fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) {
+    fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) -> Step {
         cx.stats.count_revalidation();
         let (now, owner) = (cx.now(), Owner::learner(link.0));
+        let is_move = cx.common.pipeline().sessions().owner(session) != Some(owner);
         let reopened = cx.common.pipeline_mut().revalidate(now, session, timeout_ms, owner);
         if let Ok(previous) = reopened {
             self.stalled.moved(session, owner);
@@ -526,6 +602,11 @@ impl Leading {
             }
         }
         self.zab.revalidated(link, session, reopened.is_ok());
+        if is_move && reopened.is_ok() {
+            // If the record has to wait, so does the `sync` that the learner sends before it answers its client.
+            self.handle_forwarded(cx, link, LearnerRequest::for_move(session, link))?;
+        }
+        Ok(())
     }
 
     /// Renews the sessions that a learner reports as active, except those that have moved to another server.
@@ -559,7 +640,7 @@ impl Leading {
         request: ClientRequest,
     ) -> Step {
         let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
-        if !self.stalled.has_origin(Origin::Shards) && is_ready() {
+        if !self.holds_requests() && !self.stalled.has_origin(Origin::Shards) && is_ready() {
             return self.process_local(cx, bodies, &request);
         }
         self.stalled.push(Stalled::Local(bodies.clone(), request));
@@ -573,7 +654,7 @@ impl Leading {
     /// would need log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_established() || primary::has_space_for_write(cx.common, &learner.as_request());
-        if !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
+        if !self.holds_requests() && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
         // Check now whether the session has moved to another server, because the request must then fail. Checking only
@@ -599,6 +680,9 @@ impl Leading {
     /// Resumes the stalled requests after the log core has reported how much space it has.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
         self.close_queue.retry();
+        if self.holds_requests() {
+            return Ok(());
+        }
         let is_established = self.is_established();
         while let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
             _ if !is_established => true,
@@ -620,12 +704,15 @@ impl Leading {
             return Ok(());
         }
         match request {
+            ClientRequest::Connect(connect) if lacks_space_to_move(cx.common, connect.session) => {
+                cx.common.reply(connect.connection, ReplyKind::Close);
+            }
             ClientRequest::Connect(connect) => {
                 if !clients::close_if_ahead(cx.common, connect, self.epoch_start()) {
                     primary::handle_connect(self, cx.common, connect);
                 }
             }
-            // The connection dates from before this term, and the session may have been resumed elsewhere since.
+            // This server has closed the connection, and the session may have been resumed elsewhere since.
             ClientRequest::Write(write) if cx.common.pipeline().sessions().is_unowned(write.session) => {
                 cx.common.disconnect(write.connection);
             }
@@ -772,6 +859,17 @@ impl Leading {
     }
 }
 
+/// Whether a session with this owner may have a connection on another member.
+fn may_be_elsewhere(owner: Option<Owner>) -> bool {
+    owner.is_none_or(|owner| owner.as_learner().is_some())
+}
+
+/// Whether resuming the session on this leader needs a move record, for which the log has no space.
+fn lacks_space_to_move(common: &Common, session: SessionId) -> bool {
+    let sessions = common.pipeline().sessions();
+    sessions.is_live(session) && may_be_elsewhere(sessions.owner(session)) && !primary::has_space_for_session(common)
+}
+
 impl Primary for Leading {
     type Stop = StepDown;
 
@@ -818,6 +916,10 @@ impl Primary for Leading {
         if let Some(link) = previous.and_then(Owner::as_learner) {
             // The session was on a learner. Notify that learner, so that it closes the old connection.
             self.zab.notify_moved(LinkId(link), session);
+        }
+        if may_be_elsewhere(previous) {
+            let now = common.now().wall;
+            primary::transact_unanswered(self, common, |pipeline, sink| pipeline.record_move(now, session, sink));
         }
         // A leader that has been replaced would lack the writes that the session sent to its successor.
         self.on_sync(common);

@@ -4,6 +4,7 @@ use super::Member;
 use crate::ids::Epoch;
 use crate::replica::common::Common;
 use crate::replica::member::role::Role;
+use crate::replica::message::ServingState;
 use crate::wire::election::ServerState;
 use crate::wire::trust::Trust;
 use crate::zab::{Leader, LeaderPhase, Learner, LearnerPhase};
@@ -20,6 +21,11 @@ impl Member {
             "the election uses another configuration than the active one, {:x}",
             self.configurations.active().version
         );
+        if self.kept.is_some() {
+            assert!(self.serving_state() == ServingState::Looking, "a serving member holds its requests back");
+            assert!(common.queue().is_empty(), "a member without a leader is about to publish a batch");
+            assert!(!self.disk.is_rebuilding(), "connections are kept although the tree is replaced");
+        }
         let state = self.election.state();
         match &self.role {
             Role::Settling => {}

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::replica::Transfer;
 use zoo_core::replica::message::{ConnectionId, Part, Query, QueryKind, QueryResult, ShardItem};
 use zoo_core::shard::{Connection, Interest, Shard};
 use zoo_core::time::{Instant, WallTime};
@@ -50,6 +51,8 @@ fn kind(command: FourLetterCommand) -> Option<QueryKind> {
         FourLetterCommand::Wchs => Some(QueryKind::WatchCounts),
         FourLetterCommand::Srst => Some(QueryKind::ResetStats),
         FourLetterCommand::Crst => Some(QueryKind::ResetConnections),
+        FourLetterCommand::Ydld => Some(QueryKind::Transfer(Transfer::Yield)),
+        FourLetterCommand::Rqld => Some(QueryKind::Transfer(Transfer::Claim)),
     }
 }
 
@@ -88,7 +91,7 @@ impl Host {
     fn answer_at_once(&self, shard: &Shard, command: FourLetterCommand) -> Option<String> {
         let status = || self.local_status(shard, command);
         match command {
-            FourLetterCommand::Envi => None,
+            FourLetterCommand::Envi | FourLetterCommand::Ydld | FourLetterCommand::Rqld => None,
             _ if !shard.serves() => Some(admin::answer_not_serving(command, &status())),
             _ if kind(command).is_none() && !needs_helper_thread(command) => Some(admin::answer(command, &status())),
             _ => None,

@@ -17,19 +17,21 @@
 //! reported the move, that connection is closed instead of answered.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::{Awaiting, Followed, answer_of};
 use crate::replica::batch::ReplyKind;
-use crate::replica::common::Common;
+use crate::replica::common::{Common, SavedWrite};
 use crate::replica::message::{ConnectionId, Write};
 use crate::time::Instant;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
-use crate::wire::jute::Put;
+use crate::wire::jute::{Put, Reader};
 use crate::wire::op::OpCode;
+use crate::wire::request::decode_path;
 use crate::wire::response::put_reply;
 use crate::wire::txn::TxnHeader;
 
@@ -51,6 +53,8 @@ pub(super) struct PendingRequest {
     create2s: Vec<u32>,
     /// The response, if it is ready and only waits for earlier requests.
     answer: Option<Answer>,
+    /// The request itself, for the next leader. A handshake has none.
+    saved: Option<SavedWrite>,
 }
 
 /// A response that is held back until the responses to earlier requests have been sent.
@@ -63,7 +67,17 @@ pub(super) struct Answer {
 
 impl PendingRequest {
     pub(super) fn new(connection: ConnectionId, xid: Xid, op: OpCode) -> Self {
-        Self { connection, xid, op, after_read: false, sent: None, refused: None, create2s: Vec::new(), answer: None }
+        Self {
+            connection,
+            xid,
+            op,
+            after_read: false,
+            sent: None,
+            refused: None,
+            create2s: Vec::new(),
+            answer: None,
+            saved: None,
+        }
     }
 
     /// Records when the request was forwarded.
@@ -78,8 +92,9 @@ impl PendingRequest {
         self
     }
 
-    pub(super) fn of_write(write: &Write) -> Self {
-        Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
+    pub(super) fn of_write(bodies: &Arc<Vec<u8>>, write: Write) -> Self {
+        let new = Self::new(write.connection, write.xid, write.op);
+        Self { after_read: write.after_read, saved: Some((bodies.clone(), write)), ..new }
     }
 
     /// Stores what this server needs to build the response but will not find in the leader's transaction. `refused` is
@@ -101,6 +116,14 @@ impl PendingRequest {
         let is_same_kind =
             header.op == self.op || header.op == OpCode::ERROR || !must_match(header.op) && !must_match(self.op);
         self.answer.is_none() && self.op != OpCode::SYNC && self.xid.0 == header.cxid && is_same_kind
+    }
+
+    /// Attaches the response to this `sync`, which repeats its path.
+    fn complete_sync(&mut self, zxid: Zxid) {
+        let body = self.saved.as_ref().map_or(&[][..], |(bodies, write)| &bodies[write.body.clone()]);
+        let (path, mut frame) = (decode_path(&mut Reader::new(body)).ok().flatten(), Vec::new());
+        put_reply(&mut frame, self.xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
+        self.answer = Some(Answer { frame, close: false });
     }
 
     /// Keeps the client's earlier reads from seeing this write. Reads see the tree only at the end of a sub-batch,
@@ -148,8 +171,8 @@ impl PendingRequest {
 /// A `sync` request that the leader has not answered yet.
 #[derive(Debug)]
 enum Sync {
-    /// A client's request. The response repeats `path`.
-    Client { session: SessionId, connection: ConnectionId, xid: Xid, path: Option<String> },
+    /// A client's request.
+    Client { session: SessionId, connection: ConnectionId },
     /// The handshake of a resumed session.
     Resume { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
     /// A request of this server that belongs to no client.
@@ -175,6 +198,8 @@ pub(super) struct PendingQueues {
     syncs: VecDeque<Sync>,
     /// The sessions that have left this server for another.
     moved: HashSet<SessionId, FixedState>,
+    /// The sessions with a [`Sync::Resume`] in `syncs`, each with its newest connection.
+    resuming: HashMap<SessionId, ConnectionId, FixedState>,
 }
 
 impl PendingQueues {
@@ -182,9 +207,9 @@ impl PendingQueues {
         self.queues.entry(session).or_default().push_back(waiting);
     }
 
-    /// Queues a client's `sync`. The response echoes `path`.
-    pub(super) fn push_sync(&mut self, session: SessionId, waiting: PendingRequest, path: Option<String>) {
-        self.syncs.push_back(Sync::Client { session, connection: waiting.connection, xid: waiting.xid, path });
+    /// Queues a client's `sync`.
+    pub(super) fn push_sync(&mut self, session: SessionId, waiting: PendingRequest) {
+        self.syncs.push_back(Sync::Client { session, connection: waiting.connection });
         self.push(session, waiting);
     }
 
@@ -198,6 +223,7 @@ impl PendingQueues {
     /// which may never be answered and would then block the new connection.
     pub(super) fn push_resume(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
         self.forget(session);
+        self.resuming.insert(session, connection);
         self.syncs.push_back(Sync::Resume { session, connection, timeout_ms });
     }
 
@@ -211,13 +237,13 @@ impl PendingQueues {
         match self.syncs.pop_front()? {
             Sync::Own => Some(SyncDone::Own),
             Sync::Resume { session, connection, timeout_ms } => {
+                if self.resuming.get(&session) == Some(&connection) {
+                    self.resuming.remove(&session);
+                }
                 Some(SyncDone::Resume { session, connection, timeout_ms })
             }
-            Sync::Client { session, connection, xid, path } => {
-                let waiting = self.queues.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
-                let mut frame = Vec::new();
-                put_reply(&mut frame, xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
-                waiting.answer = Some(Answer { frame, close: false });
+            Sync::Client { session, connection } => {
+                self.queues.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?.complete_sync(zxid);
                 Some(SyncDone::Of(session))
             }
         }
@@ -252,6 +278,34 @@ impl PendingQueues {
     /// Notes that the session has left this server, until [`Self::forget`].
     pub(super) fn note_moved(&mut self, session: SessionId) {
         self.moved.insert(session);
+    }
+
+    pub(super) fn moved(&self) -> impl Iterator<Item = SessionId> {
+        self.moved.iter().copied()
+    }
+
+    /// Whether the leader has given the session to this server, but the handshake is still unanswered.
+    pub(super) fn is_resuming(&self, session: SessionId) -> bool {
+        self.resuming.contains_key(&session)
+    }
+
+    pub(super) fn take_resuming(&mut self) -> impl Iterator<Item = (SessionId, ConnectionId)> {
+        self.resuming.drain()
+    }
+
+    /// Completes the `sync` requests before the write that this transaction answers, because the old leader's answers
+    /// are lost. That write follows every write that they have to show. `zxid` is the transaction before it.
+    pub(super) fn complete_syncs_before(&mut self, header: &TxnHeader, zxid: Zxid) {
+        let Some(queue) = self.queues.get_mut(&header.session) else { return };
+        let first_write = queue.iter().position(|waiting| waiting.op != OpCode::SYNC && waiting.answer.is_none());
+        if let Some(at) = first_write.filter(|at| queue[*at].is_answered_by(header)) {
+            queue.range_mut(..at).filter(|sync| sync.answer.is_none()).for_each(|sync| sync.complete_sync(zxid));
+        }
+    }
+
+    /// The unanswered requests, each session's in order.
+    pub(super) fn into_writes(self) -> impl Iterator<Item = SavedWrite> {
+        self.queues.into_values().flatten().filter_map(|waiting| waiting.saved)
     }
 
     /// Whether the transaction may belong to a request on another server. The end of the session is the same for both.
@@ -315,7 +369,7 @@ mod tests {
     fn zookeeper_1863_4537_answers_go_out_in_the_order_of_the_requests() {
         let mut queues = PendingQueues::default();
         queues.push(SESSION, waiting(1, OpCode::SET_DATA));
-        queues.push_sync(SESSION, waiting(2, OpCode::SYNC), Some("/a".to_owned()));
+        queues.push_sync(SESSION, waiting(2, OpCode::SYNC));
         queues.push(SESSION, waiting(3, OpCode::SET_DATA));
         queues.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
         // The leader answers the sync before the earlier write.

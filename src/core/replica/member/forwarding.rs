@@ -10,14 +10,15 @@
 //!    every write that the leader accepted earlier.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
 use super::waiting::{PendingQueues, PendingRequest, SyncDone};
 use crate::ids::SessionId;
-use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Reopened, Route, begins_stepwise_close};
+use crate::pipeline::{CONFIG_PATH, FollowError, Followed, LearnerReopened, Reopened, Route, begins_stepwise_close};
 use crate::replica::batch::ReplyKind;
-use crate::replica::common::{Common, clients, request_of};
+use crate::replica::common::{Common, SavedWrite, clients, request_of};
 use crate::replica::message::{Connect, ConnectionId, Write};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
@@ -67,45 +68,46 @@ impl Forwarding {
 
     /// Forwards a client's request to the leader, unless this server can answer the request itself. In both cases, the
     /// client receives its responses in the order of its requests.
-    pub(super) fn forward_write(&mut self, common: &mut Common, zab: &mut Learner, bodies: &[u8], write: &Write) {
-        if self.has_moved(common, write) {
+    pub(super) fn forward_write(
+        &mut self,
+        common: &mut Common,
+        zab: &mut Learner,
+        bodies: &Arc<Vec<u8>>,
+        write: Write,
+    ) {
+        if self.has_moved(common, &write) {
             // The session has moved to another connection, so close this one. Apache would have closed it already.
             return common.disconnect(write.connection);
         }
-        let request = request_of(bodies, write);
-        let waiting = PendingRequest::of_write(write).sent(common.now().instant);
+        let Write { connection, session, xid, op, .. } = write;
+        let (request, now) = (request_of(bodies, &write), common.now().instant);
+        let waiting = |write| PendingRequest::of_write(bodies, write).sent(now);
         let mut frame = Vec::new();
         match common.pipeline_mut().route(&request, &mut frame) {
             Route::Answered(done) => {
-                self.waiting.push(write.session, waiting.answered(frame, done.close));
-                self.answer_ready(common, write.session);
-                clients::close_ended(common, done.ended, Some(write.connection));
+                self.waiting.push(session, waiting(write).answered(frame, done.close));
+                self.answer_ready(common, session);
+                clients::close_ended(common, done.ended, Some(connection));
+            }
+            Route::Forward { .. } if op == OpCode::SYNC => {
+                if decode_path(&mut Reader::new(request.body)).is_err() {
+                    put_header_reply(&mut frame, xid, common.published().zxid(), ErrorCode::MARSHALLING_ERROR);
+                    self.waiting.push(session, waiting(write).answered(frame, false));
+                    return self.answer_ready(common, session);
+                }
+                zab.request(session, xid.0, op, request.body, write.identities.to_vec());
+                self.waiting.push_sync(session, waiting(write));
             }
             Route::Forward { upgrade_ms, refused } => {
                 if let Some(timeout_ms) = upgrade_ms {
-                    request_session(zab, write.session, timeout_ms);
+                    request_session(zab, session, timeout_ms);
                 }
-                let create2s = if write.op == OpCode::MULTI { create2s_of(request.body) } else { Vec::new() };
-                let waiting = waiting.forwarded(refused, create2s);
-                if write.op == OpCode::SYNC {
-                    let Ok(path) = decode_path(&mut Reader::new(request.body)) else {
-                        put_header_reply(
-                            &mut frame,
-                            write.xid,
-                            common.published().zxid(),
-                            ErrorCode::MARSHALLING_ERROR,
-                        );
-                        self.waiting.push(write.session, waiting.answered(frame, false));
-                        return self.answer_ready(common, write.session);
-                    };
-                    self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
-                } else {
-                    self.waiting.push(write.session, waiting);
-                }
+                let create2s = if op == OpCode::MULTI { create2s_of(request.body) } else { Vec::new() };
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
                 // reads that the client sent between the `sync` and the write are waiting for that answer. Those reads
                 // cannot see the later write, because the leader answers the `sync` before it commits the write.
-                zab.request(write.session, write.xid.0, write.op, request.body, write.identities.to_vec());
+                zab.request(session, xid.0, op, request.body, write.identities.to_vec());
+                self.waiting.push(session, waiting(write).forwarded(refused, create2s));
             }
         }
     }
@@ -147,12 +149,30 @@ impl Forwarding {
         false
     }
 
+    /// Applies a record to the newest state, and queues its response and watch events. Also returns whether a client of
+    /// this server has requested it.
+    pub(super) fn apply<'r>(
+        &mut self,
+        common: &mut Common,
+        record: &'r [u8],
+    ) -> Result<(Followed<'r>, bool), FollowError> {
+        let now = common.now().instant;
+        self.prepare_sub_batch(common, record);
+        let followed = common.with_sink(|pipeline, sink| pipeline.follow(now, record, sink.changes))?;
+        common.open_mut().note_applied();
+        let is_answered = self.answer_followed(common, &followed);
+        if followed.withdraws_key {
+            clients::close_users_of_key(common);
+        }
+        Ok((followed, is_answered))
+    }
+
     /// Keeps a local client's reads from seeing that client's later writes. Call this before applying a committed
     /// record.
     ///
     /// If the record is a local client's write, this function may end the current sub-batch of the open batch. The
     /// client's earlier reads are then served from that sub-batch's tree version, which does not contain the write.
-    pub(super) fn prepare_sub_batch(&self, common: &mut Common, record: &[u8]) {
+    fn prepare_sub_batch(&self, common: &mut Common, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         // Closing a session may take several transactions. The first of them only marks the session as closing, and
         // reuses the `createSession` opcode. So if the session has a pending `closeSession` request, a `createSession`
@@ -166,8 +186,16 @@ impl Forwarding {
 
     /// Answers the local client that requested this transaction, and returns whether there was such a client. If the
     /// transaction ends a session, closes that session's connection.
-    pub(super) fn answer_followed(&mut self, common: &mut Common, followed: &Followed<'_>) -> bool {
+    fn answer_followed(&mut self, common: &mut Common, followed: &Followed<'_>) -> bool {
         let session = followed.header.session;
+        if followed.is_move() {
+            // During a handshake, this is the move to this server, or an earlier one. The leader reports a later one
+            // before it answers the handshake's `sync`.
+            if !self.waiting.is_resuming(session) {
+                self.handle_moved(common, session);
+            }
+            return false;
+        }
         if begins_stepwise_close(&followed.header, &followed.txn) {
             // Closing this session takes several transactions, and this is the first. The client gets its response only
             // after the last one.
@@ -277,5 +305,46 @@ impl Forwarding {
         let now = common.now().instant;
         let reopened = common.pipeline_mut().revalidated(now, session, timeout_ms, connection.owner(), is_valid);
         self.resume(common, zab, connection, session, reopened);
+    }
+}
+
+/// The methods for the time between two leaders. See [`super::kept`].
+impl Forwarding {
+    /// Closes the connections whose session the old leader has yet to create, or to give to this server.
+    pub(super) fn abort_handshakes(&mut self, common: &mut Common) {
+        for owner in common.pipeline().awaiting_owners() {
+            common.disconnect(ConnectionId::of(owner));
+        }
+        for (session, connection) in self.waiting.take_resuming() {
+            common.disconnect(connection);
+            clients::release(common, session);
+        }
+        for (session, resuming) in self.revalidating.drain() {
+            resuming.iter().for_each(|client| common.disconnect(client.connection));
+            if resuming.iter().any(|client| client.is_checked) {
+                clients::release(common, session);
+            }
+        }
+    }
+
+    /// Makes up for the packets that the old leader would have sent with this record's commit.
+    pub(super) fn prepare_catch_up(&mut self, common: &mut Common, record: &[u8]) {
+        let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
+        self.waiting.complete_syncs_before(&header, common.pipeline().zxid());
+        self.answer_ready(common, header.session);
+        // Nobody confirms that a quorum has saved the configuration (S7).
+        if let Some(reconfig) = self.waiting.front(&header).filter(|_| header.op == OpCode::RECONFIG) {
+            common.disconnect(reconfig.connection());
+        }
+    }
+
+    /// The sessions that have left this server for another.
+    pub(super) fn moved(&self) -> impl Iterator<Item = SessionId> {
+        self.waiting.moved()
+    }
+
+    /// The unanswered requests, each session's in order.
+    pub(super) fn into_writes(self) -> impl Iterator<Item = SavedWrite> {
+        self.waiting.into_writes()
     }
 }
