@@ -56,6 +56,8 @@ pub(super) enum Command {
     Shell(ShellArgs),
     /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
     Status(StatusArgs),
+    /// Move the leadership to another member, without an election. Clients keep their connections.
+    Transfer(TransferArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
     /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.
@@ -121,6 +123,35 @@ pub(super) struct StatusArgs {
 
     /// How long to wait for all servers, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) timeout: u32,
+
+    #[command(flatten)]
+    pub(super) tls: TlsArgs,
+}
+
+const TRANSFER_AFTER_HELP: &str = "\
+Examples:
+  zoo-server transfer                  away from the server on this machine, if it leads
+  zoo-server transfer zk1,zk2,zk3      away from the one that leads
+  zoo-server transfer --to zk2         to this server
+
+The server's 4lw.commands.whitelist must name ydld, or rqld for --to. `*` does not include them.
+Before a restart, this command is not needed: a leader transfers its leadership when it gets SIGTERM.";
+
+/// Options of `transfer`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = TRANSFER_AFTER_HELP)]
+pub(super) struct TransferArgs {
+    /// Client ports. If one of these servers leads, it becomes a follower.
+    #[arg(value_name = "HOST:PORT,...", default_value = "127.0.0.1:2181")]
+    pub(super) servers: String,
+
+    /// The client port of the server that is to lead.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "servers")]
+    pub(super) to: Option<String>,
+
+    /// How long to wait until the server has its new role, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) timeout: u32,
 
     #[command(flatten)]

@@ -34,6 +34,7 @@ mod summary;
 mod supervisor;
 mod takeover;
 mod timeline;
+mod transfer;
 mod unprotected;
 
 use std::process::ExitCode;
@@ -88,6 +89,7 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Run(args) => run::run(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Transfer(args) => transfer::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
