@@ -338,6 +338,9 @@ impl Client {
     ) -> Vec<u8> {
         let xid = self.allocate_xid();
         cx.ledger.requested(self.session, xid.0);
+        if let Some(earlier) = self.calls.keys().next_back() {
+            cx.ledger.pipelined(self.session, *earlier, xid.0);
+        }
         let call = |(path, what): &(&str, What)| Call {
             path: (*path).to_owned(),
             what: *what,

@@ -128,6 +128,7 @@ impl World {
                 }
             }
             Fault::Rot => {}
+            Fault::LeaderChange => self.change_leader(victim),
             Fault::WallJump => {
                 self.servers[victim].clock.wall_shift_ms += self.random.below(120_000) as i64 - 60_000;
             }

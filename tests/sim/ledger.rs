@@ -181,6 +181,10 @@ pub struct Ledger {
     /// For each request in flight, the value that `answered` had when the request was sent. The request's transaction
     /// must get a higher zxid.
     floors: BTreeMap<(SessionId, i32), Zxid>,
+    /// For each pipelined write, the xid of the write before it on the same connection.
+    predecessors: BTreeMap<(SessionId, i32), i32>,
+    /// Whether a disk has been full. A leader then rejects writes without a transaction.
+    pub may_refuse_writes: bool,
     /// Requests that were answered as not executed.
     refused: BTreeSet<(SessionId, i32)>,
     /// Unanswered writes of lost connections that the resumed session did not see. They must never succeed.
@@ -211,6 +215,8 @@ impl Ledger {
             model: Model::default(),
             by_request: BTreeMap::new(),
             floors: BTreeMap::new(),
+            predecessors: BTreeMap::new(),
+            may_refuse_writes: false,
             refused: BTreeSet::new(),
             overtaken: BTreeSet::new(),
             answered: Zxid::ZERO,
@@ -299,6 +305,11 @@ impl Ledger {
     /// response to a write has contained so far.
     pub fn requested(&mut self, session: SessionId, cxid: i32) {
         self.floors.insert((session, cxid), self.answered);
+    }
+
+    /// Call this when a client sends the write `cxid` while `earlier` is unanswered on the same connection.
+    pub fn pipelined(&mut self, session: SessionId, earlier: i32, cxid: i32) {
+        self.predecessors.insert((session, cxid), earlier);
     }
 
     /// Call this when a server has told the client that its request was not executed. Fails if the ledger shows that
@@ -525,6 +536,13 @@ impl Ledger {
         }
         if err == ErrorCode::OK && self.overtaken.contains(&request) {
             return Err(format!("request {} of {} became {zxid} after the session had resumed", request.1, request.0));
+        }
+        if let Some(earlier) = self.predecessors.remove(&request)
+            && err == ErrorCode::OK
+            && !self.may_refuse_writes
+            && !self.by_request.contains_key(&(request.0, earlier))
+        {
+            return Err(format!("request {} of {} became {zxid}, and request {earlier} is lost", request.1, request.0));
         }
         // Skip the requests of a double (a second handle of the session). Its xids start at `FIRST_XID`, and may
         // repeat.

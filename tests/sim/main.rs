@@ -38,6 +38,7 @@ mod clock;
 mod cuts;
 mod double;
 mod ensemble;
+mod failover;
 mod faults;
 mod files;
 mod folder;
@@ -105,12 +106,12 @@ fn seeds() {
             [total.damaged, total.repaired, total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
         let rare = [total.hangs, total.probes, total.long_closes, total.slowdowns, total.most_wiped];
         let operated = [total.stops, total.diverged, total.attached, total.edited, total.forks, total.standoffs];
-        let mut met = met
-            .into_iter()
-            .chain(more)
-            .chain(rare)
-            .chain(operated)
-            .chain([total.archive_gaps, total.archive_timelines]);
+        let mut met = met.into_iter().chain(more).chain(rare).chain(operated).chain([
+            total.archive_gaps,
+            total.archive_timelines,
+            total.transfers,
+            total.kept,
+        ]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }

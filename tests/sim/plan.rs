@@ -44,10 +44,16 @@ pub enum Sabotage {
     TrustedDamage,
     /// A member forgets at every start how far its damaged files reach.
     ForgottenDamage,
+    /// After a leader change, a member does not send one of its undecided writes again.
+    LostResend,
+    /// After a leader change, a member sends one write twice.
+    DoubledResend,
+    /// The records that a member applies between two leaders fire no watches.
+    SilentCatchUp,
 }
 
 impl Sabotage {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 20] = [
         Self::AckBeforeSync,
         Self::EpochBeforeHistory,
         Self::CommitWithoutQuorum,
@@ -65,6 +71,9 @@ impl Sabotage {
         Self::IgnoredEdit,
         Self::TrustedDamage,
         Self::ForgottenDamage,
+        Self::LostResend,
+        Self::DoubledResend,
+        Self::SilentCatchUp,
     ];
 
     /// Whether the sabotage applies to a standalone server.
@@ -108,10 +117,12 @@ pub enum Fault {
     Rot,
     /// The wall clock of a server jumps.
     WallJump,
+    /// The leader transfers its leadership, or is killed.
+    LeaderChange,
 }
 
 impl Fault {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Stop,
         Self::Kill,
         Self::PowerCut,
@@ -128,6 +139,7 @@ impl Fault {
         Self::FullDisk,
         Self::Rot,
         Self::WallJump,
+        Self::LeaderChange,
     ];
 }
 

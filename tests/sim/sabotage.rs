@@ -15,6 +15,7 @@
 //! - a forgotten origin: the replica of a formerly standalone server starts from an empty tree.
 //! - a forgotten lineage, a forgotten commit, an invented commit: the replica starts from altered epochs.
 //! - trusted damage: a member with damaged files is told that it is new. Forgotten damage: its epochs lack their end.
+//! - a lost or doubled resend, a silent catch-up: the output after a leader change is altered (see [`crate::failover`]).
 //! - an ignored edit: one server keeps its configuration files (see [`crate::operator`]).
 
 use zoo_core::ids::{Epoch, Zxid};

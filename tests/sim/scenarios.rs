@@ -4,6 +4,7 @@
 //! All checkers watch a scenario. When its script ends, all servers are healed, and must reach the same state.
 
 use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::replica::Transfer;
 use zoo_core::wire::election::Notification;
 use zoo_core::wire::trust::Trust;
 
@@ -49,6 +50,7 @@ pub fn expose(sabotage: Sabotage, checks_disks: bool) -> Option<String> {
         Sabotage::TrustedDamage | Sabotage::ForgottenDamage => {
             (Plan::calm(3, 0), |world| _ = damage_both_copies(world))
         }
+        Sabotage::LostResend | Sabotage::DoubledResend | Sabotage::SilentCatchUp => (crowded(), change_leaders),
         _ => return None,
     };
     let violation = violation_in(Plan { sabotage: Some(sabotage), checks_disks, ..plan }, script);
@@ -153,6 +155,104 @@ impl World {
         let Link::Open(stream) = self.clients[0].link else { return None };
         Some(self.network.streams.get(&stream)?.machines[1])
     }
+}
+
+// --- kept connections ---
+
+/// Enough load that every leader change meets requests in flight.
+fn crowded() -> Plan {
+    Plan { clients: 6, pipelined: 6, think: 1_000, shards: 2, ..Plan::calm(3, 1) }
+}
+
+/// Changes the leader in every way. The clients of the members that keep running must keep their connections.
+fn change_leaders(world: &mut World) {
+    world.clients.iter_mut().for_each(|client| client.is_steady = true);
+    for round in 0..12 {
+        world.write();
+        let ([leader, follower], is_killed) = (world.cast(), round % 3 == 0);
+        let is_spared = |link: &Link| match link {
+            Link::Open(stream) => !is_killed || world.network.streams[stream].machines[1] != leader,
+            Link::None | Link::Connecting(..) => false,
+        };
+        let spared: Vec<Link> = world.clients.iter().map(|client| client.link).filter(is_spared).collect();
+        match round % 3 {
+            0 => world.crash(leader, Crash::Kill),
+            1 => assert!(world.transfer(leader, Transfer::Yield)),
+            _ => assert!(world.transfer(follower, Transfer::Claim)),
+        }
+        world.must("another server leads", |world| world.leader().is_some_and(|new| new != leader));
+        assert!(round % 3 != 2 || world.leader() == Some(follower), "the claimant does not lead");
+        world.up(&[leader]);
+        world.must_serve(&[0, 1, 2, 3]);
+        world.write();
+        let is_open = |link: &Link| world.clients.iter().any(|client| client.link == *link);
+        assert!(spared.iter().all(is_open), "round {round} has closed a connection");
+    }
+}
+
+#[test]
+fn connections_outlast_transfers_and_the_end_of_a_leader() {
+    play(crowded(), change_leaders);
+}
+
+/// The old member hears of the move only from the next leader's history. It must not send its write again (S8).
+#[test]
+fn a_kept_write_does_not_follow_a_session_that_has_moved() {
+    play(Plan { clients: 1, ..Plan::calm(3, 0) }, |world| {
+        let [leader, old, other] = world.cast();
+        world.connect_to(old);
+        world.quiesce();
+        world.isolate(old, &[leader]);
+        world.clients[0].order = Some(Order::Create);
+        world.must("the client writes", |world| world.clients[0].order.is_none());
+        world.run_until(10_000, |_| false);
+        while world.host() != Some(leader) {
+            world.client_hangs_up(0);
+            world.isolate(old, &[world.servers.len()]);
+            world.run_checking(60_000, 0, |world| world.host().is_some());
+        }
+        world.clients[0].order = Some(Order::Create);
+        world.must("a later write succeeds", |world| world.clients[0].order.is_none() && world.clients[0].is_quiet());
+        world.clients[0].idle_until = world.now + A_WHILE;
+        let kept = world.stats.kept;
+        world.crash(leader, Crash::Kill);
+        world.down(&[leader]);
+        world.network.blocked.clear();
+        world.must("both keep their connections", |world| world.stats.kept == kept + 2);
+        world.must_serve(&[old, other]);
+    });
+}
+
+#[test]
+fn a_member_without_a_new_leader_closes_its_connections_after_two_ticks() {
+    play(Plan::calm(3, 0), |world| {
+        let [leader, host, other] = world.cast();
+        world.connect_to(host);
+        world.quiesce();
+        world.down(&[other]);
+        world.servers[leader].is_kept_down = true;
+        world.crash(leader, Crash::Kill);
+        let since = world.now;
+        world.must("the connection ends", |world| world.host().is_none());
+        assert_eq!((world.now - since) / 1000 / u64::from(world.plan.tick_ms), 2);
+    });
+}
+
+#[test]
+fn a_leader_goes_on_if_its_successor_cannot_keep_up() {
+    play(crowded(), |world| {
+        let [leader, slow] = world.cast();
+        world.servers[slow].disk_slowness = 10_000;
+        world.run_until(20_000, |_| false);
+        assert!(world.transfer(slow, Transfer::Claim));
+        let is_transferring =
+            |world: &World| world.servers[leader].process.iter().any(|it| it.replica.is_transferring());
+        world.must("the transfer begins", is_transferring);
+        world.must("the transfer ends", |world| !is_transferring(world));
+        world.servers[slow].disk_slowness = 1;
+        world.write();
+        assert_eq!(world.leader(), Some(leader));
+    });
 }
 
 // --- elections ---

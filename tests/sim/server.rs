@@ -710,7 +710,8 @@ impl World {
     fn perform_actions(&mut self, server: usize) {
         let Some(process) = self.process(server) else { return };
         process.replica.check_invariants();
-        let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
+        let mut actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
+        self.tamper_with_failover(&mut actions);
         // A turn may publish a record before it appends the record to the log. So give the ledger the bytes of all
         // appended records before performing any action.
         for action in &actions {
@@ -888,6 +889,14 @@ impl World {
                     });
                 }
             }
+            ToShard::RoleChanged(serving_state) => {
+                self.trace(|| format!("server {server} is {serving_state:?}, and keeps its connections"));
+                self.stats.kept += u64::from(*serving_state != ServingState::Looking);
+                if *serving_state == ServingState::Leading {
+                    self.stats.elections += 1;
+                    self.leads(server);
+                }
+            }
             ToShard::ServingState(serving_state, version) => {
                 self.note(12, version.zxid().0 as u64);
                 self.trace(|| format!("server {server} is {serving_state:?} at {}", version.zxid()));
@@ -1052,6 +1061,7 @@ impl World {
                     process.is_full = full;
                     process.was_full |= full;
                     *admit_through += SESSION_RESERVE_BYTES;
+                    self.ledger.may_refuse_writes |= full;
                 }
                 Report::SnapshotDone(done) => {
                     process.logged_since_snapshot = 0;

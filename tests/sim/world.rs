@@ -227,6 +227,9 @@ pub struct Stats {
     pub logs_unread: u64,
     /// The number of times that a server became the established leader.
     pub elections: u64,
+    /// Transfers that have begun, and the times that a member has kept its connections under a new leader.
+    pub transfers: u64,
+    pub kept: u64,
     pub committed: u64,
     pub writes: u64,
     pub requests: u64,
@@ -278,6 +281,8 @@ impl Stats {
         self.logs_sent += other.logs_sent;
         self.logs_unread += other.logs_unread;
         self.elections += other.elections;
+        self.transfers += other.transfers;
+        self.kept += other.kept;
         self.committed += other.committed;
         self.writes += other.writes;
         self.requests += other.requests;

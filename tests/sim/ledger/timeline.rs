@@ -114,6 +114,7 @@ impl Ledger {
     /// Forgets the earlier timeline, and takes `history` as committed.
     fn start_from(&mut self, server: usize, history: Vec<Logged>) -> Verdict {
         let old = std::mem::replace(self, Self::new(0, self.configuration().clone()));
+        self.may_refuse_writes = old.may_refuse_writes;
         let Self { configurations, disk_states, timeline, long_closes, checks_quorum, .. } = old;
         (self.configurations, self.disk_states) = (configurations, disk_states);
         // These records needed the quorums and the configurations of their own time.

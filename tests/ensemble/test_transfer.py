@@ -1,0 +1,270 @@
+"""Leader changes that clients do not notice. See "Kept connections" and "Leadership transfer" in the protocol guide."""
+
+import select
+import statistics
+import time
+from collections import Counter, namedtuple
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import pytest
+
+from tests.ensemble.scenario import others
+from tests.ensemble.writes import check_serve, start_in_turn, write
+from tests.lib.client import OK, Client, Gone, read_stat
+from tests.lib.commands import zoo_server
+from tests.lib.frames import CLOSED, SILENT, Op, i32, set_data_body, string
+from tests.lib.wait import WAIT_SECONDS_MAX
+
+ALLOWED = {"4lw.commands.whitelist": "*,ydld,rqld"}
+# Connections are kept for two ticks, which must suffice on a busy machine.
+PATIENT = ALLOWED | {"tickTime": 4000}
+RECURSIVE = 1
+LOAD_SECONDS = 0.15         # before and after a leader change
+IN_FLIGHT_MAX = 5000
+
+Round = namedtuple("Round", "closed pause writes seconds")
+
+
+class Writer:
+    """Sets a znode of its own, so each response must have the next version. Watches the znodes of all writers."""
+
+    def __init__(self, member, top):
+        self.client, self.path = Client(member), f"{top}/{member.identity}"
+        self.sent = self.answered = self.pause = 0
+        self.is_closed, self.answered_at = False, None
+        self.client.create(top)
+        assert self.client.create(self.path).err == OK
+
+    def close(self):
+        self.client.end()
+
+    def fileno(self):
+        return self.client.socket.sock.fileno()
+
+    def send_until(self, total):
+        count = min(total, self.answered + IN_FLIGHT_MAX) - self.sent
+        body = set_data_body(self.path, bytes(100), -1)
+        self.client.socket.send(b"".join(self.client.encode(Op.SET_DATA, body) for _ in range(count)))
+        self.sent += count
+
+    def receive(self):
+        payload, now = self.client.socket.receive(0.001), time.monotonic()
+        while payload not in (CLOSED, SILENT):
+            if response := self.client.decode(payload):
+                self.answered += 1
+                assert response.err == OK and read_stat(response.body)["version"] == self.answered, "a write is lost or doubled"
+                self.pause, self.answered_at = max(self.pause, now - (self.answered_at or now)), now
+            payload = self.client.socket.receive(0)
+        self.is_closed = payload == CLOSED
+
+
+def write_during(writers, change, rate):
+    """Writes at a steady rate while `change` runs, and waits for all responses. Returns the seconds of load."""
+    began = time.monotonic()
+
+    def run_until(is_done, sends=True):
+        while not is_done():
+            assert (passed := time.monotonic() - began) < 2 * WAIT_SECONDS_MAX, "writes get no response"
+            connected = [writer for writer in writers if not writer.is_closed]
+            for writer in connected if sends else ():
+                writer.send_until(int(passed * rate / len(writers)))
+            for writer in select.select(connected, [], [], 0.001)[0]:
+                writer.receive()
+
+    run_until(lambda: time.monotonic() > began + LOAD_SECONDS)
+    with ThreadPoolExecutor(1) as pool:
+        run_until((changed := pool.submit(change)).done)
+    changed.result()
+    end = time.monotonic() + LOAD_SECONDS
+    run_until(lambda: time.monotonic() > end)
+    run_until(lambda: all(writer.is_closed or writer.answered == writer.sent for writer in writers), sends=False)
+    return end - began
+
+
+def watch_state(member, states, stack):
+    """Connects kazoo to one member, and records its later changes of state."""
+    from kazoo.client import KazooClient
+    client = KazooClient(member.address, timeout=40)
+    client.start(WAIT_SECONDS_MAX)
+    stack.callback(client.close)
+    stack.callback(client.stop)
+    client.add_listener(states.append)
+    stack.callback(client.remove_listener, states.append)
+    return client
+
+
+def change_under_load(ensemble, hosts, change, rate=1000):
+    """Calls `change` while clients of `hosts` write, and checks their writes and watch events."""
+    top, (_, epoch), states = f"/round-{ensemble.sequence()}", ensemble.term(), []
+
+    def change_and_wait():
+        change()
+        ensemble.wait("a new epoch", lambda: ensemble.term()[1] > epoch and all(ensemble[host].mode() for host in hosts))
+
+    with ExitStack() as stack:
+        kazoos = [watch_state(ensemble[host], states, stack) for host in hosts]
+        writers = [stack.enter_context(closing(Writer(ensemble[host], top))) for host in hosts]
+        for writer in writers:
+            assert writer.client.sync() == OK and writer.client.ask(Op.ADD_WATCH, string(top) + i32(RECURSIVE)).err == OK
+        seconds = write_during(writers, change_and_wait, rate)
+        for kazoo in kazoos:
+            kazoo.retry(kazoo.sync, top)
+        versions = {writer.path: kazoos[0].exists(writer.path).version for writer in writers}
+        for writer in writers:
+            assert writer.answered <= versions[writer.path] <= writer.sent, "a write is lost or doubled"
+            if not writer.is_closed:
+                assert writer.client.sync() == OK
+                assert Counter(event.path for event in writer.client.events) == versions, "one watch event per write"
+    closed = sum(writer.is_closed for writer in writers) + states.count("SUSPENDED")
+    return Round(closed, max(writer.pause for writer in writers), sum(writer.answered for writer in writers), seconds)
+
+
+def transfer(*arguments):
+    done = zoo_server("transfer", *arguments)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def refusal(*arguments):
+    done = zoo_server("transfer", *arguments)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def yield_leadership(ensemble, leader):
+    assert ensemble[leader].ask("ydld", WAIT_SECONDS_MAX) == "Sent yield leadership request to leader."
+
+
+def stop(ensemble, leader):
+    assert ensemble.stop(leader)[0] == 0
+
+
+def kill(ensemble, leader):
+    ensemble.kill(leader)
+
+
+def replace_leader(ensemble, how, rate=1000):
+    leader = ensemble.wait_settled()
+    result = change_under_load(ensemble, set(ensemble.ids) - {leader}, lambda: how(ensemble, leader), rate)
+    assert ensemble.leader() != leader
+    if not ensemble[leader].alive():
+        ensemble.spawn([leader])
+    return result
+
+
+def elections(ensemble):
+    return sum(member.log().count("starting election") for member in ensemble.members.values())
+
+
+@pytest.mark.kazoo
+@pytest.mark.fallback
+def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shards):
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
+    leader = ensemble.start()
+    before, addresses = elections(ensemble), ",".join(member.address for member in ensemble.members.values())
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer(addresses)).closed == 0
+    assert ensemble.wait_settled() != leader
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer("--to", ensemble[leader].address)).closed == 0
+    assert ensemble.wait_settled() == leader
+    assert replace_leader(ensemble, stop).closed == 0
+    assert elections(ensemble) == before
+    assert replace_leader(ensemble, kill).closed == 0
+    assert elections(ensemble) > before
+
+
+@pytest.mark.kazoo
+def test_local_sessions_outlast_a_leader(new_ensemble):
+    ensemble = new_ensemble(config=PATIENT | {"localSessionsEnabled": "true"})
+    ensemble.start()
+    assert replace_leader(ensemble, kill).closed == 0
+
+
+def test_a_member_without_a_quorum_closes_its_connections(new_ensemble):
+    ensemble = new_ensemble()
+    host = others(ensemble, leader := ensemble.start())[0]
+    client = Client(ensemble[host])
+    ensemble.kill(*others(ensemble, leader, host))
+    ensemble.kill(leader)
+    with pytest.raises(Gone, match=CLOSED):
+        client.create("/unanswered")
+
+
+def test_a_successor_that_does_not_serve_closes_its_connections(new_ensemble):
+    ensemble = new_ensemble(config=PATIENT | {"leaderServes": "no"})
+    ensemble.spawn()
+    ensemble.wait("two follow", lambda: list(ensemble.modes().values()).count("follower") == 2)
+    leader, successor, other = sorted(ensemble.ids, key=lambda identity: ensemble[identity].mode() == "follower")
+    dropped, kept = Client(ensemble[successor]), Client(ensemble[other])
+    assert ensemble[successor].ask("rqld", WAIT_SECONDS_MAX) == "Sent leadership request to leader."
+    assert dropped.socket.receive(WAIT_SECONDS_MAX) == CLOSED
+    assert kept.create("/a").err == OK
+    ensemble.wait("the old leader follows", ensemble[leader].mode)
+    assert "now serves as follower" in transfer(ensemble[successor].address)
+
+
+def test_the_command_says_why_it_fails(new_ensemble, start_server):
+    assert "add ydld to 4lw.commands.whitelist" in refusal(start_server({"4lw.commands.whitelist": "*"}).address)
+    assert "standalone" in refusal(start_server(ALLOWED).address)
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=ALLOWED | {"syncLimit": 120})
+    leader = ensemble.start()
+    term, followers = ensemble.term(), others(ensemble, leader)
+    assert "nothing to do" in transfer(ensemble[followers[0]].address)
+    assert "now serves as leader" in transfer("--to", ensemble[leader].address)
+    assert "has no vote" in refusal("--to", ensemble[4].address)
+    ensemble.pause(*followers)
+    assert "does not serve as follower" in refusal("--timeout", "100", ensemble[leader].address)
+    ensemble.wait("the leader gives up", lambda: "cannot transfer the leadership" in ensemble[leader].log())
+    ensemble.resume(*followers)
+    write(ensemble, leader, "after")
+    assert ensemble.term() == term
+    ensemble.kill(4)
+    assert "a running zoo-server" in refusal(ensemble[4].address)
+
+
+@pytest.mark.kazoo
+@pytest.mark.apache
+def test_transfer_with_an_apache_voter(new_ensemble):
+    """Our two are a quorum, so they need no election. If one of them stops, Apache's vote is needed"""
+    ensemble = new_ensemble(["apache", "zoo", "zoo"], config=PATIENT | {"zoo.sessionPasswords": "apache"})
+    leader = ensemble.start([2, 3])
+    ensemble.start([1])
+    names = write(ensemble, 1, "before")
+    assert change_under_load(ensemble, [2, 3], lambda: yield_leadership(ensemble, leader)).closed == 0
+    assert ensemble.wait_settled() == 5 - leader
+    assert "An Apache server" in refusal("--to", ensemble[1].address)
+    # The session leaves a move record in Apache's log, and another one when it goes back.
+    client = Client(ensemble[leader])
+    for identity in (1, leader):
+        client = Client(ensemble[identity], **client.ticket())
+        assert client.sync() == OK and names <= set(client.children("/"))
+    print(f"FIGURE SIGTERM with an Apache voter: a pause of {replace_leader(ensemble, stop).pause * 1000:.0f} ms")
+    ensemble.wait_settled()
+
+
+@pytest.mark.full
+@pytest.mark.apache
+def test_transfer_to_an_apache_majority(new_ensemble):
+    ensemble = new_ensemble(["apache", "apache", "zoo"], config=ALLOWED | {"tickTime": 2000})
+    start_in_turn(ensemble, (3, 2, 1))
+    assert ensemble.wait_settled() == 3
+    names = write(ensemble, 1, "before")
+    transfer("--timeout", "60000", ensemble[3].address)
+    assert ensemble.wait_settled() != 3
+    assert "the leader is an Apache server" in refusal("--to", ensemble[3].address)
+    check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.full
+@pytest.mark.quiet
+@pytest.mark.kazoo
+@pytest.mark.parametrize("name, ways", [("transfers", [yield_leadership, stop] * 50), ("leader kills", [kill] * 100)],
+                         ids=["transfers", "kills"])
+def test_a_hundred_leader_changes(new_ensemble, name, ways):
+    ensemble = new_ensemble(config=ALLOWED | {"tickTime": 2000})
+    ensemble.start()
+    closed, pauses, writes, seconds = zip(*(replace_leader(ensemble, how, rate=5000) for how in ways))
+    print(f"FIGURE {len(ways)} {name} at {sum(writes) / sum(seconds):.0f} writes/s: 0 of {sum(writes)} writes lost or doubled, "
+          f"0 watch events missing, {closed.count(0)} rounds without a closed connection or SUSPENDED; "
+          f"pause {statistics.median(pauses) * 1000:.0f} ms in the median, {max(pauses) * 1000:.0f} ms at worst")
+    assert closed.count(0) >= 0.99 * len(ways)
