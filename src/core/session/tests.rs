@@ -210,10 +210,11 @@ fn leader_session_tracker_begins_with_full_timeouts() {
     sessions.learn();
     assert_eq!((sessions.mode(), sessions.next_expiry()), (Mode::Learner, None));
     assert!(sessions.is_live(A), "the session's close was never committed");
-    assert_eq!(sessions.owner(A), None);
-    assert_eq!(sessions.reopen(A, 1000, ONE, at_ms(0)), Ok(None));
+    assert_eq!(sessions.disown(A), Some(TWO), "a connection can outlast the role");
+    assert_eq!(sessions.reopen(A, 1000, Owner::learner(1), at_ms(0)), Ok(None));
     assert_eq!(sessions.next_expiry(), None, "a learner does not schedule expiry");
     sessions.lead(at_ms(100_000));
+    assert_eq!(sessions.owner(A), None, "a link ends with the role");
     assert_eq!(sessions.next_expiry(), Some(at_ms(106_000)), "the timeout that it was created with");
     assert_eq!(sessions.expire(at_ms(106_000)), [A]);
 }

@@ -183,6 +183,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     bench.pipeline.join(MemberOptions::default());
     let far = Instant(3_600_000_000);
     assert_eq!(bench.pipeline.sessions_mut().expire(far), []);
+    bench.pipeline.sessions_mut().disown_all();
     bench.pipeline.begin_epoch(Epoch(1), far);
     assert_eq!(bench.pipeline.sessions().owner(session), None);
     let at_ms = |ms: u64| Instant(far.0 + ms * 1000);
@@ -336,7 +337,7 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     bench.pipeline.step_down();
     assert!(!bench.pipeline.is_leading() && !bench.exists("/a"));
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
-    assert_eq!(bench.pipeline.sessions().owner(other), None);
+    assert_eq!(bench.pipeline.sessions().owner(other), Some(TWO), "a connection can outlast the term");
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
     // A leader begins epoch 9 and steps down without creating a transaction. The pipeline's zxid must then go back to
     // that of the last transaction. If it stayed in epoch 9, it could be higher than the next leader's zxid.

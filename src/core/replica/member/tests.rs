@@ -895,7 +895,7 @@ fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_ba
             leader.handle(now, Event::LinkBytes(second, revalidate()));
         }
         leader.handle(now, Event::LinkBytes(first, late.clone()));
-        assert_eq!(stalled(leader), 1, "the request waits for log space");
+        assert_eq!(stalled(leader), 1 + usize::from(is_late), "the request and the move record wait for log space");
         leader.handle(now, Event::LinkBytes(first, revalidate()));
         world.space(3, u64::MAX, false);
         world.run(500);
