@@ -63,6 +63,8 @@ impl Reads {
             identities: &[],
             list_bytes_max: usize::MAX,
             multi_read: zoo_core::pipeline::read::MultiReadLimits::DEFAULT,
+            keeper: zoo_core::pipeline::read::KeeperOffer::OFF,
+            dialect: &Default::default(),
         };
         let (watches, out) = (&mut self.watches, &mut self.out);
         let err = answer(&self.version, &self.options, watches, &requester, header.xid, header.op, reader.rest(), out);

@@ -70,6 +70,7 @@ fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random
             5 => {
                 if let Some(op) = script.get_mut(cut + 7..cut + 11) {
                     let number = [1, 2, 4, 5, 7, 9, 14, 15, 19, 21, 22, 101, 105, 106, -11][random.index(15)];
+                    let number = if random.index(4) == 0 { 500 + random.index(9) as i32 } else { number };
                     op.copy_from_slice(&i32::to_be_bytes(number));
                 }
             }

@@ -73,3 +73,34 @@ fn tls_errors_name_the_file_and_passwords_are_not_printed() {
     assert!(error.starts_with("ssl.trustStore.location: ") && error.contains("none.pem"), "{error}");
     assert!(!format!("{:?}", tls.property("ssl.keyStore.password", "secret")).contains("secret"));
 }
+
+#[test]
+fn subtrees_work_with_and_without_the_extensions() -> TestResult {
+    for has_extensions in [true, false] {
+        let server = ZookeeperServer::builder().start()?;
+        let client = server.client()?;
+        if !has_extensions {
+            client.create("/keeper", "")?;
+        }
+        for (path, data) in [("/a", "first"), ("/a", "second"), ("/a/b", ""), ("/a/b/c", "")] {
+            client.create_if_absent(path, data)?;
+        }
+        assert_eq!(client.get("/a")?.0, b"first");
+        assert_eq!(client.descendants("/a")?, ["/a/b", "/a/b/c"]);
+        let missing = client.multi_read(&[client::ReadOp::Get("/none"), client::ReadOp::Children("/none")])?;
+        assert_eq!(missing, vec![client::MultiOutcome::Failed(ErrorCode::NO_NODE); 2]);
+
+        let paths: Vec<_> = (0..1500).map(|number| format!("/a/{number}")).collect();
+        client.multi(&Vec::from_iter(paths.iter().map(|path| Op::create(path, ""))))?;
+        let before = client.get("/a")?.1.pzxid;
+        client.delete_recursive("/a")?;
+        assert_eq!(client.get("/")?.1.pzxid.0 - before.0, if has_extensions { 1 } else { 2 }, "transactions");
+        client.delete_recursive("/a")?;
+
+        // Keeper's operation refuses this znode, but an ordinary delete does not.
+        client.create_with("/a", "", CreateMode::Persistent, &AclList::READ_ONLY)?;
+        client.delete_recursive("/a")?;
+        assert_eq!(client.exists("/a")?, None);
+    }
+    Ok(())
+}

@@ -18,7 +18,7 @@ pub enum Kind {
 impl Kind {
     /// Classifies an operation.
     pub const fn of(op: OpCode) -> Self {
-        match op {
+        match op.logged_as() {
             OpCode::CREATE
             | OpCode::CREATE2
             | OpCode::CREATE_CONTAINER
@@ -38,7 +38,7 @@ impl Kind {
 }
 
 /// Number of histograms: one per client operation, and a last one for unknown opcodes.
-const PLACES: usize = 34;
+const PLACES: usize = 42;
 const UNKNOWN: usize = PLACES - 1;
 
 /// The index of an operation's histogram.
@@ -48,6 +48,7 @@ const fn place(op: OpCode) -> usize {
         number @ 100..=107 => number as usize - 77,
         -10 => 31,
         -11 => 32,
+        number @ 500..=507 => number as usize - 467,
         _ => UNKNOWN,
     }
 }
@@ -59,6 +60,7 @@ const fn at_place(place: usize) -> Option<OpCode> {
         23..=30 => Some(OpCode(place as i32 + 77)),
         31 => Some(OpCode::CREATE_SESSION),
         32 => Some(OpCode::CLOSE_SESSION),
+        33..=40 => Some(OpCode(place as i32 + 467)),
         _ => None,
     }
 }

@@ -3,11 +3,13 @@
 //! other requests before it changes any state.
 
 use super::acl::auth_entries;
+use super::prep::descendants_bytes_max;
 use super::{CLOSE_PATHS_BYTES_MAX, CONFIG_PATH, Pipeline, Request};
 use crate::ids::SessionId;
 use crate::wire::acl::{AclList, Id};
 use crate::wire::jute::Reader;
-use crate::wire::multi::{MultiOp, decode_multi};
+use crate::wire::keeper::KeeperWrite;
+use crate::wire::multi::{MultiOp, decode_as_multi};
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, SetAclRequest};
 use crate::wire::session_key::SessionKey;
@@ -29,7 +31,7 @@ impl Pipeline {
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);
-        let body = match request.op {
+        let body = match request.op.logged_as() {
             OpCode::CLOSE_SESSION => return self.close_len_bound(request.session),
             OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
                 CreateRequest::decode(request.op, &mut reader).map_or(0, |create| create_len(&create, identities))
@@ -38,12 +40,18 @@ impl Pipeline {
                 .map_or(0, |request| 8 + request.path.len() + acl_len(&request.acl, identities)),
             // The transaction is as long as the request, because it has the same fields in the same order.
             OpCode::DELETE | OpCode::SET_DATA => request.body.len(),
-            OpCode::MULTI => decode_multi(&mut reader).map_or(0, |ops| {
+            OpCode::MULTI => decode_as_multi(request.op, request.body).map_or(0, |ops| {
                 let len = |op: &MultiOp<'_>| match op {
-                    MultiOp::Create(_, create) => create_len(create, identities),
+                    MultiOp::Create(_, create) | MultiOp::KeeperWrite(KeeperWrite::CreateIfNotExists(create)) => {
+                        create_len(create, identities)
+                    }
                     MultiOp::Delete(request) | MultiOp::Check(request) => 8 + request.path.len(),
                     MultiOp::SetData(request) => 12 + request.path.len() + request.data.map_or(0, <[u8]>::len),
-                    MultiOp::GetData(_) | MultiOp::GetChildren(_) => 0,
+                    MultiOp::KeeperWrite(KeeperWrite::RemoveRecursive(root)) => {
+                        8 + root.path.len() + descendants_bytes_max(root.limit)
+                    }
+                    MultiOp::KeeperWrite(write) => 8 + write.path().len(),
+                    MultiOp::GetData(_) | MultiOp::GetChildren(_) | MultiOp::KeeperRead(_) => 0,
                 };
                 4 + ops.iter().map(|op| 8 + len(op)).sum::<usize>()
             }),

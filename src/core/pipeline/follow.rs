@@ -8,7 +8,7 @@
 
 use thiserror::Error;
 
-use super::{Created, Pipeline, begins_stepwise_close, multi_results, stat_of};
+use super::{Created, Pipeline, Shape, begins_stepwise_close, stat_of};
 use crate::ids::{SessionId, Zxid};
 use crate::session::{Mode, Owner};
 use crate::time::Instant;
@@ -16,7 +16,6 @@ use crate::tree::{Applied, Change};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
 use crate::wire::jute::{DecodeError, Put};
-use crate::wire::multi::MultiHeader;
 use crate::wire::op::OpCode;
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::session_key::{KeyChange, KeyUse};
@@ -108,9 +107,8 @@ pub struct Awaiting {
     pub xid: Xid,
     /// An error that this server found before it forwarded the request ([`Route::Forward`](super::Route::Forward)).
     pub refused: Option<ErrorCode>,
-    /// For a multi: the indices of the operations that the client sent as create2, whose results must include a stat.
-    /// See [`create2s`](crate::wire::multi::create2s).
-    pub create2s: Vec<u32>,
+    /// What the response needs besides the transaction.
+    pub shape: Shape,
 }
 
 impl Awaiting {
@@ -260,10 +258,7 @@ pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>
             stat_of(applied.stat).encode(out);
         }
         Txn::SetAcl { .. } => stat_of(applied.stat).encode(out),
-        Txn::Multi(subs) => {
-            multi_results(subs, &awaiting.create2s, applied, out);
-            MultiHeader::END.encode(out);
-        }
+        Txn::Multi(subs) => awaiting.shape.put_body(subs, applied, out),
         Txn::Delete { .. }
         | Txn::Check { .. }
         | Txn::Error { .. }

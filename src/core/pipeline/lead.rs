@@ -170,7 +170,7 @@ impl Pipeline {
             // Like Apache, create a `closeSession` transaction even for an unknown session, because the learner waits
             // for that transaction.
             OpCode::CLOSE_SESSION => self.close(now, request.session, request.xid.0, sink),
-            OpCode::MULTI => self.multi(now, request, sink),
+            op if op.logged_as() == OpCode::MULTI => self.multi(now, request, sink),
             OpCode::CREATE
             | OpCode::CREATE2
             | OpCode::CREATE_CONTAINER

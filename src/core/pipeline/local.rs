@@ -15,7 +15,8 @@ use crate::time::{Instant, WallTime};
 use crate::wire::create_mode::CreateMode;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
-use crate::wire::multi::{MultiOp, decode_multi};
+use crate::wire::keeper::KeeperWrite;
+use crate::wire::multi::{MultiOp, decode_as_multi};
 use crate::wire::op::OpCode;
 use crate::wire::request::CreateRequest;
 use crate::wire::response::put_header_reply;
@@ -203,15 +204,16 @@ impl Pipeline {
     /// Checks whether the request's session must first be upgraded from local to global (Apache's
     /// `checkUpgradeSession`).
     pub fn upgrade_for(&self, session: SessionId, op: OpCode, body: &[u8]) -> Upgrade {
-        if !matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
+        if !matches!(op.logged_as(), OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
             return Upgrade::NotNeeded;
         }
-        let creates_ephemeral = match op {
-            OpCode::MULTI => decode_multi(&mut Reader::new(body)).is_ok_and(|mut ops| {
+        let creates_ephemeral = match op.logged_as() {
+            OpCode::MULTI => decode_as_multi(op, body).is_ok_and(|mut ops| {
                 // The leader will reject a malformed multi, so the session needs no upgrade for it.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
-                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => {
+                    MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create)
+                    | MultiOp::KeeperWrite(KeeperWrite::CreateIfNotExists(create)) => {
                         create.mode().is_some_and(CreateMode::is_ephemeral)
                     }
                     _ => false,
@@ -258,7 +260,7 @@ impl Pipeline {
     pub fn route(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Route {
         let forward = |upgrade_ms, refused| Route::Forward { upgrade_ms, refused };
         match request.op {
-            OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI => {
+            op if matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || self.is_keeper_write(op) => {
                 match self.upgrade_for(request.session, request.op, request.body) {
                     Upgrade::NotNeeded => forward(None, None),
                     Upgrade::Needed => forward(Some(self.begin_upgrade(request.session).0), None),
@@ -363,7 +365,7 @@ impl Pipeline {
     /// session. In read-only mode, all new sessions are [local](Self::create_local_session), regardless of the
     /// configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
-        match request.op {
+        match request.op.logged_as() {
             OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),
             OpCode::SYNC
             | OpCode::CREATE

@@ -27,6 +27,7 @@
 //! | `stepwise_close` | closing a session with very many ephemerals |
 //! | [`read`] | answering reads and setting their watches |
 //! | `prep` | validation of writes |
+//! | `shape` | the response to a request that is logged as a `multi` |
 //! | `reconfig` | membership changes |
 //! | [`acl`] [`auth`] `path` [`quota`] `container` | ACLs, identities, parent paths, quotas, container cleanup |
 
@@ -44,6 +45,7 @@ mod prep;
 pub mod quota;
 pub mod read;
 mod reconfig;
+mod shape;
 mod stepwise_close;
 
 use std::borrow::Cow;
@@ -57,9 +59,11 @@ use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
 pub use self::path::CONFIG_PATH;
+pub use self::prep::multi_cost;
 use self::prep::{FailedMulti, Prep, SessionState};
 use self::quota::Exceeded;
 pub use self::reconfig::QuorumView;
+pub use self::shape::Shape;
 pub use self::stepwise_close::begins_stepwise_close;
 use crate::ids::{SessionId, Zxid};
 use crate::latency::Namespaces;
@@ -73,7 +77,7 @@ use crate::wire::connect::Password;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
-use crate::wire::multi::{MultiHeader, MultiOp, MultiResult, create2s, decode_multi};
+use crate::wire::multi::decode_as_multi;
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest, decode_path};
 use crate::wire::response::{put_header_reply, put_reply};
@@ -90,6 +94,8 @@ pub struct Options {
     pub extended_types: bool,
     /// Whether to read TTL znodes in the format of ZooKeeper 3.5.3 (`emulate353TTLNodes`).
     pub emulate_353: bool,
+    /// `zoo.keeperExtensions`: whether the server knows ClickHouse Keeper's operations.
+    pub keeper_extensions: bool,
     /// `enforceQuota`: whether writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
     /// Whether reconfiguration is allowed (`reconfigEnabled`). A standalone server rejects every reconfiguration. On
@@ -126,6 +132,7 @@ impl Default for Options {
             auth: auth::Options::default(),
             extended_types: false,
             emulate_353: false,
+            keeper_extensions: true,
             enforce_quota: false,
             reconfig_enabled: false,
             close_session_txn: true,
@@ -375,6 +382,7 @@ impl Pipeline {
             | OpCode::SET_ACL => self.single(now, request, false, sink),
             OpCode::RECONFIG => self.reconfig(now, request, false, sink),
             OpCode::MULTI => self.multi(now, request, sink),
+            op if self.is_keeper_write(op) => self.multi(now, request, sink),
             OpCode::SYNC => self.sync(request, sink),
             OpCode::CLOSE_SESSION => {
                 let done = self.close(now, request.session, request.xid.0, sink);
@@ -383,6 +391,11 @@ impl Pipeline {
             }
             _ => self.reject_unknown_op(request.xid, sink.reply),
         }
+    }
+
+    /// Whether `op` is a Keeper write, and this server knows those.
+    const fn is_keeper_write(&self, op: OpCode) -> bool {
+        op.is_keeper_write() && self.options.keeper_extensions
     }
 
     /// Answers an unknown operation with UNIMPLEMENTED, and tells the caller to close the connection.
@@ -510,28 +523,29 @@ impl Pipeline {
         self.logged(header, ErrorCode::OK)
     }
 
+    /// Processes a `multi`, or a Keeper write that stands alone.
     fn multi(&mut self, now: WallTime, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
-        let decoded = decode_multi(&mut Reader::new(request.body)).ok().and_then(|mut ops| {
-            let create2s = create2s(ops.iter().map(MultiOp::op));
+        let decoded = decode_as_multi(request.op, request.body).ok().and_then(|mut ops| {
+            let shape = Shape::of_decoded(request.op, ops.iter());
             prep::normalize_multi(&mut ops, self.ensemble.is_some())?;
-            Some((ops, create2s))
+            (self.options.keeper_extensions || !shape.has_keeper_write()).then_some((ops, shape))
         });
-        let Some((ops, create2s)) = decoded else {
+        let Some((ops, shape)) = decoded else {
             let header = self.next_header(now, request.session, request.xid.0, OpCode::MULTI);
             return self.commit_error_and_reply(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
         };
         let state = self.session_state(request);
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
         prep.refuses_growth = self.refuses_growth;
-        let prepared = prep.multi(&ops);
+        let prepared = prep.multi(&ops, request.body.len());
         let exceeded = prep.exceeded;
         self.note(exceeded);
         let header = self.next_header(now, request.session, request.xid.0, OpCode::MULTI);
-        let (done, failed) = match prepared {
-            Ok(txns) => (txns, None),
-            Err(FailedMulti { before, err }) => (before, Some(err)),
+        let (mut subs, failed) = match prepared {
+            Ok(subs) => (subs, None),
+            Err(FailedMulti { before, err }) if request.op == OpCode::MULTI => (before, Some(err)),
+            Err(FailedMulti { err, .. }) => return self.commit_error_and_reply(header, err, request.xid, sink),
         };
-        let mut subs: Vec<SubTxn<'_>> = done.into_iter().map(|(op, txn)| SubTxn { op, txn }).collect();
         if let Some(err) = failed {
             // Log the failed multi as Apache does. The operations before the failed one are logged normally. The failed
             // operation and all later ones are logged as errors. A server that applies this record sees the errors and
@@ -554,10 +568,7 @@ impl Pipeline {
         let done = if failed == Some(ErrorCode::SESSION_MOVED) {
             Done { close: true, ..self.logged(header, ErrorCode::SESSION_MOVED) }
         } else {
-            put_reply(sink.reply, request.xid, header.zxid, |out| {
-                multi_results(subs, &create2s, &applied, out);
-                MultiHeader::END.encode(out);
-            });
+            put_reply(sink.reply, request.xid, header.zxid, |out| shape.put_body(subs, &applied, out));
             self.logged(header, ErrorCode::OK)
         };
         // Unlike an error transaction, a failed multi is logged with a digest.
@@ -769,27 +780,6 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())
-}
-
-/// Appends the results of a multi, without the end marker. `create2s` lists the indices of the operations that the
-/// client sent as create2. Those operations need a create2 result, even if the transaction stores them as a plain
-/// create.
-fn multi_results(subs: &[SubTxn<'_>], create2s: &[u32], applied: &Applied, out: &mut Vec<u8>) {
-    let mut create2s = create2s.iter().copied().peekable();
-    for (place, (sub, applied)) in (0..).zip(subs.iter().zip(&applied.subs)) {
-        let is_error = applied.op == OpCode::ERROR || applied.err != ErrorCode::OK;
-        let is_create = create2s.next_if_eq(&place).is_none() && sub.op == OpCode::CREATE;
-        let result = match &sub.txn {
-            _ if is_error => MultiResult::Error(applied.err),
-            Txn::Create(create) if is_create => MultiResult::Create { path: &create.path },
-            Txn::Create(create) => MultiResult::Create2 { path: &create.path, stat: stat_of(applied.stat) },
-            Txn::Delete { .. } => MultiResult::Delete,
-            Txn::SetData { .. } => MultiResult::SetData { stat: stat_of(applied.stat) },
-            Txn::Check { .. } => MultiResult::Check,
-            other => unreachable!("{other:?} is not valid in a multi, and the tree skips it"),
-        };
-        result.encode(out);
-    }
 }
 
 fn stat_of(stat: Option<Stat>) -> Stat {

@@ -7,10 +7,15 @@
 //! overlay of pending znodes, not in the tree. So even a multi that fails at its last operation leaves the tree
 //! unchanged.
 
+mod keeper;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use self::keeper::Descendants;
+pub(super) use self::keeper::descendants_bytes_max;
+pub use self::keeper::multi_cost;
 use super::acl::CheckCache;
 use super::path::CONFIG_PATH;
 use super::quota::Exceeded;
@@ -25,7 +30,7 @@ use crate::wire::multi::MultiOp;
 use crate::wire::op::OpCode;
 use crate::wire::path::is_valid as is_valid_path;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
-use crate::wire::txn::{CreateKind, CreateTxn, Txn};
+use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn};
 
 /// The results of the session checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +52,7 @@ impl SessionState {
 /// A multi that fails.
 pub(super) struct FailedMulti<'a> {
     /// The operations before the failed one. Apache logs them although they are not applied.
-    pub(super) before: Vec<(OpCode, Txn<'a>)>,
+    pub(super) before: Vec<SubTxn<'a>>,
     /// The error of the failed operation.
     pub(super) err: ErrorCode,
 }
@@ -55,6 +60,8 @@ pub(super) struct FailedMulti<'a> {
 /// The state of a znode that an earlier operation of the multi changed.
 #[derive(Clone, Debug)]
 struct Pending {
+    /// Whether this multi has created the znode. A znode of the tree with the same path is then another one.
+    is_new: bool,
     version: i32,
     cversion: i32,
     kind: OwnerKind,
@@ -66,6 +73,7 @@ struct Pending {
 /// The state of a znode, as the current operation sees it. It normally comes from the tree. If an earlier operation of
 /// the same multi changed the znode, it comes from that znode's `Pending` instead.
 struct ZnodeState<'a> {
+    is_new: bool,
     version: i32,
     cversion: i32,
     kind: OwnerKind,
@@ -77,6 +85,7 @@ struct ZnodeState<'a> {
 impl ZnodeState<'_> {
     fn to_pending(&self) -> Pending {
         Pending {
+            is_new: self.is_new,
             version: self.version,
             cversion: self.cversion,
             kind: self.kind,
@@ -133,27 +142,33 @@ impl<'p> Prep<'p> {
         }
     }
 
-    /// Prepares the operations of a multi in order and stops at the first failure.
-    pub(super) fn multi<'a>(&mut self, ops: &[MultiOp<'a>]) -> Result<Vec<(OpCode, Txn<'a>)>, FailedMulti<'a>> {
+    /// Prepares the operations of a multi in order and stops at the first failure. `request_len` is their encoded size.
+    pub(super) fn multi<'a>(
+        &mut self,
+        ops: &[MultiOp<'a>],
+        request_len: usize,
+    ) -> Result<Vec<SubTxn<'a>>, FailedMulti<'a>> {
         self.pending = Some(BTreeMap::new());
-        let mut txns = Vec::with_capacity(ops.len());
+        let mut subs = Vec::with_capacity(ops.len());
+        let mut descendants = Descendants::new(self.options, request_len);
         for op in ops {
-            let op_code = op.op();
-            let txn = match op {
-                MultiOp::Create(op, request) => self.create(*op, request),
-                MultiOp::Delete(request) => self.delete(request),
-                MultiOp::SetData(request) => self.set_data(request),
-                MultiOp::Check(request) => self.check(request),
-                MultiOp::GetData(_) | MultiOp::GetChildren(_) => {
+            let as_sent = |txn| SubTxn { op: op.op(), txn };
+            let sub = match op {
+                MultiOp::Create(op, request) => self.create(*op, request).map(as_sent),
+                MultiOp::Delete(request) => self.delete(request).map(as_sent),
+                MultiOp::SetData(request) => self.set_data(request).map(as_sent),
+                MultiOp::Check(request) => self.check(request).map(as_sent),
+                MultiOp::KeeperWrite(write) => self.keeper_write(write, subs.len(), &mut descendants),
+                MultiOp::GetData(_) | MultiOp::GetChildren(_) | MultiOp::KeeperRead(_) => {
                     unreachable!("reads in a multi are refused before it is prepared")
                 }
             };
-            match txn {
-                Ok(txn) => txns.push((op_code, txn)),
-                Err(err) => return Err(FailedMulti { before: txns, err }),
+            match sub {
+                Ok(sub) => subs.push(sub),
+                Err(err) => return Err(FailedMulti { before: subs, err }),
             }
         }
-        Ok(txns)
+        Ok(descendants.insert_into(subs))
     }
 
     /// Validates a `create`, `create2`, `createContainer` or `createTTL` request, and returns its transaction.
@@ -219,6 +234,7 @@ impl<'p> Prep<'p> {
                 Arc::new(AclEntry::new(acl.clone().into_owned()))
             };
             let created = Pending {
+                is_new: true,
                 version: 0,
                 cversion: 0,
                 kind: match kind {
@@ -375,6 +391,7 @@ impl<'p> Prep<'p> {
             && let Some(znode) = pending.get(path)
         {
             return znode.as_ref().map(|znode| ZnodeState {
+                is_new: znode.is_new,
                 version: znode.version,
                 cversion: znode.cversion,
                 kind: znode.kind,
@@ -384,6 +401,7 @@ impl<'p> Prep<'p> {
             });
         }
         self.view.znode(path).map(|znode| ZnodeState {
+            is_new: false,
             version: znode.persisted().version,
             cversion: znode.persisted().cversion,
             kind: znode.kind(),
@@ -424,7 +442,7 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
 ///
 /// In an ensemble, this function also turns each create2 into a plain create. Apache followers without the fix for
 /// ZOOKEEPER-4026 (such as 3.8.0) would otherwise drop the transaction. The client still gets a create2 result, because
-/// its server remembers which operations were create2 ([`create2s`](crate::wire::multi::create2s)).
+/// its server remembers which operations were create2 ([`Shape`](super::Shape)).
 pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Option<()> {
     for op in ops {
         match op {
@@ -452,8 +470,8 @@ pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Opt
                     }
                 }
             }
-            MultiOp::GetData(_) | MultiOp::GetChildren(_) => return None,
-            MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) => {}
+            MultiOp::GetData(_) | MultiOp::GetChildren(_) | MultiOp::KeeperRead(_) => return None,
+            MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_) | MultiOp::KeeperWrite(_) => {}
         }
     }
     Some(())

@@ -7,9 +7,14 @@
 //!
 //! Answering getData, exists or getChildren allocates memory only when the output buffer must grow.
 
+mod keeper;
+
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::Arc;
 
+use self::keeper::LOOKUPS_MAX;
+pub use self::keeper::{Dialect, KeeperOffer};
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
@@ -19,7 +24,8 @@ use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
-use crate::wire::multi::{MultiHeader, MultiOp, MultiResult, decode_multi};
+use crate::wire::keeper::KeeperRead;
+use crate::wire::multi::{MultiHeader, MultiOp, MultiResult, decode_multi, operations};
 use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
 use crate::wire::watch_event::{EventType, put_event_frame};
@@ -41,6 +47,16 @@ pub struct Requester<'a> {
     pub list_bytes_max: usize,
     /// The limits of a `multiRead`.
     pub multi_read: MultiReadLimits,
+    /// The extensions that the server offers now.
+    pub keeper: KeeperOffer,
+    /// The dialect of the client's connection. A read changes it if it asks for the extensions.
+    pub dialect: &'a Cell<Dialect>,
+}
+
+impl Requester<'_> {
+    fn multi_read_bytes_max(&self) -> usize {
+        self.list_bytes_max.min(self.multi_read.bytes_max as usize)
+    }
 }
 
 /// Whether this operation is a read, which [`answer`] handles. Two other operations, `auth` and `sasl`, are handled by
@@ -63,7 +79,7 @@ pub const fn is_read(op: OpCode) -> bool {
             | OpCode::CHECK_WATCHES
             | OpCode::REMOVE_WATCHES
             | OpCode::WHO_AM_I
-    )
+    ) || op.is_keeper_read()
 }
 
 /// Whether `op` is a potentially slow read. Its cost grows with the size of the tree or of the request, even if its
@@ -77,7 +93,7 @@ pub const fn is_long(op: OpCode) -> bool {
             | OpCode::MULTI_READ
             | OpCode::SET_WATCHES
             | OpCode::SET_WATCHES2
-    )
+    ) || op.is_keeper_read()
 }
 
 /// The watches that a request may set.
@@ -100,7 +116,12 @@ pub enum NewWatches<'a> {
 pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
     let body = &mut Reader::new(body);
     match op {
-        OpCode::EXISTS | OpCode::GET_DATA | OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 => {
+        OpCode::EXISTS
+        | OpCode::GET_DATA
+        | OpCode::GET_CHILDREN
+        | OpCode::GET_CHILDREN2
+        | OpCode::FILTERED_LIST
+        | OpCode::LIST_WITH_STAT_AND_DATA => {
             let request = PathWatchRequest::decode(body).ok().filter(|request| request.watch);
             request.map_or(NewWatches::None, |request| NewWatches::One { path: request.path, is_recursive: false })
         }
@@ -109,6 +130,7 @@ pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
             path: request.path,
         }),
         OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => NewWatches::Many,
+        OpCode::MULTI_READ if keeper::has_watch(body.rest()) => NewWatches::Many,
         _ => NewWatches::None,
     }
 }
@@ -202,6 +224,15 @@ const UNSIZED_OPS_MAX: usize = 16;
 /// The unused capacity that the output may keep after a reply was discarded.
 const SPARE_BYTES_MAX: usize = 8 << 20;
 
+/// What the lists of one request have cost so far.
+#[derive(Default)]
+struct Work {
+    /// The names that were copied. See [`MULTI_READ_CHILDREN_MAX`].
+    children: usize,
+    /// The znodes that were looked up. See [`LOOKUPS_MAX`].
+    lookups: usize,
+}
+
 /// Why a read failed.
 enum ReadError {
     Code(ErrorCode),
@@ -245,20 +276,13 @@ impl<'a> Answer<'a> {
         match op {
             OpCode::GET_DATA => {
                 let request = PathWatchRequest::decode(body)?;
-                self.get_data(&request, out)?;
+                if let Err(err) = self.get_data(&request, out) {
+                    self.get_keeper_znode(&request.path, out).ok_or(err)?;
+                }
             }
             OpCode::EXISTS => {
                 let request = PathWatchRequest::decode(body)?;
-                let znode = self.find(&request.path);
-                match znode {
-                    Some(znode) => self.check_acl(znode, Perms::READ)?,
-                    // No znode path can contain NUL, so reject the request instead of setting a watch.
-                    None if request.path.contains('\0') => return Err(ErrorCode::BAD_ARGUMENTS.into()),
-                    None => {}
-                }
-                // Set the watch even if the znode does not exist: it fires on creation.
-                self.add_watch_if_requested(&request, WatchKind::Data)?;
-                znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
+                self.exists(&request, out)?;
             }
             _ => self.other_body(op, body, out)?,
         }
@@ -272,11 +296,11 @@ impl<'a> Answer<'a> {
         match op {
             OpCode::GET_CHILDREN => {
                 let request = PathWatchRequest::decode(body)?;
-                self.get_children(&request, out)?;
+                self.get_children(&request, &mut Work::default(), out)?;
             }
             OpCode::GET_CHILDREN2 => {
                 let request = PathWatchRequest::decode(body)?;
-                self.get_children(&request, out)?.stat().encode(out);
+                self.get_children(&request, &mut Work::default(), out)?.stat().encode(out);
             }
             OpCode::GET_ACL => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
@@ -329,6 +353,8 @@ impl<'a> Answer<'a> {
                 }
             }
             OpCode::PING => {}
+            _ if op.is_keeper_read() && self.requester.keeper.is_off() => return Err(ErrorCode::UNIMPLEMENTED.into()),
+            _ if op.is_keeper_read() => self.keeper_read(&KeeperRead::decode(op, body)?, &mut Work::default(), out)?,
             other => panic!("{other} is not a read: it must not be passed to `answer`"),
         }
         Ok(())
@@ -347,6 +373,21 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
+    #[inline]
+    fn exists(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+        let znode = self.find(&request.path);
+        match znode {
+            Some(znode) => self.check_acl(znode, Perms::READ)?,
+            // No znode path can contain NUL, so reject the request instead of setting a watch.
+            None if request.path.contains('\0') => return Err(ErrorCode::BAD_ARGUMENTS),
+            None => {}
+        }
+        // Set the watch even if the znode does not exist: it fires on creation.
+        self.add_watch_if_requested(request, WatchKind::Data)?;
+        znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
+        Ok(())
+    }
+
     fn get_data(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(znode, Perms::READ)?;
@@ -356,9 +397,15 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    fn get_children(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<&'a Znode, ErrorCode> {
+    fn get_children(
+        &mut self,
+        request: &PathWatchRequest<'_>,
+        work: &mut Work,
+        out: &mut Vec<u8>,
+    ) -> Result<&'a Znode, ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(znode, Perms::READ)?;
+        work.children += znode.num_children();
         self.put_list(out, |list| znode.visit_children(|name| list.push(name)))?;
         self.add_watch_if_requested(request, WatchKind::Child)?;
         Ok(znode)
@@ -375,9 +422,15 @@ impl<'a> Answer<'a> {
         if out.len() <= end { Ok(()) } else { Err(ErrorCode::SYSTEM_ERROR) }
     }
 
-    /// Answers a `multiRead`. Each read gets its own result or error. As in Apache, watch flags are ignored.
+    /// Answers a `multiRead`. Each read gets its own result or error. Apache's dialect ignores watch flags.
     fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         let whole = out.len();
+        let is_keeper = self.requester.dialect.get() != Dialect::Apache;
+        // ClickHouse reads a whole block of rows at once, so `ops_max` would fail its queries.
+        let lookups = if is_keeper { operations(body.rest()).take(LOOKUPS_MAX + 1).count() } else { 0 };
+        if lookups > LOOKUPS_MAX {
+            return Err(ErrorCode::BAD_ARGUMENTS.into());
+        }
         let ops = match decode_multi(body) {
             Err(DecodeError::NullPath) => {
                 MultiHeader::END.encode(out);
@@ -385,35 +438,48 @@ impl<'a> Answer<'a> {
             }
             ops => ops?,
         };
-        let limits = self.requester.multi_read;
-        let bytes_max = self.requester.list_bytes_max.min(limits.bytes_max as usize);
-        if ops.len() > limits.ops_max as usize || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
+        if !is_keeper && ops.iter().any(MultiOp::is_keepers) {
+            return Err(ReadError::Undecodable);
+        }
+        let is_too_long = !is_keeper && ops.len() > self.requester.multi_read.ops_max as usize;
+        let bytes_max = self.requester.multi_read_bytes_max();
+        if is_too_long || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
             return Err(ErrorCode::BAD_ARGUMENTS.into());
         }
-        let mut children = 0;
+        let (mut work, mut discarded) = (Work { children: 0, lookups }, 0);
         for op in ops {
             let (number, start) = (op.op(), out.len());
-            if children > MULTI_READ_CHILDREN_MAX && number == OpCode::GET_CHILDREN {
+            if work.children > MULTI_READ_CHILDREN_MAX && !matches!(number, OpCode::GET_DATA | OpCode::EXISTS) {
                 return Err(ErrorCode::BAD_ARGUMENTS.into());
             }
             MultiHeader { op: number, done: false, err: ErrorCode::OK.0 }.encode(out);
             let result = match op {
-                MultiOp::GetData(request) => self.get_data(&PathWatchRequest { watch: false, ..request }, out),
-                MultiOp::GetChildren(request) => self
-                    .get_children(&PathWatchRequest { watch: false, ..request }, out)
-                    .map(|znode| children += znode.num_children()),
+                MultiOp::GetData(request) => {
+                    self.get_data(&PathWatchRequest { watch: is_keeper && request.watch, ..request }, out)
+                }
+                MultiOp::GetChildren(request) => {
+                    let request = PathWatchRequest { watch: is_keeper && request.watch, ..request };
+                    self.get_children(&request, &mut work, out).map(drop)
+                }
+                MultiOp::KeeperRead(read) => self.keeper_read(&read, &mut work, out),
                 _ => {
                     out.truncate(start);
                     MultiHeader::END.encode(out);
                     return Err(ReadError::Midway);
                 }
             };
-            if out.len() - whole > bytes_max {
+            if out.len() - whole + discarded > bytes_max || work.lookups > LOOKUPS_MAX {
                 return Err(ErrorCode::BAD_ARGUMENTS.into());
             }
             if let Err(err) = result {
+                // A list may fail after it was written, if its watch is rejected. That must not repeat without end.
+                discarded += out.len() - start - MultiHeader::LEN;
                 out.truncate(start);
-                MultiResult::Error(err).encode(out);
+                if is_keeper {
+                    MultiHeader { op: number, done: false, err: err.0 }.encode(out);
+                } else {
+                    MultiResult::Error(err).encode(out);
+                }
             }
         }
         MultiHeader::END.encode(out);

@@ -172,6 +172,8 @@ pub enum QueryKind {
     ResetConnections,
     /// Begin a transfer of the leadership.
     Transfer(Transfer),
+    /// Take a snapshot. The answer describes the state before it starts.
+    Snapshot,
 }
 
 /// A message from the replica to a shard.
@@ -194,6 +196,9 @@ pub enum ToShard {
     ServingState(ServingState, Version),
     /// The server's role has changed, but its connections stay. The shard keeps its version and its lease.
     RoleChanged(ServingState),
+    /// Whether a member may advertise ClickHouse Keeper's writes. If not, the shard closes the connections that have
+    /// seen their flags. A standalone server always may, and sends no such message.
+    KeeperWrites(bool),
     /// Shut down. This is the last message.
     Stop,
 }
@@ -270,12 +275,27 @@ pub struct ReplicaReport {
     pub ended_count: u64,
     /// The number of reconfigurations that this server has committed in its latest term as leader.
     pub reconfigurations: u64,
+    /// How far the log and the snapshots reach.
+    pub log: LogReport,
     /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
     pub digests: Vec<(Zxid, u64)>,
     /// For `QueryKind::Transfer`: why the transfer has not begun.
     pub transfer_refused: Option<TransferRefused>,
     /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
+}
+
+/// How far the log and the snapshots reach, for `lgif` and `csnp`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogReport {
+    /// The last record in the log.
+    pub last: Zxid,
+    /// The last transaction that clients can see.
+    pub committed: Zxid,
+    /// The last snapshot that was loaded or written.
+    pub snapshot: Zxid,
+    /// Whether another snapshot is being written.
+    pub is_snapshot_running: bool,
 }
 
 /// The part of the replica's state that health checks need.

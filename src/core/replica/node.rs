@@ -14,7 +14,7 @@ use super::message::{
 use super::queries::{self, Queries};
 use super::standalone::Standalone;
 use super::transfer::{Transfer, TransferRefused};
-use crate::ids::HistoryId;
+use crate::ids::{HistoryId, Zxid};
 use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
 use crate::storage::core::Report;
@@ -69,7 +69,7 @@ impl Replica {
         self.begin(now);
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
-            Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done.len)),
+            Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
             Event::Log(Report::SnapshotFailed { .. }) => self.common.handle_snapshot_ended(None),
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
             Event::Tick => self.tick(),
@@ -180,8 +180,11 @@ impl Replica {
                 query_result.replica.transfer_refused = self.transfer(self.common.now(), transfer).err();
             }
             // Reset only after all shards have answered. Queries complete in order, so no query sees a partial reset.
-            if query.kind == QueryKind::ResetStats {
-                queries::reset(&mut self.common);
+            match query.kind {
+                QueryKind::ResetStats => queries::reset(&mut self.common),
+                // The server may have stopped serving since the command arrived.
+                QueryKind::Snapshot if self.committed().is_some() => self.common.snapshot_now(),
+                _ => {}
             }
             self.common.send_to_shard(query.shard, ToShard::QueryResult(query, Arc::new(query_result)));
         }
@@ -247,10 +250,10 @@ impl Replica {
             }
     }
 
-    /// Records the size of the last snapshot in bytes. The larger it is, the more the log may grow before the next
-    /// snapshot.
-    pub fn note_snapshot_len(&mut self, len: u64) {
-        self.common.snapshots_mut().note_len(len);
+    /// Records the last snapshot's zxid, and its size in bytes. The larger it is, the more the log may grow before the
+    /// next snapshot.
+    pub fn note_snapshot(&mut self, zxid: Zxid, len: u64) {
+        self.common.snapshots_mut().note_written(zxid, len);
     }
 
     /// Whether the caller should measure memory use now, instead of at the next tick. This is the case after many

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::common::Common;
-use super::message::{Part, Query, QueryKind, ReplicaReport, SessionReport, ToShard};
+use super::message::{LogReport, Part, Query, QueryKind, ReplicaReport, SessionReport, ToShard};
 
 /// The maximum number of queries that may wait for answers from the shards. If another query arrives, the oldest one is
 /// dropped. The client that sent the dropped query gets no response, and its connection times out.
@@ -51,6 +51,12 @@ pub(super) fn report(common: &Common, kind: QueryKind) -> ReplicaReport {
     report.outstanding = common.queue().sub_batch_count() + common.open().records();
     report.queues.changes_in_flight = common.queue().uncommitted_changes();
     report.quota_errors = pipeline.quota_errors().clone();
+    report.log = LogReport {
+        last: common.log_end(),
+        committed: common.published().zxid(),
+        snapshot: common.snapshots().newest(),
+        is_snapshot_running: common.snapshots().is_running(),
+    };
     report.session_count = pipeline.sessions().len() as u64;
     report.digests = pipeline.tree().digest_history().map(|sample| (sample.zxid, sample.digest)).collect();
     if kind == QueryKind::Sessions {

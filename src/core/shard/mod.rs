@@ -10,6 +10,7 @@
 //! | `requests/` | admits and executes requests |
 //! | `commits/` | turns committed batches into watch events and responses |
 //! | `schedule` | resumes waiting connections, and runs deferred work within one budget |
+//! | `keeper` | ClickHouse's feature flags and framing |
 //! | `lease` | silences the shard while the server has no lease |
 //! | `limits/` | limits on memory and load |
 //! | `stats/` | counters and latencies |
@@ -25,6 +26,7 @@ mod commits;
 mod connection;
 mod host;
 mod invariants;
+mod keeper;
 mod lease;
 mod limits;
 mod options;
@@ -39,6 +41,7 @@ use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::pipeline::read::KeeperOffer;
 use crate::replica::message::{ConnectionId, ServingState, ShardBatch, ShardItem, ToShard};
 use crate::time::Instant;
 use crate::tree::Version;
@@ -69,6 +72,8 @@ pub struct Shard {
     /// When `serving_state` last changed.
     since: Instant,
     last_tick: Instant,
+    /// The part of `options.keeper` that is offered now.
+    keeper: KeeperOffer,
     lease: LeaseCopy,
     version: Version,
     watches: WatchTable,
@@ -101,6 +106,7 @@ impl Shard {
             serving_state,
             since: clock.now(),
             last_tick: clock.now(),
+            keeper: options.keeper.keeping_writes(serving_state == ServingState::Standalone),
             lease: LeaseCopy::new(serving_state),
             version,
             watches: WatchTable::new(options.hash_seed),
@@ -127,6 +133,7 @@ impl Shard {
             ToShard::SessionMoved(id) => self.on_session_moved(id),
             ToShard::ServingState(serving_state, version) => self.change_role(serving_state, version),
             ToShard::RoleChanged(serving_state) => self.continue_as(serving_state),
+            ToShard::KeeperWrites(are_known) => self.offer_keeper_writes(are_known),
             ToShard::Stop => self.fire_all_postponed(),
             ToShard::Query(_) | ToShard::QueryResult(..) => {}
         }

@@ -27,6 +27,8 @@ pub struct Options {
     pub watch_visits_max: usize,
     /// The limits of a `multiRead`.
     pub multi_read: pipeline::read::MultiReadLimits,
+    /// The extensions of ClickHouse Keeper. A member offers their writes only while its replica allows that.
+    pub keeper: pipeline::read::KeeperOffer,
     /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
     pub throttled_op_wait: Option<Duration>,
     /// Limits the rate of connect requests (`connection_throttle_tokens`).
@@ -94,6 +96,7 @@ impl Default for Options {
             // Visiting this many watches takes about 2 ms.
             watch_visits_max: 128 << 10,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,
+            keeper: pipeline::read::KeeperOffer::new(&pipeline::Options::default(), FRAME_BYTES_MAX as u32),
             throttled_op_wait: None,
             connection_throttle: None,
             hash_seed: 0,

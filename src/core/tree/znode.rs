@@ -107,9 +107,7 @@ impl Znode {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // Clients expect the cversion to count both creations and deletions of children. The stored cversion counts
-            // only creations. Since `deletions = creations - children`, clients get `2 * creations - children`.
-            cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
+            cversion: Stat::cversion_of(stat.cversion, num_children),
             aversion: stat.aversion,
             ephemeral_owner: self.owner().unwrap_or(SessionId::NONE),
             data_length: self.data_len() as i32,
@@ -155,6 +153,11 @@ impl Znode {
     /// The names of this znode's children, in no particular order.
     pub fn children(&self) -> impl Iterator<Item = &str> {
         self.children.iter().map(Entry::key)
+    }
+
+    /// The whole paths of this znode's children, in no particular order.
+    pub fn child_paths(&self) -> impl Iterator<Item = &str> {
+        self.children.iter().map(|child| &*child.0)
     }
 
     /// Passes all child names to `visit`, in no particular order.

@@ -42,6 +42,9 @@ impl Capabilities {
     /// The server takes part in a transfer of the leadership. As leader, it logs a record for each session that moves.
     pub const TRANSFER: Self = Self(1 << 5);
 
+    /// The server evaluates ClickHouse Keeper's writes, and knows the packet KEEPERWRITES.
+    pub const KEEPER_WRITES: Self = Self(1 << 6);
+
     /// The capabilities of this server.
     pub const fn own(key: KeyUse) -> Self {
         let key = match key {
@@ -50,6 +53,12 @@ impl Capabilities {
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
         Self(Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | Self::TRANSFER.0 | key)
+    }
+
+    /// Adds `other` to this set if `is_added`.
+    #[must_use]
+    pub const fn with(self, other: Self, is_added: bool) -> Self {
+        if is_added { Self(self.0 | other.0) } else { self }
     }
 
     /// Whether this set includes all of `other`.

@@ -3,6 +3,7 @@
 
 use super::error_code::ErrorCode;
 use super::jute::{DecodeError, Put, Reader};
+use super::keeper::{KeeperRead, KeeperWrite};
 use super::op::OpCode;
 use super::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
 use super::stat::Stat;
@@ -19,6 +20,9 @@ pub struct MultiHeader {
 }
 
 impl MultiHeader {
+    /// Encoded length in bytes.
+    pub const LEN: usize = 9;
+
     /// The header that ends the list of operations or results.
     pub const END: Self = Self { op: OpCode::ERROR, done: true, err: -1 };
 
@@ -50,6 +54,10 @@ pub enum MultiOp<'a> {
     GetData(PathWatchRequest<'a>),
     /// `getChildren`, in a `multiRead`.
     GetChildren(PathWatchRequest<'a>),
+    /// A write or a check of ClickHouse Keeper.
+    KeeperWrite(KeeperWrite<'a>),
+    /// A read in Keeper's dialect of `multiRead`.
+    KeeperRead(KeeperRead<'a>),
 }
 
 impl<'a> MultiOp<'a> {
@@ -62,12 +70,19 @@ impl<'a> MultiOp<'a> {
             Self::Check(_) => OpCode::CHECK,
             Self::GetData(_) => OpCode::GET_DATA,
             Self::GetChildren(_) => OpCode::GET_CHILDREN,
+            Self::KeeperWrite(write) => write.op(),
+            Self::KeeperRead(read) => read.op(),
         }
     }
 
     /// Whether the operation belongs in a `multiRead`.
     pub const fn is_read(&self) -> bool {
-        matches!(self, Self::GetData(_) | Self::GetChildren(_))
+        matches!(self, Self::GetData(_) | Self::GetChildren(_) | Self::KeeperRead(_))
+    }
+
+    /// Whether Apache cannot decode a multi with this operation.
+    pub const fn is_keepers(&self) -> bool {
+        matches!(self, Self::KeeperWrite(_) | Self::KeeperRead(_))
     }
 
     /// Decodes an operation of type `op`.
@@ -81,7 +96,8 @@ impl<'a> MultiOp<'a> {
             OpCode::CHECK => Self::Check(PathVersionRequest::decode(reader)?),
             OpCode::GET_DATA => Self::GetData(PathWatchRequest::decode(reader)?),
             OpCode::GET_CHILDREN => Self::GetChildren(PathWatchRequest::decode(reader)?),
-            OpCode(other) => return Err(DecodeError::BadType(other)),
+            _ if op.is_keeper_write() => Self::KeeperWrite(KeeperWrite::decode(op, reader)?),
+            _ => Self::KeeperRead(KeeperRead::decode(op, reader)?),
         })
     }
 
@@ -92,6 +108,8 @@ impl<'a> MultiOp<'a> {
             Self::Delete(request) | Self::Check(request) => request.encode(out),
             Self::SetData(request) => request.encode(out),
             Self::GetData(request) | Self::GetChildren(request) => request.encode(out),
+            Self::KeeperWrite(write) => write.encode(out),
+            Self::KeeperRead(read) => read.encode(out),
         }
     }
 }
@@ -112,21 +130,20 @@ pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Dec
     }
 }
 
-/// Returns the indexes of the `create2` operations in a multi, in ascending order. An ensemble logs these operations as
-/// plain `create`, but their results must still include a stat. The server that replies to the client therefore has to
-/// remember which operations were `create2`.
-pub fn create2s(ops: impl IntoIterator<Item = OpCode>) -> Vec<u32> {
-    (0..).zip(ops).filter(|(_, op)| *op == OpCode::CREATE2).map(|(place, _)| place).collect()
+/// Decodes a request that is [logged as](OpCode::logged_as) a multi. A Keeper write that stands alone is the only
+/// operation.
+pub fn decode_as_multi(op: OpCode, body: &[u8]) -> Result<Vec<MultiOp<'_>>, DecodeError> {
+    let reader = &mut Reader::new(body);
+    if op == OpCode::MULTI { decode_multi(reader) } else { Ok(vec![MultiOp::decode(op, reader)?]) }
 }
 
-/// Like `create2s`, but takes the encoded body of a multi request. Ignores a malformed operation and all operations
-/// after it.
-pub fn create2s_of(body: &[u8]) -> Vec<u32> {
+/// The operations in the body of a multi, up to the first malformed one.
+pub fn operations(body: &[u8]) -> impl Iterator<Item = MultiOp<'_>> {
     let mut reader = Reader::new(body);
-    create2s(std::iter::from_fn(|| {
+    std::iter::from_fn(move || {
         let header = MultiHeader::decode(&mut reader).ok().filter(|header| !header.done)?;
-        MultiOp::decode(header.op, &mut reader).ok().map(|op| op.op())
-    }))
+        MultiOp::decode(header.op, &mut reader).ok()
+    })
 }
 
 /// Appends the encoding of all operations of a multi to `out`.

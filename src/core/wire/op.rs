@@ -1,4 +1,5 @@
 //! The operations of the client protocol and the types of transactions, by number (Apache's `ZooDefs.OpCode`).
+//! The numbers from 500 are ClickHouse Keeper's.
 
 use std::fmt;
 
@@ -55,9 +56,35 @@ ops! {
     SET_WATCHES2 = 105, "setWatches2";
     ADD_WATCH = 106, "addWatch";
     WHO_AM_I = 107, "whoAmI";
+    FILTERED_LIST = 500, "filteredList";
+    CHECK_NOT_EXISTS = 501, "checkNotExists";
+    CREATE_IF_NOT_EXISTS = 502, "createIfNotExists";
+    REMOVE_RECURSIVE = 503, "removeRecursive";
+    CHECK_STAT = 504, "checkStat";
+    TRY_REMOVE = 505, "tryRemove";
+    LIST_WITH_STAT_AND_DATA = 506, "listWithStatAndData";
+    LIST_RECURSIVE = 507, "listRecursive";
     CREATE_SESSION = -10, "createSession";
     CLOSE_SESSION = -11, "closeSession";
     ERROR = -1, "error";
+}
+
+impl OpCode {
+    /// Whether this is one of ClickHouse Keeper's writes or checks, which an Apache leader cannot evaluate.
+    pub const fn is_keeper_write(self) -> bool {
+        matches!(self.0, 501..=505)
+    }
+
+    /// Whether this is one of ClickHouse Keeper's lists.
+    pub const fn is_keeper_read(self) -> bool {
+        matches!(self, Self::FILTERED_LIST | Self::LIST_WITH_STAT_AND_DATA | Self::LIST_RECURSIVE)
+    }
+
+    /// The type of the transaction that a successful request of this type creates. A Keeper write may amount to a
+    /// `check`, which Apache decodes only inside a `multi`.
+    pub const fn logged_as(self) -> Self {
+        if self.is_keeper_write() { Self::MULTI } else { self }
+    }
 }
 
 impl fmt::Debug for OpCode {

@@ -102,6 +102,9 @@ packet_types! {
     SUCCESSOR = 101;
     /// Follower to leader: asks to become the leader.
     CLAIM = 102;
+    /// Leader to a learner with [`Capabilities::KEEPER_WRITES`]: the zxid is 1 if all voters have that capability, and 0
+    /// otherwise. Apache has no such packet.
+    KEEPERWRITES = 104;
 }
 
 impl fmt::Debug for PacketType {

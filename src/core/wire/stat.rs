@@ -39,6 +39,12 @@ impl Stat {
     #[doc(hidden)]
     pub const LEN: usize = 68;
 
+    /// Clients expect the cversion to count both creations and deletions of children. The stored cversion counts only
+    /// creations. Since `deletions = creations - children`, clients get `2 * creations - children`.
+    pub(crate) const fn cversion_of(creations: i32, children: i32) -> i32 {
+        creations.wrapping_mul(2).wrapping_sub(children)
+    }
+
     /// Appends the encoding to `out`.
     #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {

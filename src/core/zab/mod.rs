@@ -88,6 +88,7 @@ use std::time::Duration;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::lineage::Lineage;
 use crate::quorum::Membership;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
 
@@ -183,6 +184,10 @@ pub struct Options {
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
+    /// Whether this server evaluates ClickHouse Keeper's writes.
+    pub has_keeper_writes: bool,
+    /// For a leader: whether it assumes the same of the voters that have not connected in its term.
+    pub assumes_keeper_writes: bool,
 }
 
 impl Options {
@@ -207,7 +212,13 @@ impl Options {
             follows_unlisted: false,
             damaged_through: Zxid::ZERO,
             key: KeyUse::Unable,
+            has_keeper_writes: false,
+            assumes_keeper_writes: false,
         }
+    }
+
+    const fn capabilities(&self) -> Capabilities {
+        Capabilities::own(self.key).with(Capabilities::KEEPER_WRITES, self.has_keeper_writes)
     }
 
     fn epoch_timeout(&self) -> Duration {

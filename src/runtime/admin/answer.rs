@@ -17,10 +17,10 @@ use super::catalog::{self, Metric, Value};
 use super::command::NOT_SERVING;
 use super::four_letter::FourLetterCommand;
 use super::health::Health;
-use super::java;
 use super::metrics::Tally;
 use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
 use super::version::full_version;
+use super::{java, keeper};
 
 /// Tells the server which expensive fields of [`Status`] it must collect for a command. The fields `server`, `about`
 /// and `trace_mask` are not listed here, because the server must always fill them.
@@ -55,7 +55,11 @@ pub fn needs(command: FourLetterCommand) -> Needs {
         FourLetterCommand::Wchc | FourLetterCommand::Wchp | FourLetterCommand::Wchs => {
             Needs { watches: true, ..nothing }
         }
-        FourLetterCommand::Crst
+        FourLetterCommand::Apiv
+        | FourLetterCommand::Csnp
+        | FourLetterCommand::Ftfl
+        | FourLetterCommand::Lgif
+        | FourLetterCommand::Crst
         | FourLetterCommand::Gtmk
         | FourLetterCommand::Isro
         | FourLetterCommand::Ruok
@@ -103,6 +107,10 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
     match command {
+        FourLetterCommand::Apiv => out.push_str(keeper::apiv(status.keeper)),
+        FourLetterCommand::Csnp => out.push_str(&keeper::csnp(status.log, status.server.mode)),
+        FourLetterCommand::Ftfl => out.push_str(&keeper::ftfl(status.keeper)),
+        FourLetterCommand::Lgif => out.push_str(&keeper::lgif(status.log)),
         FourLetterCommand::Conf => conf(out, status),
         FourLetterCommand::Cons => {
             for connection in &status.connections {
@@ -264,13 +272,17 @@ pub(super) fn operation_name(op: OpCode) -> &'static str {
         OpCode::CLOSE_SESSION => "CLOS",
         OpCode::MULTI => "MULT",
         OpCode::MULTI_READ => "MLTR",
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_TTL | OpCode::CREATE_CONTAINER => "CREA",
-        OpCode::DELETE | OpCode::DELETE_CONTAINER => "DELE",
+        OpCode::CREATE
+        | OpCode::CREATE2
+        | OpCode::CREATE_TTL
+        | OpCode::CREATE_CONTAINER
+        | OpCode::CREATE_IF_NOT_EXISTS => "CREA",
+        OpCode::DELETE | OpCode::DELETE_CONTAINER | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => "DELE",
         OpCode::SET_DATA => "SETD",
         OpCode::RECONFIG => "RECO",
         OpCode::SET_ACL => "SETA",
         OpCode::SYNC => "SYNC",
-        OpCode::CHECK => "CHEC",
+        OpCode::CHECK | OpCode::CHECK_NOT_EXISTS | OpCode::CHECK_STAT => "CHEC",
         OpCode::EXISTS => "EXIS",
         OpCode::GET_DATA => "GETD",
         OpCode::SET_WATCHES => "SETW",
@@ -283,6 +295,7 @@ pub(super) fn operation_name(op: OpCode) -> &'static str {
         OpCode::REMOVE_WATCHES => "REMW",
         OpCode::WHO_AM_I => "HOMI",
         OpCode::GET_EPHEMERALS => "GETE",
+        _ if op.is_keeper_read() => "GETC",
         _ => "NA",
     }
 }
@@ -424,7 +437,9 @@ fn mntr_ensemble(print: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemb
     if let Some(master) = ensemble.observer_master {
         print("observer_master_id", &master);
     }
-    if ensemble.leader.is_some() {
+    if let Some(leader) = &ensemble.leader {
+        // Apache renamed this to `learners` in 3.6. ClickHouse's Kubernetes operator reads the old name.
+        print("followers", &leader.learners);
         // This metric is specific to zoo-server. Apache reports only the length of each learner's queue, not its lag.
         for (learner, lag) in &ensemble.lags {
             print(&format!("{learner}_learner_lag"), lag);

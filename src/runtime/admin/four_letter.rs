@@ -8,6 +8,14 @@ use std::collections::BTreeSet;
 /// A four-letter command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FourLetterCommand {
+    /// From ClickHouse Keeper: the version of its API.
+    Apiv,
+    /// From ClickHouse Keeper: takes a snapshot.
+    Csnp,
+    /// From ClickHouse Keeper: the feature flags.
+    Ftfl,
+    /// From ClickHouse Keeper: how far the log and the snapshots reach.
+    Lgif,
     /// The configuration.
     Conf,
     /// All connections in detail.
@@ -53,7 +61,11 @@ pub enum FourLetterCommand {
 }
 
 /// All commands.
-pub const ALL_COMMANDS: [FourLetterCommand; 21] = [
+pub const ALL_COMMANDS: [FourLetterCommand; 25] = [
+    FourLetterCommand::Apiv,
+    FourLetterCommand::Csnp,
+    FourLetterCommand::Ftfl,
+    FourLetterCommand::Lgif,
     FourLetterCommand::Conf,
     FourLetterCommand::Cons,
     FourLetterCommand::Crst,
@@ -95,6 +107,10 @@ impl FourLetterCommand {
     /// The command's four bytes.
     pub const fn bytes(self) -> [u8; 4] {
         match self {
+            Self::Apiv => *b"apiv",
+            Self::Csnp => *b"csnp",
+            Self::Ftfl => *b"ftfl",
+            Self::Lgif => *b"lgif",
             Self::Conf => *b"conf",
             Self::Cons => *b"cons",
             Self::Crst => *b"crst",
@@ -122,6 +138,10 @@ impl FourLetterCommand {
     /// The command's name, as it is written in `4lw.commands.whitelist`.
     pub fn name(self) -> &'static str {
         match self {
+            Self::Apiv => "apiv",
+            Self::Csnp => "csnp",
+            Self::Ftfl => "ftfl",
+            Self::Lgif => "lgif",
             Self::Conf => "conf",
             Self::Cons => "cons",
             Self::Crst => "crst",

@@ -26,6 +26,7 @@ pub mod four_letter;
 pub mod health;
 mod java;
 pub mod json;
+mod keeper;
 pub mod keyed;
 pub mod prometheus;
 pub mod recorded;

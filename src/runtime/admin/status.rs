@@ -9,8 +9,10 @@ use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::latency::{Operations, Stages};
 pub use zoo_core::metrics::ResponseBytes;
 use zoo_core::replica::TransferRefused;
+use zoo_core::replica::message::LogReport;
 use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
+use zoo_core::wire::keeper::Features;
 use zoo_core::wire::op::OpCode;
 
 use super::health::Health;
@@ -37,6 +39,10 @@ pub struct Status {
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
     /// The totals of the data watches, for `wchs`.
     pub watch_summary: WatchSummary,
+    /// `apiv`, `ftfl`: the extensions of ClickHouse Keeper that the server advertises.
+    pub keeper: Features,
+    /// `lgif`, `csnp`: how far the log and the snapshots reach.
+    pub log: LogReport,
     /// The metrics for `mntr`.
     pub monitor: MonitorStatus,
     /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.

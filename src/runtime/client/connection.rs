@@ -164,6 +164,7 @@ impl Connection<'_> {
         let mut writer = self.shared.writer();
         *writer = None;
         let mut state = self.shared.state();
+        state.features = Arc::default();
         let is_unexpected = state.connection.is_alive() && !state.is_closing;
         if state.connection.is_alive() {
             state.connection = ConnectionState::Connecting;

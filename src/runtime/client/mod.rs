@@ -12,6 +12,7 @@ mod four_letter;
 pub mod frames;
 mod handle;
 pub mod handshake;
+mod keeper;
 mod kerberos;
 mod multi;
 mod ops;

@@ -194,6 +194,10 @@ fn decode_outcomes(body: &mut Reader<'_>) -> Result<Vec<MultiOutcome>, DecodeErr
             return Ok(outcomes);
         }
         outcomes.push(match header.op {
+            // Keeper's dialect, which the server uses once this client has read the feature flags.
+            OpCode::GET_DATA | OpCode::GET_CHILDREN if header.err != ErrorCode::OK.0 => {
+                MultiOutcome::Failed(ErrorCode(header.err))
+            }
             OpCode::CREATE => MultiOutcome::Created(body.ustring()?.into_owned(), None),
             OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
                 MultiOutcome::Created(body.ustring()?.into_owned(), Some(Stat::decode(body)?))

@@ -296,7 +296,7 @@ impl Client {
 
 impl Client {
     /// Validates `path` and passes it to `run` with the chroot prepended. Adds the operation and the path to any error.
-    fn on_path<T>(
+    pub(super) fn on_path<T>(
         &self,
         operation: &'static str,
         path: &str,
@@ -307,7 +307,7 @@ impl Client {
     }
 
     /// Sends a request, waits for its response and decodes it.
-    fn call<T>(
+    pub(super) fn call<T>(
         &self,
         op: OpCode,
         watch: Option<NewWatch>,
@@ -318,7 +318,7 @@ impl Client {
         Ok(decode(&mut Reader::new(&body))?)
     }
 
-    fn read<T>(
+    pub(super) fn read<T>(
         &self,
         op: OpCode,
         at: String,
@@ -341,7 +341,7 @@ fn config_error(kind: ErrorKind) -> Error {
 }
 
 /// Returns `Ok(None)` if `result` failed with the error `code`. Other errors are passed on.
-fn none_if<T>(code: ErrorCode, result: Result<T, ErrorKind>) -> Result<Option<T>, ErrorKind> {
+pub(super) fn none_if<T>(code: ErrorCode, result: Result<T, ErrorKind>) -> Result<Option<T>, ErrorKind> {
     match result {
         Err(kind) if kind == code.into() => Ok(None),
         other => other.map(Some),

@@ -7,13 +7,14 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tracing::debug;
 use zoo_core::ids::Zxid;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::Xid;
+use zoo_core::wire::keeper::Features;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::AuthRequest;
 
@@ -123,6 +124,8 @@ pub(super) struct State {
     pub(super) pending_auths: VecDeque<Option<Sender<Response>>>,
     pub(super) watches: Watches,
     pub(super) is_closing: bool,
+    /// The server's extensions, once a caller has asked for them. Each connection gets a new cell.
+    pub(super) features: Arc<OnceLock<Features>>,
     /// The reasons why the client could not reach any server in its last pass over the server list. Empty while the
     /// client is connected.
     pub(super) unreachable: Vec<String>,
@@ -167,6 +170,7 @@ impl Shared {
             pending_auths: VecDeque::new(),
             watches: Watches::default(),
             is_closing: false,
+            features: Arc::default(),
             unreachable: Vec::new(),
         };
         Self { servers, options, writer: Mutex::new(None), state: Mutex::new(state), changed: Condvar::new() }

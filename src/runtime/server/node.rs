@@ -245,7 +245,7 @@ fn build_replica(
             Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now)
         }
     };
-    replica.note_snapshot_len(recovered.snapshot_len);
+    replica.note_snapshot(recovered.snapshot, recovered.snapshot_len);
     (replica, recovered.core)
 }
 

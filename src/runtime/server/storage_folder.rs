@@ -43,6 +43,8 @@ pub(super) struct Recovered {
     pub(super) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,
+    /// The zxid of that snapshot, or zero without one.
+    pub(super) snapshot: Zxid,
     /// `snapshot_took` is the time spent reading the snapshot. `log_took` is the time spent on the rest of the
     /// recovery.
     pub(super) snapshot_took: Duration,
@@ -125,6 +127,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         history: recovered.history,
         transactions: recovered.transactions,
         snapshot_len: recovered.snapshot_len,
+        snapshot: recovered.snapshot.unwrap_or_default(),
         snapshot_took,
         log_took,
     })

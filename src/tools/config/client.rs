@@ -28,6 +28,8 @@ pub struct ClientConfig {
     pub request_len_max: u32,
     /// `4lw.commands.whitelist`: the four-letter commands that are enabled.
     pub four_letter_whitelist: Whitelist,
+    /// `zoo.keeperExtensions`: whether clients may use ClickHouse Keeper's operations.
+    pub keeper_extensions: bool,
     pub(super) throttling: Throttling,
 }
 
@@ -67,6 +69,7 @@ impl ClientConfig {
             sessionless_timeout_ms: limit(sessionless).unwrap_or(10_000),
             request_len_max,
             four_letter_whitelist: Whitelist::parse(commands.as_deref(), read_only_mode),
+            keeper_extensions: settings.boolean("zoo.keeperExtensions", true)?,
             throttling: Throttling::read(settings),
         })
     }

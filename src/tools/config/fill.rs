@@ -203,6 +203,7 @@ impl Config {
             auth: self.auth_options(),
             extended_types: self.tree.extended_types,
             emulate_353: self.tree.emulate_353,
+            keeper_extensions: self.client.keeper_extensions,
             enforce_quota: self.tree.enforce_quota,
             reconfig_enabled: self.tree.reconfig_enabled,
             acl_bytes_max: self.client.request_len_max as usize,
@@ -245,6 +246,7 @@ impl Config {
             frame_bytes_max: self.client.request_len_max as usize,
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
             buffered_bytes_max: server::options::buffered_bytes_max(self.cores.shards.len()),
+            keeper: pipeline::read::KeeperOffer::new(&self.pipeline_options(), self.client.request_len_max),
             multi_read: self.client.throttling.multi_read,
             throttled_op_wait: self.client.throttling.op_wait,
             connection_throttle: (self.client.throttling.connections)

@@ -255,6 +255,7 @@ pub(super) const APPLIED: &[&str] = &[
     "zoo.backup.keep",
     "zoo.backup.store",
     "zoo.io",
+    "zoo.keeperExtensions",
     "zoo.log.core",
     "zoo.pin",
     "zoo.replica.core",

@@ -1,9 +1,10 @@
-//! The health endpoints `/health/live` and `/health/ready`. Both respond at once, without a worker thread or a query to
-//! the server.
+//! The health endpoints `/health/live`, `/health/ready` and `/ready`. They respond at once, without a worker thread or
+//! a query to the server.
 
 use hyper::header::CACHE_CONTROL;
 use hyper::{Method, StatusCode};
-use zoo_runtime::admin::health::{Health, State};
+use serde_json::{Value, json};
+use zoo_runtime::admin::health::{Health, Role, State};
 
 use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
@@ -14,7 +15,7 @@ const ALLOWABLE: [State; 4] = [State::ReadOnly, State::LeaderOnly, State::DiskFu
 
 /// The liveness probe. It fails only if a restart would help.
 pub(super) fn live(context: &Context, request: &Request) -> Response {
-    respond(context, request, State::is_live)
+    respond(context, request, State::is_live, Health::to_json)
 }
 
 /// Succeeds only if the server serves clients, or is in a state that the parameter `allow` lists.
@@ -25,14 +26,27 @@ pub(super) fn ready(context: &Context, request: &Request) -> Response {
         let problem = "the parameter allow accepts only read_only, leader_only, disk_full and memory_full";
         return error_text(StatusCode::BAD_REQUEST, problem);
     };
-    respond(context, request, |state| state.is_ready() || allowed.contains(&state))
+    respond(context, request, |state| state.is_ready() || allowed.contains(&state), Health::to_json)
 }
 
-fn respond(context: &Context, request: &Request, passes: impl FnOnce(State) -> bool) -> Response {
+/// The readiness probe in the format of ClickHouse Keeper.
+pub(super) fn keeper_ready(context: &Context, request: &Request) -> Response {
+    respond(context, request, State::is_ready, |health| {
+        let details = json!({ "role": health.role.map(Role::name), "hasLeader": health.role.is_some() });
+        json!({ "status": if health.state.is_ready() { "ok" } else { "fail" }, "details": details })
+    })
+}
+
+fn respond(
+    context: &Context,
+    request: &Request,
+    passes: impl FnOnce(State) -> bool,
+    body: fn(&Health) -> Value,
+) -> Response {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return method_not_allowed("GET, HEAD");
     }
     let health = context.inspector().map_or(Health::new(State::Starting), |inspector| inspector.health());
     let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    whole(status, JSON, format!("{}\n", health.to_json())).with_header(CACHE_CONTROL, "no-store")
+    whole(status, JSON, format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")
 }

@@ -10,11 +10,12 @@
 //!
 //! The first two connections have a session from the start. A run depends on its input alone.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::pipeline::auth::{self, add_identity, authenticate, ip_identity};
-use zoo_core::pipeline::read::{Requester, answer, is_read};
+use zoo_core::pipeline::read::{Dialect, KeeperOffer, Requester, answer, is_read};
 use zoo_core::pipeline::{self, Done, Options, Pipeline, Reopened, Request, Sink};
 use zoo_core::session::{Owner, Sessions, check_password, first_id};
 use zoo_core::time::{Instant, WallTime};
@@ -75,6 +76,7 @@ struct Connection {
     session: Option<SessionId>,
     owner: u64,
     identities: Vec<Id<'static>>,
+    dialect: Cell<Dialect>,
 }
 
 struct World {
@@ -166,7 +168,7 @@ impl World {
         self.watches.drop_watcher(Watcher(slot as u32));
         self.owners += 1;
         let identities = vec![ip_identity([127, 0, 0, 1].into())];
-        self.connections[slot] = Connection { session: None, owner: self.owners, identities };
+        self.connections[slot] = Connection { session: None, owner: self.owners, identities, dialect: Cell::default() };
     }
 
     fn open(&mut self, slot: usize, timeout_ms: i32) -> ConnectResponse {
@@ -314,6 +316,8 @@ impl World {
             identities: &self.connections[slot].identities,
             list_bytes_max: usize::MAX,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,
+            keeper: KeeperOffer::new(self.pipeline.options(), 0xf_ffff),
+            dialect: &self.connections[slot].dialect,
         };
         let mut out = Vec::new();
         let (view, options) = (self.pipeline.view(), &self.pipeline.options().auth);
@@ -477,7 +481,7 @@ fn check_event(frame: &[u8]) {
 /// Reads the body of a successful answer.
 fn check_body(op: OpCode, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     match op {
-        OpCode::CREATE => {
+        OpCode::CREATE | OpCode::CREATE_IF_NOT_EXISTS => {
             reader.path()?;
         }
         OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
@@ -495,12 +499,21 @@ fn check_body(op: OpCode, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
             AclList::decode(reader)?;
             Stat::decode(reader)?;
         }
-        OpCode::GET_CHILDREN | OpCode::GET_EPHEMERALS => {
+        OpCode::GET_CHILDREN | OpCode::LIST_RECURSIVE | OpCode::GET_EPHEMERALS => {
             reader.ustrings()?;
         }
         OpCode::GET_CHILDREN2 => {
             let count = reader.ustrings()?.len();
             assert_eq!(usize::try_from(Stat::decode(reader)?.num_children), Ok(count));
+        }
+        OpCode::FILTERED_LIST | OpCode::LIST_WITH_STAT_AND_DATA => {
+            let names = reader.ustrings()?.len();
+            assert!(Stat::decode(reader)?.num_children as usize >= names);
+            if op == OpCode::LIST_WITH_STAT_AND_DATA {
+                let stats = reader.count()?.unwrap_or(0);
+                reader.bytes(stats * Stat::LEN)?;
+                assert!([stats, reader.ustrings()?.len()].iter().all(|len| [0, names].contains(len)));
+            }
         }
         OpCode::GET_ALL_CHILDREN_NUMBER | OpCode::ADD_WATCH => {
             assert!(reader.i32()? >= 0);
@@ -522,6 +535,8 @@ fn check_body(op: OpCode, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
             }
             match header.op {
                 OpCode::ERROR => assert_eq!(reader.i32()?, header.err),
+                // Keeper's dialect.
+                _ if header.err != 0 => assert_eq!(op, OpCode::MULTI_READ),
                 OpCode::DELETE | OpCode::CHECK => {}
                 OpCode::GET_CHILDREN => drop(reader.ustrings()?),
                 op => check_body(op, reader)?,

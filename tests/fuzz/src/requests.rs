@@ -7,6 +7,7 @@ use zoo_core::wire::acl::{Acl, AclList, Id, Perms};
 use zoo_core::wire::connect::ConnectRequest;
 use zoo_core::wire::header::{RequestHeader, Xid};
 use zoo_core::wire::jute::Put;
+use zoo_core::wire::keeper::{Details, FEATURE_FLAGS_PATH, Filter, KeeperRead, KeeperWrite, SubtreeRequest};
 use zoo_core::wire::multi::{MultiOp, encode_multi};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{
@@ -200,6 +201,53 @@ pub fn seeds() -> Vec<(String, Vec<u8>)> {
         let get = |path: &'static str| PathWatchRequest { path: path.into(), watch: true };
         script.multi(0, &[MultiOp::GetData(get("/a")), MultiOp::GetChildren(get("/a")), MultiOp::GetData(get("/no"))]);
         script.multi(0, &[]);
+    });
+    add("keeper_writes", 0, &|script| {
+        let at = |path: &'static str| PathVersionRequest { path: path.into(), version: -1 };
+        let create = |path: &'static str, flags| {
+            KeeperWrite::CreateIfNotExists(CreateRequest {
+                path: path.into(),
+                data: None,
+                acl: AclList::OPEN,
+                flags,
+                ttl_ms: -1,
+            })
+        };
+        let remove = |path: &'static str| KeeperWrite::RemoveRecursive(SubtreeRequest { path: path.into(), limit: 9 });
+        let ops = [
+            create("/a", 0),
+            create("/a/c", 4),
+            create("/a/c/e", 1),
+            KeeperWrite::TryRemove(at("/a/b")),
+            remove("/a"),
+            KeeperWrite::CheckNotExists(at("/a")),
+            create("/a", 0),
+            create("/a/b", 0),
+            create("/a/c", 0),
+            KeeperWrite::CheckStat(at("/zookeeper/quota"), Box::default()),
+        ]
+        .map(MultiOp::KeeperWrite);
+        script.kind(1, OpCode::ADD_WATCH, "/", 1);
+        for op in &ops {
+            script.send(0, op.op(), |out| op.encode(out));
+        }
+        script.multi(1, &ops).multi(0, &ops[3..]);
+    });
+    add("keeper_reads", 0, &|script| {
+        let at = |path: &'static str| PathWatchRequest { path: path.into(), watch: true };
+        let ops = [
+            KeeperRead::Exists(at("/no")),
+            KeeperRead::GetChildren2(at("/a")),
+            KeeperRead::List(at("/a"), Filter::Ephemeral, None),
+            KeeperRead::List(at("/"), Filter::All, Some(Details { with_stat: true, with_data: true })),
+            KeeperRead::ListRecursive(SubtreeRequest { path: "/".into(), limit: 4 }),
+        ]
+        .map(MultiOp::KeeperRead);
+        script.create(0, OpCode::CREATE, "/a", 0).create(0, OpCode::CREATE, "/a/e", 1);
+        for op in &ops {
+            script.send(0, op.op(), |out| op.encode(out));
+        }
+        script.watch(1, OpCode::GET_DATA, FEATURE_FLAGS_PATH).multi(1, &ops).multi(0, &ops).delete(0, "/a/e");
     });
     add("lists", 0, &|script| {
         script.auth(0, "digest", b"bob:secret").auth(1, "ip", b"").auth(1, "digest", b"super:super");

@@ -4,7 +4,6 @@
 use super::random::{Dice, assert_same_tree};
 use super::*;
 use crate::session::Mode;
-use crate::wire::multi::create2s_of;
 
 const MONO: Instant = Instant(0);
 
@@ -125,8 +124,7 @@ impl Servers {
         let is_live = self.bench.pipeline.sessions().is_live(session);
         let outcome = self.bench.send_bytes(op, body);
         let xid = Xid(self.bench.xid);
-        let create2s = if op == OpCode::MULTI { create2s_of(body) } else { Vec::new() };
-        let awaiting = Awaiting { session, xid, refused: None, create2s };
+        let awaiting = Awaiting { session, xid, refused: None, shape: Shape::of(op, body) };
         assert_bound_is_tight(op, &outcome.log, bound_of_bench);
         if outcome.done.logged {
             assert_eq!(led, outcome.log, "{op}");
@@ -266,7 +264,7 @@ fn an_apache_leaders_marshalling_error_without_a_new_zxid_is_accepted() {
     let record = record(header, Txn::Error { err: ErrorCode::MARSHALLING_ERROR });
     let followed = pipeline.follow(MONO, &record, &mut Vec::new()).expect("an error without a zxid of its own");
     let (awaiting, mut out) =
-        (Awaiting { session: bench.session, xid: Xid(7), refused: None, create2s: Vec::new() }, Vec::new());
+        (Awaiting { session: bench.session, xid: Xid(7), refused: None, shape: Shape::PLAIN }, Vec::new());
     assert!(awaiting.is_for(&followed.header));
     assert_eq!(answer_of(&followed, &awaiting, &mut out).err, ErrorCode::MARSHALLING_ERROR);
     assert_eq!(pipeline.zxid(), Zxid(1));
@@ -440,8 +438,7 @@ fn corrupted_records_are_rejected_or_applied_without_a_panic() {
             match pipeline.follow(MONO, &log, &mut Vec::new()) {
                 Ok(followed) => {
                     read += 1;
-                    let awaiting =
-                        Awaiting { session: bench.session, xid: Xid(1), refused: None, create2s: Vec::new() };
+                    let awaiting = Awaiting { session: bench.session, xid: Xid(1), refused: None, shape: Shape::PLAIN };
                     let mut out = Vec::new();
                     let answered = answer_of(&followed, &awaiting, &mut out);
                     assert_eq!(out.is_empty(), answered.err == ErrorCode::SESSION_MOVED);

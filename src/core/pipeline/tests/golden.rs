@@ -8,7 +8,7 @@
 //! Apache's container manager.
 
 use super::*;
-use crate::wire::multi::create2s_of;
+use crate::wire::multi::operations;
 
 struct Step<'a> {
     what: &'a str,
@@ -103,7 +103,11 @@ fn records_and_responses_match_those_of_apache() {
         assert_eq!(log, sorted(&step.record), "{}: {:?}", request.op, apaches);
         // These replies were recorded from an Apache release that omits the stat of a create2 in a multi
         // (ZOOKEEPER-4026). Our reply is therefore 68 bytes longer for each create2.
-        match if request.op == OpCode::MULTI { create2s_of(&step.body).len() } else { 0 } {
+        match if request.op == OpCode::MULTI {
+            operations(&step.body).filter(|op| op.op() == OpCode::CREATE2).count()
+        } else {
+            0
+        } {
             0 => assert_eq!(reply.get(4..).unwrap_or_default(), step.answer, "{}: the answer", request.op),
             create2s => assert_eq!(reply.len(), 4 + step.answer.len() + 68 * create2s),
         }
@@ -114,7 +118,7 @@ fn records_and_responses_match_those_of_apache() {
         assert!(followed.mismatch.is_none(), "digest mismatch after {}", header.zxid);
         if !step.answer.is_empty() {
             let awaiting =
-                Awaiting { session: header.session, xid: Xid(header.cxid), refused: None, create2s: Vec::new() };
+                Awaiting { session: header.session, xid: Xid(header.cxid), refused: None, shape: Shape::PLAIN };
             let mut answer = Vec::new();
             assert_eq!(answer_of(&followed, &awaiting, &mut answer).close, done.close);
             assert_eq!(answer[4..], step.answer, "{}: the follower's answer", request.op);

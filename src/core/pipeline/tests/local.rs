@@ -144,7 +144,7 @@ fn ephemeral_on_local_session() {
     let done = bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink);
     assert_eq!(done.err, ErrorCode::SESSION_EXPIRED);
     let followed = learner.pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
-    let (awaiting, mut out) = (Awaiting { session, xid: Xid(9), refused: Some(err), create2s: Vec::new() }, Vec::new());
+    let (awaiting, mut out) = (Awaiting { session, xid: Xid(9), refused: Some(err), shape: Shape::PLAIN }, Vec::new());
     assert_eq!(answer_of(&followed, &awaiting, &mut out), Answered { err, close: false });
     assert_eq!(last_frame(&out).0, ReplyHeader { xid: Xid(9), zxid: done.zxid, err });
     // The leader does not know a learner's local session, but still lets that session create persistent znodes.

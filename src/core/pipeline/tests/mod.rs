@@ -21,7 +21,7 @@ use crate::session::first_id;
 use crate::tree;
 use crate::watch::{WatchTable, Watcher};
 use crate::wire::acl::{Acl, AclList, Perms};
-use crate::wire::multi::{MultiOp, encode_multi};
+use crate::wire::multi::{MultiHeader, MultiOp, encode_multi};
 use crate::wire::request::PathWatchRequest;
 
 const NOW: WallTime = WallTime(1_700_000_000_000);
@@ -115,6 +115,8 @@ impl Bench {
                 identities: &self.identities,
                 list_bytes_max: usize::MAX,
                 multi_read: read::MultiReadLimits::DEFAULT,
+                keeper: read::KeeperOffer::OFF,
+                dialect: &Default::default(),
             };
             let options = &self.pipeline.options().auth;
             let err = answer(self.pipeline.view(), options, &mut self.watches, &requester, xid, op, body, &mut reply);

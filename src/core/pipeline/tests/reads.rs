@@ -297,6 +297,8 @@ fn set_watches_catches_up() {
         identities: &bench.identities,
         list_bytes_max: usize::MAX,
         multi_read: read::MultiReadLimits::DEFAULT,
+        keeper: read::KeeperOffer::OFF,
+        dialect: &Default::default(),
     };
     let options = auth::Options::default();
     let view = bench.pipeline.view();
@@ -394,6 +396,8 @@ fn a_request_whose_long_watch_is_refused_fails() {
             identities: &bench.identities,
             list_bytes_max: usize::MAX,
             multi_read: read::MultiReadLimits::DEFAULT,
+            keeper: read::KeeperOffer::OFF,
+            dialect: &Default::default(),
         };
         let (view, options) = (bench.pipeline.view(), auth::Options::default());
         let mut body = Vec::new();

@@ -62,7 +62,7 @@ fn a_reconfig_becomes_a_transaction_whose_zxid_is_the_config_version() {
     follower.pipeline.join(MemberOptions { server_id: ServerId(2), ..MemberOptions::default() });
     follower.pipeline.set_config(NOW, MEMBERS, 0x1_0000_0000, &mut Vec::new());
     let followed = follower.pipeline.follow(Instant(0), &outcome.log, &mut Vec::new()).expect("a record");
-    let awaiting = Awaiting { session: bench.session, xid: Xid(bench.xid), refused: None, create2s: Vec::new() };
+    let awaiting = Awaiting { session: bench.session, xid: Xid(bench.xid), refused: None, shape: Shape::PLAIN };
     let mut answer = Vec::new();
     answer_of(&followed, &awaiting, &mut answer);
     assert_eq!(last_frame(&answer).1, outcome.reply.as_ref().expect("an answer").1);

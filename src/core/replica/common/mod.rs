@@ -8,6 +8,7 @@
 
 pub(super) mod clients;
 mod commit_queue;
+mod cut_off;
 mod log_space;
 mod meter;
 mod open_batch;

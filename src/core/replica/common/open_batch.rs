@@ -139,6 +139,11 @@ impl OpenBatch {
         !sub_batch.has_transactions && !sub_batch.has_replies && contents.last.is_none() && contents.closed.is_empty()
     }
 
+    /// Has the batch submitted like one that holds only responses, so that it can claim a snapshot.
+    pub(super) const fn submit_even_if_empty(&mut self) {
+        self.sub_batch.has_replies = true;
+    }
+
     /// Whether the batch is full, and so must be handed to the log before another record is added.
     pub(crate) fn is_full(&self) -> bool {
         self.contents.log.cost() >= BATCH_COST_MAX

@@ -19,12 +19,14 @@ pub(crate) struct Snapshots {
     is_running: bool,
     /// A snapshot that is delayed until the log is durable up to the snapshot's zxid.
     waiting: Option<(Version, SessionList)>,
+    /// The zxid of the last snapshot that was loaded or written.
+    newest: Zxid,
 }
 
 impl Snapshots {
     pub(super) fn new(options: &Options) -> Self {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
-        Self { trigger, is_running: false, waiting: None }
+        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO }
     }
 
     pub(super) fn count_logged(&mut self, records: u64, bytes: u64) {
@@ -63,8 +65,17 @@ impl Snapshots {
         }
     }
 
-    /// Records the size of the last snapshot in bytes.
-    pub(crate) fn note_len(&mut self, len: u64) {
+    pub(crate) const fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(crate) const fn newest(&self) -> Zxid {
+        self.newest
+    }
+
+    /// Records the zxid of the last snapshot, and its size in bytes.
+    pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
+        self.newest = zxid;
         self.trigger.written(len);
     }
 
@@ -98,10 +109,6 @@ impl Snapshots {
 
 #[cfg(test)]
 impl Snapshots {
-    pub(crate) const fn is_running(&self) -> bool {
-        self.is_running
-    }
-
     pub(crate) const fn is_waiting(&self) -> bool {
         self.waiting.is_some()
     }

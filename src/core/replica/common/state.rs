@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::commit_queue::CommitQueue;
+use super::cut_off::CutOff;
 use super::log_space::{LogSpace, SESSION_RESERVE_BYTES};
 use super::meter::Meter;
 use super::open_batch::OpenBatch;
@@ -19,6 +20,7 @@ use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::storage::core::Command;
 use crate::storage::image::ImageSource;
 use crate::storage::log::Batch;
+use crate::storage::snapshot::SnapshotDone;
 use crate::time::Instant;
 use crate::tree::Version;
 
@@ -42,6 +44,9 @@ pub(crate) struct Common {
     snapshots: Snapshots,
     schedule: Schedule,
     meter: Meter,
+    cut_off: CutOff,
+    /// What the shards were last told about Keeper's writes.
+    offers_keeper_writes: Option<bool>,
     actions: VecDeque<Action>,
 }
 
@@ -82,6 +87,8 @@ impl Common {
             snapshots: Snapshots::new(options),
             schedule: Schedule::new(options, now.instant),
             meter: Meter::default(),
+            cut_off: CutOff::default(),
+            offers_keeper_writes: None,
             actions: VecDeque::new(),
         }
     }
@@ -120,6 +127,10 @@ impl Common {
 
     pub(crate) const fn space_mut(&mut self) -> &mut LogSpace {
         &mut self.space
+    }
+
+    pub(crate) const fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
     }
 
     pub(crate) const fn snapshots_mut(&mut self) -> &mut Snapshots {
@@ -164,6 +175,29 @@ impl Common {
     /// Sends the new role and the published version to all shards.
     pub(crate) fn announce(&mut self, serving_state: ServingState) {
         self.send_to_shards(&ToShard::ServingState(serving_state, self.published().clone()));
+    }
+
+    /// Tells the shards whether they may advertise ClickHouse Keeper's writes, if that has changed.
+    pub(crate) fn offer_keeper_writes(&mut self, offers: bool) {
+        if self.offers_keeper_writes.replace(offers) != Some(offers) {
+            self.send_to_shards(&ToShard::KeeperWrites(offers));
+        }
+    }
+
+    /// Whether this member advertised Keeper's writes when it last served. After a restart, the session key is the best
+    /// hint: it is in use only while no member is Apache's.
+    pub(crate) fn offered_keeper_writes(&self) -> bool {
+        self.offers_keeper_writes.unwrap_or_else(|| self.pipeline.view().uses_session_key())
+    }
+
+    /// Closes a connection whose write is dropped. Its later writes must be dropped too, also in the next role.
+    pub(crate) fn cut_off(&mut self, connection: ConnectionId) {
+        self.cut_off.insert(connection);
+        self.disconnect(connection);
+    }
+
+    pub(crate) fn is_cut_off(&self, connection: ConnectionId) -> bool {
+        self.cut_off.contains(connection)
     }
 
     /// Closes a connection at once, because its requests can no longer be accepted.
@@ -359,6 +393,14 @@ impl Common {
         }
     }
 
+    /// Takes a snapshot without waiting for the next write, unless one is running or nothing has changed since the last.
+    pub(crate) fn snapshot_now(&mut self) {
+        if self.snapshots.newest() != self.pipeline.view().zxid() {
+            self.snapshots.request();
+            self.open.submit_even_if_empty();
+        }
+    }
+
     /// Gives the log the newest state, so that it can replace a file that another program has overwritten. Does nothing
     /// if the log lacks some transactions of that state. The log then asks again.
     pub(crate) fn offer_snapshot(&mut self) {
@@ -368,10 +410,10 @@ impl Common {
         }
     }
 
-    /// Handles the end of a snapshot write. `len` is the snapshot's size in bytes, or `None` if the write failed.
-    pub(crate) fn handle_snapshot_ended(&mut self, len: Option<u64>) {
-        if let Some(len) = len {
-            self.snapshots.note_len(len);
+    /// Handles the end of a snapshot write. `done` is `None` if the write failed.
+    pub(crate) fn handle_snapshot_ended(&mut self, done: Option<SnapshotDone>) {
+        if let Some(done) = done {
+            self.snapshots.note_written(done.zxid, done.len);
         }
         self.snapshots.finish();
         self.meter.count_snapshot();
@@ -402,12 +444,5 @@ impl Common {
         self.snapshots.restart();
         self.log_end = zxid;
         self.log_durable = zxid;
-    }
-}
-
-#[cfg(test)]
-impl Common {
-    pub(crate) const fn snapshots(&self) -> &Snapshots {
-        &self.snapshots
     }
 }

@@ -16,14 +16,15 @@ use foldhash::fast::FixedState;
 
 use super::waiting::{PendingQueues, PendingRequest, SyncDone};
 use crate::ids::SessionId;
-use crate::pipeline::{CONFIG_PATH, FollowError, Followed, LearnerReopened, Reopened, Route, begins_stepwise_close};
+use crate::pipeline::{
+    CONFIG_PATH, FollowError, Followed, LearnerReopened, Reopened, Route, Shape, begins_stepwise_close,
+};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{Common, SavedWrite, clients, request_of};
 use crate::replica::message::{Connect, ConnectionId, Write};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
 use crate::wire::jute::{Put, Reader};
-use crate::wire::multi::create2s_of;
 use crate::wire::op::OpCode;
 use crate::wire::request::decode_path;
 use crate::wire::response::put_header_reply;
@@ -75,7 +76,7 @@ impl Forwarding {
         bodies: &Arc<Vec<u8>>,
         write: Write,
     ) {
-        if self.has_moved(common, &write) {
+        if self.has_moved(common, &write) || common.is_cut_off(write.connection) {
             // The session has moved to another connection, so close this one. Apache would have closed it already.
             return common.disconnect(write.connection);
         }
@@ -102,12 +103,16 @@ impl Forwarding {
                 if let Some(timeout_ms) = upgrade_ms {
                     request_session(zab, session, timeout_ms);
                 }
-                let create2s = if op == OpCode::MULTI { create2s_of(request.body) } else { Vec::new() };
+                let shape = Shape::of(op, request.body);
+                if shape.has_keeper_write() && !zab.can_forward_keeper_writes() {
+                    // An error would fail ClickHouse's query. After a lost connection, it reads the flags again and retries.
+                    return common.cut_off(connection);
+                }
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
                 // reads that the client sent between the `sync` and the write are waiting for that answer. Those reads
                 // cannot see the later write, because the leader answers the `sync` before it commits the write.
                 zab.request(session, xid.0, op, request.body, write.identities.to_vec());
-                self.waiting.push(session, waiting(write).forwarded(refused, create2s));
+                self.waiting.push(session, waiting(write).forwarded(refused, shape));
             }
         }
     }

@@ -65,6 +65,8 @@ fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     options.has_wrong_tree = cx.carryover.has_wrong_tree();
     options.want_snapshot = cx.carryover.take_snapshot_request();
     options.key = cx.common.pipeline().key_use();
+    options.has_keeper_writes = cx.common.pipeline().options().keeper_extensions;
+    options.assumes_keeper_writes = cx.common.offered_keeper_writes();
     options.record_bytes_max = cx.common.pipeline().record_len_max();
     options.reported_epoch = outcome.reported_epoch;
     options.supporters.clone_from(&outcome.supporters);

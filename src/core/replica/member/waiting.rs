@@ -22,7 +22,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 
 use crate::ids::{SessionId, Zxid};
-use crate::pipeline::{Awaiting, Followed, answer_of};
+use crate::pipeline::{Awaiting, Followed, Shape, answer_of};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{Common, SavedWrite};
 use crate::replica::message::{ConnectionId, Write};
@@ -49,8 +49,7 @@ pub(super) struct PendingRequest {
     /// An error that replaces the leader's error in the response to the client. It is set if this server knows a more
     /// precise error than the leader does.
     refused: Option<ErrorCode>,
-    /// For a multi: the indexes of its `create2` operations; see [`create2s`](crate::wire::multi::create2s).
-    create2s: Vec<u32>,
+    shape: Shape,
     /// The response, if it is ready and only waits for earlier requests.
     answer: Option<Answer>,
     /// The request itself, for the next leader. A handshake has none.
@@ -74,7 +73,7 @@ impl PendingRequest {
             after_read: false,
             sent: None,
             refused: None,
-            create2s: Vec::new(),
+            shape: Shape::PLAIN,
             answer: None,
             saved: None,
         }
@@ -98,10 +97,9 @@ impl PendingRequest {
     }
 
     /// Stores what this server needs to build the response but will not find in the leader's transaction. `refused` is
-    /// a more precise error code that replaces the leader's error. `create2s` holds the indexes of the `create2`
-    /// operations in a multi.
-    pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
-        Self { refused, create2s, ..self }
+    /// a more precise error code that replaces the leader's error.
+    pub(super) fn forwarded(self, refused: Option<ErrorCode>, shape: Shape) -> Self {
+        Self { refused, shape, ..self }
     }
 
     pub(super) const fn connection(&self) -> ConnectionId {
@@ -113,8 +111,8 @@ impl PendingRequest {
         // For these three opcodes, the cxid can match by accident, so the opcode must match too. Servers create and
         // close sessions on their own, with cxid 0. An empty multi succeeds even on a session's old connection.
         let must_match = |op| matches!(op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::MULTI);
-        let is_same_kind =
-            header.op == self.op || header.op == OpCode::ERROR || !must_match(header.op) && !must_match(self.op);
+        let op = self.op.logged_as();
+        let is_same_kind = header.op == op || header.op == OpCode::ERROR || !must_match(header.op) && !must_match(op);
         self.answer.is_none() && self.op != OpCode::SYNC && self.xid.0 == header.cxid && is_same_kind
     }
 
@@ -134,7 +132,7 @@ impl PendingRequest {
 
     /// Queues the response to this request. `followed` is the transaction that the leader created for it.
     pub(super) fn reply(self, common: &mut Common, followed: &Followed<'_>) {
-        let Self { connection, xid, op, sent, refused, create2s, .. } = self;
+        let Self { connection, xid, op, sent, refused, shape, .. } = self;
         let (session, now) = (followed.header.session, common.now().instant);
         if let Some(sent) = sent {
             common.meter_mut().record_round_trip(now, sent);
@@ -147,7 +145,7 @@ impl PendingRequest {
             });
             return common.reply(connection, kind);
         }
-        let (awaiting, frame_start) = (Awaiting { session, xid, refused, create2s }, common.open().frames_len());
+        let (awaiting, frame_start) = (Awaiting { session, xid, refused, shape }, common.open().frames_len());
         let answered = common.with_sink(|_, sink| answer_of(followed, &awaiting, sink.reply));
         common.open_mut().reply_with_frame(connection, frame_start, answered.close);
     }

@@ -239,7 +239,7 @@ impl Shard {
         let Some(connection) = self.connection(id) else { return false };
         let is_affected = match connection.queue.front() {
             Some(Queued::Read { op, body, .. }) => postponed.affects_request(*op, body),
-            Some(Queued::Write { op: OpCode::MULTI, len, .. }) => *len >= self.options.small_multi_bytes(),
+            Some(Queued::Write { cost: Some(cost), .. }) => *cost >= self.options.small_multi_bytes(),
             _ => false,
         };
         !postponed.serve_or_suspend(id, &self.watches, is_affected)

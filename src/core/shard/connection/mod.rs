@@ -10,6 +10,7 @@ mod send;
 mod slots;
 mod wait;
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -25,9 +26,11 @@ use super::limits::back_pressure::BackPressure;
 use super::limits::memory::MemoryUsage;
 use super::{ConnectionStats, Interest, Login, Socket};
 use crate::ids::{SessionId, Zxid};
+use crate::pipeline::read::Dialect;
 use crate::replica::message::ConnectionId;
 use crate::time::{Instant, WallTime};
 use crate::wire::connect::Password;
+use crate::wire::translator::Translator;
 
 /// A connection is closed if its unsent output exceeds this many bytes. Only watch events and the responses to queued
 /// reads can make it that large.
@@ -102,6 +105,9 @@ pub struct Connection {
     pub(crate) identities: Identities,
     /// The host's verdict on the next request.
     pub(crate) login: Option<Box<Login>>,
+    pub(crate) dialect: Cell<Dialect>,
+    /// Set if the client has chosen another framing than Apache's.
+    pub(crate) translator: Option<Box<Translator>>,
     pub(crate) input: InputBuffer,
     pub(crate) has_input_ended: bool,
     /// When input last arrived.
@@ -152,6 +158,8 @@ impl Connection {
             timeout_ms: 0,
             identities,
             login: None,
+            dialect: Cell::default(),
+            translator: None,
             input: InputBuffer::default(),
             has_input_ended: false,
             arrived: now,

@@ -20,6 +20,7 @@ use crate::pipeline::{acl_allows_event, auth};
 use crate::tree::{AclEntry, Change};
 use crate::watch::{Events, positions};
 use crate::wire::acl::{Id, Perms};
+use crate::wire::translator::Translator;
 use crate::wire::watch_event::put_event_frame;
 use bytes::Bytes;
 
@@ -219,6 +220,28 @@ impl Output {
     #[inline]
     pub(crate) fn prepare(&mut self, identities: &[Id<'_>], auth: &auth::Options) -> Option<Copied> {
         (self.head.is_empty() && !self.pieces.is_empty()).then(|| self.copy_slice(identities, auth))
+    }
+
+    /// Like [`Self::prepare`], but all frames pass through `head`, and are translated when they enter it.
+    pub(crate) fn prepare_translated(
+        &mut self,
+        identities: &[Id<'_>],
+        auth: &auth::Options,
+        translator: &mut Translator,
+    ) -> Option<Copied> {
+        if !self.head.is_empty() || self.is_empty() {
+            return None;
+        }
+        let copied = self.prepare(identities, auth);
+        self.own -= self.head.len();
+        if self.head.is_empty() && self.pieces.is_empty() {
+            self.head = mem::take(&mut self.tail);
+        }
+        translator.output(&mut self.head);
+        // The limits do not count unused capacity.
+        self.head.shrink_to(OUT_KEEP_BYTES);
+        self.own += self.head.len();
+        copied
     }
 
     fn copy_slice(&mut self, identities: &[Id<'_>], auth: &auth::Options) -> Copied {

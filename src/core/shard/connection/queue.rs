@@ -40,6 +40,8 @@ pub(crate) enum Queued {
         op: OpCode,
         /// Size in bytes of the request body and the attached identities.
         len: usize,
+        /// For a `multi` or a recursive delete: like `len`, plus the work on znodes that it does not name.
+        cost: Option<usize>,
         received: Instant,
     },
     /// A read that waits for the connection's earlier writes.
@@ -59,7 +61,7 @@ impl Queued {
 
     /// The request's contribution to [`MemoryUsage::multi_bytes`].
     fn multi_len(&self) -> Option<usize> {
-        if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
+        if let Self::Write { cost, .. } = self { *cost } else { None }
     }
 
     /// Whether the request waits for a response from the replica, as a write or a sync does. Any other request is

@@ -81,7 +81,13 @@ impl Shard {
             connection.sending = Sending::Withheld;
             return false;
         }
-        if let Some(copied) = connection.output.prepare(&connection.identities, &self.options.auth) {
+        let copied = match &mut connection.translator {
+            None => connection.output.prepare(&connection.identities, &self.options.auth),
+            Some(translator) => {
+                connection.output.prepare_translated(&connection.identities, &self.options.auth, translator)
+            }
+        };
+        if let Some(copied) = copied {
             connection.stats.sent += copied.events;
             self.stats.packets_sent += copied.events;
             self.stats.metrics.add(Counter::WatchBytes, copied.bytes);

@@ -1,7 +1,7 @@
 //! Decides whether a request may run now, or what it must wait for.
 
 use super::Cost;
-use crate::pipeline::read;
+use crate::pipeline::{multi_cost, read};
 use crate::shard::Shard;
 use crate::shard::connection::{Resource, Wait};
 use crate::time::Instant;
@@ -39,13 +39,14 @@ impl Shard {
             return if defers_large && is_large(&self.version, op, body) { Err(Wait::Slice) } else { Ok(()) };
         }
         let is_login = matches!(op, OpCode::AUTH | OpCode::SASL);
-        let is_small = is_first && body.len() < self.options.small_multi_bytes();
+        let is_small = |cost| is_first && cost < self.options.small_multi_bytes();
         // When a write completes, all reads that were queued after it run in one go. So no large read may be queued.
         if connection.queue.is_full() || is_large(&self.version, op, body) {
             Err(Wait::Responses)
         } else if !(is_first && is_login || self.is_available(Resource::Space, slot)) {
             Err(Wait::For(Resource::Space))
-        } else if op == OpCode::MULTI && !is_small && !self.is_available(Resource::Multi, slot) {
+        } else if !self.is_available(Resource::Multi, slot) && multi_cost(op, body).is_some_and(|cost| !is_small(cost))
+        {
             Err(Wait::For(Resource::Multi))
         } else {
             Ok(())

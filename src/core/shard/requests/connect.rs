@@ -82,7 +82,8 @@ impl Shard {
         let Phase::Connecting { since, is_new_session, has_read_only, .. } = connection.phase else { return };
         let (session, timeout_ms, password) = opened.unwrap_or((SessionId::NONE, 0, [0; PASSWORD_LEN]));
         let read_only = has_read_only.then_some(self.serving_state == ServingState::ReadOnly);
-        let response = ConnectResponse { protocol_version: 0, timeout_ms, session, password, read_only };
+        let protocol_version = connection.translator.as_ref().map_or(0, |translator| translator.version());
+        let response = ConnectResponse { protocol_version, timeout_ms, session, password, read_only };
         put_frame(&mut connection.output.tail, |out| response.encode(out));
         if opened.is_some() {
             tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session opened");

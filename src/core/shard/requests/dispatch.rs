@@ -1,12 +1,14 @@
 //! Executes one request: answers it, queues it, or passes it to the replica.
 
+use std::cell::Cell;
+
 use smallvec::SmallVec;
 
 use super::Cost;
 use super::admission::cost_of_read;
-use crate::ids::SessionId;
-use crate::metrics::ResponseBytes;
-use crate::pipeline::{auth, read};
+use crate::ids::{SessionId, Zxid};
+use crate::metrics::{Counter, ResponseBytes};
+use crate::pipeline::{auth, multi_cost, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
 use crate::shard::connection::{Identities, OUT_MAX_BYTES, Phase, Queued, Wait};
 use crate::shard::{Options, Shard};
@@ -33,6 +35,9 @@ impl Shard {
                 let body = reader.rest();
                 self.admit(slot, header.op, body, defers_large)?;
                 return match header.op {
+                    op if frame.len() > self.options.frame_bytes_max && op != OpCode::MULTI_READ => {
+                        Ok(self.reject_oversized(slot, header.xid))
+                    }
                     OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
                     _ => Ok(self.execute(slot, header, body)),
                 };
@@ -75,6 +80,18 @@ impl Shard {
         Cost::Short
     }
 
+    /// Answers a request that exceeds `jute.maxbuffer`. Only a connection with Keeper's dialect gets this far.
+    #[cold]
+    fn reject_oversized(&mut self, slot: u32, xid: Xid) -> Cost {
+        self.connections[slot].stats.received += 1;
+        self.stats.packets_received += 1;
+        self.stats.metrics.add(Counter::LargeRequestsRejected, 1);
+        let mut frame = Vec::new();
+        put_header_reply(&mut frame, xid, Zxid::ZERO, ErrorCode::BAD_ARGUMENTS);
+        self.respond_in_order(slot, frame);
+        Cost::Short
+    }
+
     /// Answers a read from the shard's current version of the tree.
     pub(crate) fn answer_read(
         &mut self,
@@ -85,7 +102,14 @@ impl Shard {
         now: Instant,
     ) -> Cost {
         let (connection, RequestHeader { xid, op }) = (&mut self.connections[slot], header);
-        let requester = requester(&self.options, slot, connection.session, &connection.identities);
+        let requester = requester(
+            &self.options,
+            slot,
+            connection.session,
+            &connection.identities,
+            self.keeper,
+            &connection.dialect,
+        );
         let out = &mut connection.output.tail;
         let start = out.len();
         let err = read::answer(&self.version, &self.options.auth, &mut self.watches, &requester, xid, op, body, out);
@@ -122,7 +146,8 @@ impl Shard {
         }
         let after_read = connection.queue.back().is_some_and(|last| !last.is_write());
         let len = body.len() + connection.identities.bytes();
-        connection.queue.push(Queued::Write { xid: header.xid, op: header.op, len, received: now });
+        let cost = multi_cost(header.op, body).map(|cost| cost + connection.identities.bytes());
+        connection.queue.push(Queued::Write { xid: header.xid, op: header.op, len, cost, received: now });
         let start = self.outgoing.bodies.len();
         self.outgoing.bodies.extend_from_slice(body);
         self.outgoing.items.push(ShardItem::Write(Write {
@@ -155,8 +180,18 @@ pub(super) fn requester<'a>(
     slot: u32,
     session: SessionId,
     identities: &'a Identities,
+    keeper: read::KeeperOffer,
+    dialect: &'a Cell<read::Dialect>,
 ) -> read::Requester<'a> {
     // All shards may build a list at the same time, so its limit is one shard's share of the memory for responses.
     let list_bytes_max = options.buffered_bytes_max.clamp(LIST_BYTES_MIN, OUT_MAX_BYTES);
-    read::Requester { watcher: Watcher(slot), session, identities, list_bytes_max, multi_read: options.multi_read }
+    read::Requester {
+        watcher: Watcher(slot),
+        session,
+        identities,
+        list_bytes_max,
+        multi_read: options.multi_read,
+        keeper,
+        dialect,
+    }
 }

@@ -59,7 +59,14 @@ impl Shard {
         }
         let connection = &mut self.connections[slot];
         if matches!(connection.phase, Phase::Open) {
-            let requester = requester(&self.options, slot, connection.session, &connection.identities);
+            let requester = requester(
+                &self.options,
+                slot,
+                connection.session,
+                &connection.identities,
+                self.keeper,
+                &connection.dialect,
+            );
             let out = &mut connection.output.tail;
             read::send_missed_events(&self.version, &self.options.auth, &mut self.watches, &requester, out);
             connection.mark_dirty(&mut self.dirty);

@@ -51,10 +51,17 @@ impl Shard {
         if self.shared.shards() > 1 {
             connection.required = self.shared.newest();
         }
+        let bytes = match connection.translate(bytes) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                tracing::debug!(target: "client", peer = %connection.peer, %error, "invalid framing, closing connection");
+                return self.hang_up(id.slot);
+            }
+        };
         if connection.wait == Wait::Input {
-            return self.run_requests(id.slot, bytes, now);
+            return self.run_requests(id.slot, &bytes, now);
         }
-        connection.input.tail().extend_from_slice(bytes);
+        connection.input.tail().extend_from_slice(&bytes);
         connection.set_read_ahead(connection.input.len());
         if connection.wait == Wait::Client {
             self.run_requests(id.slot, &[], now);
@@ -119,7 +126,10 @@ impl Shard {
             let rest = &bytes[slice.consumed..];
             let Some((head, body)) = rest.split_first_chunk() else { return Some(Wait::Input) };
             let len = i32::from_be_bytes(*head);
-            let Some(len) = usize::try_from(len).ok().filter(|len| *len <= self.options.frame_bytes_max) else {
+            let fits = |len: &usize| {
+                *len <= self.options.frame_bytes_max || self.keeper.receives(connection.dialect.get(), *len)
+            };
+            let Some(len) = usize::try_from(len).ok().filter(fits) else {
                 self.reject_length(slot, len);
                 return None;
             };

@@ -33,8 +33,8 @@ impl ReadMeter {
         let len = match op {
             OpCode::GET_DATA => response.len() - LENGTH_FIELD_LEN,
             OpCode::EXISTS => STAT_LEN,
-            OpCode::GET_CHILDREN => without_lengths() + STAT_LEN,
-            OpCode::GET_CHILDREN2 => without_lengths(),
+            OpCode::GET_CHILDREN | OpCode::LIST_RECURSIVE => without_lengths() + STAT_LEN,
+            OpCode::GET_CHILDREN2 | OpCode::FILTERED_LIST | OpCode::LIST_WITH_STAT_AND_DATA => without_lengths(),
             _ => return,
         };
         if let Some(path) = split_len(request).and_then(|(len, rest)| rest.get(..len))

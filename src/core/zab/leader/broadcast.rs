@@ -278,19 +278,6 @@ impl Leader {
         self.acks_changed = true;
     }
 
-    /// Whether this learner supports closing a session in several transactions.
-    pub fn supports_stepwise_close(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|link| self.stepwise_close_servers.contains(&link.server))
-    }
-
-    /// Whether this leader may split the closing of a session into several transactions. It may do so only if it knows
-    /// that every other voter supports this. Support from a quorum is not enough, because any voter may become the next
-    /// leader.
-    pub fn voters_support_stepwise_close(&self) -> bool {
-        let voters = self.options.membership.participants().map(|member| member.id);
-        voters.filter(|id| *id != self.options.my_id).all(|id| self.stepwise_close_servers.contains(&id))
-    }
-
     /// Tells a learner at once that one of its sessions has moved to another server. The notice travels in the data of
     /// an extra ping. Apache's learners ignore that data and see an ordinary ping.
     pub fn notify_moved(&mut self, link: LinkId, session: SessionId) {

@@ -61,11 +61,8 @@ impl Leader {
         if info.capabilities.contains(Capabilities::TRANSFER) {
             link.candidacy = Candidacy::Unwilling;
         }
-        if info.capabilities.contains(Capabilities::STEPWISE_CLOSE) {
-            self.stepwise_close_servers.insert(server);
-        } else {
-            self.stepwise_close_servers.remove(&server);
-        }
+        self.capabilities.insert(server, info.capabilities);
+        self.update_keeper_writes();
         self.limit_non_members();
         if is_collecting {
             // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not
@@ -165,7 +162,7 @@ impl Leader {
     fn send_leader_info(&mut self, now: Instant, id: LinkId) {
         let mut lineage = Vec::new();
         self.lineage().encode(&mut lineage);
-        let info = LeaderInfo::new(Capabilities::own(self.options.key), lineage).to_bytes();
+        let info = LeaderInfo::new(self.options.capabilities(), lineage).to_bytes();
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {
@@ -364,6 +361,7 @@ impl Leader {
         self.next_half_tick = Some(now + self.options.settings.half_tick());
         self.half = false;
         self.activate_newest();
+        self.update_keeper_writes();
         if self.retires_at_tick.is_none() {
             self.act(LeaderAction::Established { epoch: self.epoch });
         }
@@ -381,6 +379,7 @@ impl Leader {
     }
 
     pub(super) fn up_to_date(&mut self, now: Instant, id: LinkId) {
+        self.send_keeper_writes(id);
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
         let deadline = now + self.options.settings.sync_timeout();
         if let Some(link) = self.links.get_mut(&id) {

@@ -12,6 +12,7 @@
 
 mod admission;
 mod broadcast;
+mod capabilities;
 mod catch_up;
 mod discovery;
 mod invariants;
@@ -42,6 +43,7 @@ use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::acl::Id;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
@@ -262,8 +264,10 @@ pub struct Leader {
     connecting: BTreeSet<ServerId>,
     /// Voters that have reported in this term that they may have lost acknowledged records.
     recovering: BTreeSet<ServerId>,
-    /// Servers that reported in this term that they support closing a session in several transactions.
-    stepwise_close_servers: BTreeSet<ServerId>,
+    /// What each server has last reported in this term.
+    capabilities: BTreeMap<ServerId, Capabilities>,
+    /// See [`Leader::offers_keeper_writes`].
+    offers_keeper_writes: bool,
     /// Servers that have accepted the epoch and are not ahead of the leader.
     electing: BTreeSet<ServerId>,
     /// Servers that have accepted the epoch and are ahead of the leader.
@@ -329,7 +333,8 @@ impl Leader {
             links: BTreeMap::new(),
             connecting: BTreeSet::from([options.my_id]),
             recovering: (options.trust > Trust::Empty).then_some(options.my_id).into_iter().collect(),
-            stepwise_close_servers: BTreeSet::new(),
+            capabilities: BTreeMap::new(),
+            offers_keeper_writes: false,
             electing: BTreeSet::new(),
             ahead: BTreeSet::new(),
             new_leader_acks: BTreeSet::new(),
@@ -392,7 +397,7 @@ impl Leader {
             self.new_leader_acks.remove(&link.server);
             if !self.options.is_member(link.server) {
                 // A peer may connect under any number of ids.
-                self.stepwise_close_servers.remove(&link.server);
+                self.capabilities.remove(&link.server);
             }
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -596,6 +601,8 @@ impl Leader {
 
     /// Pings the learners every half tick, and checks every tick that a quorum is alive.
     fn half_tick_passed(&mut self) {
+        // A reconfiguration may have changed the voters.
+        self.update_keeper_writes();
         self.half = !self.half;
         if !self.half {
             self.tick += 1;

@@ -66,6 +66,10 @@ impl Learner {
                 }
                 Ok(())
             }
+            PacketType::KEEPERWRITES => {
+                self.offers_keeper_writes = zxid != Zxid::ZERO;
+                Ok(())
+            }
             PacketType::REVALIDATE => {
                 let (session, valid) = decode_revalidated(data.as_deref().unwrap_or_default())
                     .map_err(|error| AbandonReason::protocol(format!("REVALIDATE: {error}")))?;
@@ -173,6 +177,16 @@ impl Learner {
         let data = ForwardedRequest::encode(session, cxid, op, body);
         let authinfo = Some(identities);
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
+    }
+
+    /// Whether this server may advertise ClickHouse Keeper's writes, as its leader has decided.
+    pub const fn offers_keeper_writes(&self) -> bool {
+        self.offers_keeper_writes
+    }
+
+    /// Whether this server and its leader both know ClickHouse Keeper's writes.
+    pub const fn can_forward_keeper_writes(&self) -> bool {
+        self.options.has_keeper_writes && self.leader_has(Capabilities::KEEPER_WRITES)
     }
 
     /// Whether the leader answers [`Learner::report_handover_saved`]. Apache's leader does not. A learner that is still

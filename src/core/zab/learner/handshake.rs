@@ -6,7 +6,6 @@ use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::{Epoch, Zxid};
 use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
-use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::wire::trust::Trust;
@@ -29,7 +28,7 @@ impl Learner {
             server: Some(self.options.my_id),
             protocol: PROTOCOL_VERSION,
             config_version: self.options.membership.version,
-            capabilities: Capabilities::own(self.options.key),
+            capabilities: self.options.capabilities(),
             trust: self.options.trust,
             summary: Some(self.position()),
         };

@@ -216,6 +216,8 @@ pub struct Learner {
     /// The truncation or installation that waits until the lineage is saved.
     after_save: Option<LearnerAction>,
     leaders_capabilities: Capabilities,
+    /// The content of the leader's last KEEPERWRITES.
+    offers_keeper_writes: bool,
     /// When the last packet arrived or the last disk operation completed.
     last_received: Instant,
     /// When the last keepalive was sent.
@@ -286,6 +288,7 @@ impl Learner {
             relation: None,
             after_save: None,
             leaders_capabilities: Capabilities::NONE,
+            offers_keeper_writes: false,
             last_received: now,
             last_keepalive: now,
             base: last_logged,

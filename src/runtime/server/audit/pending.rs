@@ -38,11 +38,13 @@ pub(super) struct Request {
 pub(super) struct Audited {
     pub(super) sender: Sender,
     pub(super) operations: Operations,
+    /// Whether the request may change other znodes than `operations` name.
+    pub(super) has_keeper_write: bool,
 }
 
 impl Audited {
     pub(super) fn into_records(self, time: WallTime, outcome: Outcome) -> impl Iterator<Item = Record> {
-        let Self { sender: Sender { first, further }, operations } = self;
+        let Self { sender: Sender { first, further }, operations, .. } = self;
         let mut first = Some(first);
         operations.into_iter().map(move |operation| {
             let actor = Actor::Client(first.take().unwrap_or_else(|| further.clone()));

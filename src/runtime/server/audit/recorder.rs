@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::pipeline::Shape;
 use zoo_core::replica::Now;
 use zoo_core::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use zoo_core::replica::message::{ShardBatch, ShardItem};
@@ -67,10 +68,11 @@ impl Recorder {
     pub(in crate::server) fn received(&mut self, batch: &ShardBatch) {
         for item in &batch.items {
             let ShardItem::Write(write) = item else { continue };
-            let audited = request::operations(write.op, &batch.bodies[write.body.clone()]).map(|operations| {
+            let body = &batch.bodies[write.body.clone()];
+            let audited = request::operations(write.op, body).map(|operations| {
                 let sender =
                     if operations.is_empty() { Sender::abbreviated(write) } else { self.clients.sender(write) };
-                Audited { sender, operations }
+                Audited { sender, operations, has_keeper_write: Shape::of(write.op, body).has_keeper_write() }
             });
             self.pending.push(write.connection, Request { xid: write.xid, op: write.op, audited }, self.now.instant);
         }
@@ -105,6 +107,11 @@ impl Recorder {
         let request = self.pending.answer(reply.connection, header.xid, self.now.instant);
         if let Some(Request { op, audited: Some(mut audited), .. }) = request {
             let outcome = request::conclude(op, &mut audited.operations, header, response);
+            if outcome == Outcome::Success && audited.has_keeper_write {
+                let earlier = &sub_batch.changes[..reply.changes_before];
+                let own = earlier.iter().rev().take_while(|change| change.zxid == header.zxid).count();
+                request::keep_effects(&mut audited.operations, &earlier[earlier.len() - own..]);
+            }
             self.unsorted.extend(audited.into_records(self.now.wall, outcome).map(|record| (header.zxid, record)));
         }
     }

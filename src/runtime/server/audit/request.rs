@@ -1,13 +1,16 @@
 //! Decodes the audited parts of a request and of its response (Apache's `AuditHelper`). A znode's data is never copied.
 
 use smallvec::{SmallVec, smallvec};
+use zoo_core::tree::Change;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::ReplyHeader;
 use zoo_core::wire::jute::{DecodeError, Reader};
+use zoo_core::wire::keeper::KeeperWrite;
 use zoo_core::wire::multi::{MultiHeader, MultiOp, decode_multi};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{CreateRequest, SetAclRequest};
 use zoo_core::wire::stat::Stat;
+use zoo_core::wire::watch_event::EventType;
 
 use super::schema::{Operation, Outcome};
 
@@ -18,12 +21,18 @@ pub(super) type Operations = SmallVec<[Operation; 1]>;
 pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
     let reader = &mut Reader::new(body);
     let operation = match op {
-        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
+        OpCode::CREATE
+        | OpCode::CREATE2
+        | OpCode::CREATE_CONTAINER
+        | OpCode::CREATE_TTL
+        | OpCode::CREATE_IF_NOT_EXISTS => {
             let request = CreateRequest::decode(op, reader).ok();
             let mode = request.as_ref().and_then(CreateRequest::mode);
             Operation::Create { path: request.map(|request| request.path.into()), mode }
         }
-        OpCode::DELETE => Operation::Delete(reader.path().ok().map(Box::from)),
+        OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => {
+            Operation::Delete(reader.path().ok().map(Box::from))
+        }
         OpCode::SET_DATA => Operation::SetData(reader.path().ok().map(Box::from)),
         OpCode::SET_ACL => {
             let request = SetAclRequest::decode(reader).ok();
@@ -41,14 +50,18 @@ pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
 
 fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
     match part {
-        MultiOp::Create(_, request) => {
+        MultiOp::Create(_, request) | MultiOp::KeeperWrite(KeeperWrite::CreateIfNotExists(request)) => {
             // In a multi, Apache logs no `znode_type` for sequential and TTL znodes.
             let mode = request.mode().filter(|mode| !mode.is_sequential() && mode.ttl_ms().is_none());
             Some(Operation::Create { path: Some(request.path.into()), mode })
         }
         MultiOp::Delete(request) => Some(Operation::Delete(Some(request.path.into()))),
         MultiOp::SetData(request) => Some(Operation::SetData(Some(request.path.into()))),
-        MultiOp::Check(_) | MultiOp::GetData(_) | MultiOp::GetChildren(_) => None,
+        MultiOp::KeeperWrite(write @ (KeeperWrite::TryRemove(_) | KeeperWrite::RemoveRecursive(_))) => {
+            Some(Operation::Delete(Some(write.path().as_ref().into())))
+        }
+        MultiOp::KeeperWrite(KeeperWrite::CheckNotExists(_) | KeeperWrite::CheckStat(..)) => None,
+        MultiOp::Check(_) | MultiOp::GetData(_) | MultiOp::GetChildren(_) | MultiOp::KeeperRead(_) => None,
     }
 }
 
@@ -72,6 +85,28 @@ pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHea
     }
 }
 
+/// Replaces the operations of a successful request with what they did. `changes` are those of its transaction. The
+/// response to a Keeper write does not say whether it changed one znode, none or a whole subtree.
+pub(super) fn keep_effects(operations: &mut Operations, changes: &[Change]) {
+    let mut changes = changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged).peekable();
+    for operation in std::mem::take(operations) {
+        let event = match operation {
+            Operation::Create { .. } => EventType::NodeCreated,
+            Operation::SetData(_) => EventType::NodeDataChanged,
+            _ => {
+                // This may include the changes of the next deletes, which gives the same lines.
+                while let Some(change) = changes.next_if(|change| change.event == EventType::NodeDeleted) {
+                    operations.push(Operation::Delete(Some((*change.path).into())));
+                }
+                continue;
+            }
+        };
+        if changes.next_if(|change| change.event == event && operation.path() == Some(&change.path)).is_some() {
+            operations.push(operation);
+        }
+    }
+}
+
 /// Copies the paths of the created znodes from the `results` of a `multi` into `operations`. Returns whether the
 /// `multi` succeeded.
 fn read_multi_results(operations: &mut Operations, results: &mut Reader<'_>) -> Result<bool, DecodeError> {
@@ -81,7 +116,7 @@ fn read_multi_results(operations: &mut Operations, results: &mut Reader<'_>) -> 
         if done || op == OpCode::ERROR {
             return Ok(done);
         }
-        if matches!(op, OpCode::CREATE | OpCode::CREATE2) {
+        if matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_IF_NOT_EXISTS) {
             read_path(paths.next().ok_or(DecodeError::BadType(op.0))?, results)?;
         }
         if matches!(op, OpCode::CREATE2 | OpCode::SET_DATA) {

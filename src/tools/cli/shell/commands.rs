@@ -3,28 +3,21 @@
 //! On some errors, such as a non-numeric version, zkCli exits with a stack trace. The commands here fail with an error
 //! message in those cases.
 
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 use zoo_core::tree::ephemeral_type::TTL_MAX_MS;
-use zoo_runtime::client::{
-    AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, Op, PendingMulti, WatcherType,
-};
+use zoo_runtime::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, WatcherType};
 
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::{Failure, keeper_message};
 use super::options::{OptionSpec, Parsed, flag, value};
 use super::screen::Form;
-use super::walk::{breadth_first, depth_first, get_data, list_children};
+use super::walk::{depth_first, get_data, list_children};
 use super::{ensemble, print, quota};
-
-/// `deleteall` sends its deletes in multi requests, like Apache's `ZKUtil.deleteInBatch`. These two constants are the
-/// default number of deletes per multi, and the maximum number of multis in flight.
-const DELETE_BATCH_DEFAULT: usize = 1000;
-const DELETE_BATCHES_IN_FLIGHT_MAX: usize = 10;
 
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -67,8 +60,8 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "create",
-        syntax: "[-s] [-e] [-c] [-t ttl] path [data] [acl]",
-        options: &[flag("e"), flag("s"), flag("c"), value("t")],
+        syntax: "[-s] [-e] [-c] [-i] [-t ttl] path [data] [acl]",
+        options: &[flag("e"), flag("s"), flag("c"), flag("i"), value("t")],
         words_min: 1,
         run: create,
     },
@@ -105,6 +98,7 @@ pub(super) const COMMANDS: &[Command] = &[
         words_min: 1,
         run: ls,
     },
+    Command { name: "lsr", syntax: "path", options: &[], words_min: 1, run: lsr },
     Command {
         name: "reconfig",
         syntax: ensemble::RECONFIG_SYNTAX,
@@ -227,6 +221,10 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         None => AclList::OPEN,
         Some(text) => read_acl(context, text),
     };
+    if parsed.has("i") {
+        context.client.create_if_absent_with(&parsed.words[0], data, mode, &acl)?;
+        return Ok(Answer::of(&parsed.words[0]));
+    }
     let created = context.client.create_nullable(&parsed.words[0], data, mode, &acl)?;
     context.screen.remark(format!("Created {created}"));
     Ok(Answer::of(&created))
@@ -248,35 +246,22 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     Ok(Answer::default())
 }
 
-/// Deletes a subtree, children before their parents. The deletes are batched in multi requests.
+/// Deletes a subtree: atomically if the server can, and in batches if it cannot or if `-b` is given.
 fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let client = context.client;
-    let batch_len: i64 = match parsed.value("b") {
-        None => DELETE_BATCH_DEFAULT as i64,
-        Some(text) => text.parse().map_err(|_| Failure::from("-b argument must be an int value"))?,
-    };
-    let tree = breadth_first(client, &parsed.words[0])?;
-    let Some(batch_len) = usize::try_from(batch_len).ok().filter(|len| *len > 0) else {
-        for path in tree.iter().rev() {
-            client.delete(path, None)?;
+    let (client, path) = (context.client, &parsed.words[0]);
+    let deleted = match parsed.value("b") {
+        // As in zkCli, a missing znode is an error.
+        None => client.get_nullable(path).and_then(|_| client.delete_recursive(path)),
+        Some(text) => {
+            let len: i64 = text.parse().map_err(|_| Failure::from("-b argument must be an int value"))?;
+            let len = usize::try_from(len).ok().and_then(NonZeroUsize::new);
+            client.delete_in_batches(path, len.unwrap_or(NonZeroUsize::MIN))
         }
-        return Ok(Answer::default());
     };
-    let leaves_first: Vec<Op<'_>> = tree.iter().rev().map(|path| Op::delete(path, None)).collect();
-    let mut in_flight = VecDeque::new();
-    for batch in leaves_first.chunks(batch_len) {
-        if in_flight.len() >= DELETE_BATCHES_IN_FLIGHT_MAX {
-            in_flight.pop_front().map_or(Ok(()), wait_for_batch)?;
+    deleted.map(|()| Answer::default()).map_err(|error| match error.kind() {
+        ErrorKind::Code(_) if error.operation().starts_with("multi") => {
+            "Failed to delete some node(s) in the subtree!".into()
         }
-        in_flight.push_back(client.submit_multi(batch)?);
-    }
-    in_flight.into_iter().try_for_each(wait_for_batch)?;
-    Ok(Answer::default())
-}
-
-fn wait_for_batch(batch: PendingMulti<'_>) -> Result<(), Failure> {
-    batch.wait().map(drop).map_err(|error| match error.kind() {
-        ErrorKind::Code(_) => "Failed to delete some node(s) in the subtree!".into(),
         _ => error.into(),
     })
 }
@@ -350,6 +335,14 @@ fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Fa
         Ok(())
     })?;
     Ok(Answer::of(root).field("paths", paths))
+}
+
+/// Lists the descendants that the client may read, with one request if the server can.
+fn lsr(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let root = &parsed.words[0];
+    let mut paths = context.client.descendants(root)?;
+    paths.sort();
+    Ok(paths.iter().fold(Answer::of(root), Answer::line).field("paths", paths))
 }
 
 fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {

@@ -4,19 +4,6 @@ use zoo_runtime::client::{Client, Error, ErrorCode, Stat};
 
 use super::failure::Failure;
 
-/// All znodes at and below `root`, parents before their children.
-pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, Failure> {
-    let mut tree = vec![root.to_owned()];
-    let mut next = 0;
-    while next < tree.len() {
-        let path = tree[next].clone();
-        next += 1;
-        let children = client.children(&path)?;
-        tree.extend(children.iter().map(|child| join(&path, child)));
-    }
-    Ok(tree)
-}
-
 /// Visits `root` and its descendants. The traversal visits all children of a znode in sorted order, and only then
 /// descends into each child. It skips znodes that are deleted in the meantime.
 pub(super) fn depth_first(

@@ -115,6 +115,7 @@ impl Following {
         cx.common.pipeline_mut().end_fuzzy();
         cx.common.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfig_common::write_config_znode(cx);
+        cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, self.serving_state());
         self.zab.renew_lease(cx.now());
         if trust::current(cx) == Trust::Complete {
@@ -308,6 +309,9 @@ impl Following {
                 self.uplink.receive(&bytes);
                 while self.uplink.deliver_next(&mut self.zab, cx.now())? {
                     self.drive(cx)?;
+                }
+                if self.is_serving() {
+                    cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
                 }
             }
             _ => {}

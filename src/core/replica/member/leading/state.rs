@@ -120,6 +120,7 @@ impl Leading {
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
         reconfig_common::write_config_znode(cx);
+        cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
         self.committed_version = cx.common.published().clone();
         cx.history.epoch_started(epoch);
@@ -485,6 +486,9 @@ impl Leading {
         while let Some(action) = self.zab.poll() {
             self.perform(cx, action)?;
         }
+        if self.has_clients() {
+            cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
+        }
         if self.zab.take_key_report() { self.update_key(cx.common) } else { Ok(()) }
     }
 
@@ -713,7 +717,10 @@ impl Leading {
                 }
             }
             // This server has closed the connection, and the session may have been resumed elsewhere since.
-            ClientRequest::Write(write) if cx.common.pipeline().sessions().is_unowned(write.session) => {
+            ClientRequest::Write(write)
+                if cx.common.pipeline().sessions().is_unowned(write.session)
+                    || cx.common.is_cut_off(write.connection) =>
+            {
                 cx.common.disconnect(write.connection);
             }
             ClientRequest::Write(write) => {

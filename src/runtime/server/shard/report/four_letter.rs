@@ -37,6 +37,8 @@ fn needs_helper_thread(command: FourLetterCommand) -> bool {
 fn kind(command: FourLetterCommand) -> Option<QueryKind> {
     match command {
         FourLetterCommand::Ruok
+        | FourLetterCommand::Apiv
+        | FourLetterCommand::Ftfl
         | FourLetterCommand::Isro
         | FourLetterCommand::Gtmk
         | FourLetterCommand::Stmk
@@ -44,11 +46,14 @@ fn kind(command: FourLetterCommand) -> Option<QueryKind> {
         | FourLetterCommand::Conf
         | FourLetterCommand::Dirs
         | FourLetterCommand::TelnetClose => None,
-        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(QueryKind::Stats),
+        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash | FourLetterCommand::Lgif => {
+            Some(QueryKind::Stats)
+        }
         FourLetterCommand::Stat | FourLetterCommand::Cons => Some(QueryKind::Connections),
         FourLetterCommand::Dump => Some(QueryKind::Sessions),
         FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(QueryKind::Watches),
         FourLetterCommand::Wchs => Some(QueryKind::WatchCounts),
+        FourLetterCommand::Csnp => Some(QueryKind::Snapshot),
         FourLetterCommand::Srst => Some(QueryKind::ResetStats),
         FourLetterCommand::Crst => Some(QueryKind::ResetConnections),
         FourLetterCommand::Ydld => Some(QueryKind::Transfer(Transfer::Yield)),
@@ -236,6 +241,7 @@ impl Host {
             },
             about: current_about(info, shared),
             io_backend: Some(shared.health_monitor.io_backend()),
+            keeper: shard.keeper_features(),
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };

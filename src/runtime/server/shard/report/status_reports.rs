@@ -185,6 +185,7 @@ impl StatusReports {
         status.monitor.response_bytes = stats.response_bytes;
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = query_result.replica.session_count;
+        status.log = query_result.replica.log;
         status.digests = query_result.replica.digests.clone();
         status.transfer_refused = query_result.replica.transfer_refused;
         // The server's role may have changed since the command began. Take it from the replica's report, so that the

@@ -1,0 +1,54 @@
+//! The features that need every voter's support. A quorum is not enough, because any voter may become the next leader.
+
+use super::link::Handshake;
+use super::{Leader, LinkId};
+use crate::ids::Zxid;
+use crate::wire::capabilities::Capabilities;
+use crate::wire::quorum::{PacketType, QuorumPacket};
+
+impl Leader {
+    /// Whether this learner supports closing a session in several transactions.
+    pub fn supports_stepwise_close(&self, link: LinkId) -> bool {
+        self.learner_has(link, Capabilities::STEPWISE_CLOSE)
+    }
+
+    /// Whether this leader may split the closing of a session into several transactions.
+    pub fn voters_support_stepwise_close(&self) -> bool {
+        self.other_voters_have(Capabilities::STEPWISE_CLOSE, false)
+    }
+
+    /// Whether the members may advertise ClickHouse Keeper's writes to their clients.
+    ///
+    /// A voter that is down counts as it did before this term. Otherwise every crash of a leader would take features
+    /// from ClickHouse. A wrong guess is harmless, because a learner forwards these writes only to a leader that knows them.
+    pub const fn offers_keeper_writes(&self) -> bool {
+        self.offers_keeper_writes
+    }
+
+    pub(super) fn update_keeper_writes(&mut self) {
+        let offers = self.options.has_keeper_writes
+            && self.other_voters_have(Capabilities::KEEPER_WRITES, self.options.assumes_keeper_writes);
+        // A reconfiguration may add a voter before it connects.
+        self.options.assumes_keeper_writes |= offers;
+        if std::mem::replace(&mut self.offers_keeper_writes, offers) != offers {
+            self.links_in(Handshake::Serving).into_iter().for_each(|link| self.send_keeper_writes(link));
+        }
+    }
+
+    pub(super) fn send_keeper_writes(&mut self, link: LinkId) {
+        if self.learner_has(link, Capabilities::KEEPER_WRITES) {
+            self.send(link, QuorumPacket::new(PacketType::KEEPERWRITES, Zxid(self.offers_keeper_writes.into())));
+        }
+    }
+
+    fn learner_has(&self, link: LinkId, wanted: Capabilities) -> bool {
+        let reported = self.links.get(&link).and_then(|link| self.capabilities.get(&link.server));
+        reported.is_some_and(|reported| reported.contains(wanted))
+    }
+
+    /// `if_unknown` stands for a voter that has not connected in this term.
+    fn other_voters_have(&self, wanted: Capabilities, if_unknown: bool) -> bool {
+        let mut others = self.options.membership.participants().filter(|member| member.id != self.options.my_id);
+        others.all(|member| self.capabilities.get(&member.id).map_or(if_unknown, |reported| reported.contains(wanted)))
+    }
+}

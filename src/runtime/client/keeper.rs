@@ -1,0 +1,145 @@
+//! The client's methods that use ClickHouse Keeper's extensions if the server has them, and ordinary requests if not.
+
+use std::collections::VecDeque;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use zoo_core::ids::Zxid;
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::create_mode::CreateMode;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::jute::{DecodeError, Reader};
+use zoo_core::wire::keeper::{FEATURE_FLAGS_PATH, Features, SubtreeRequest};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::CreateRequest;
+
+use super::error::{Error, ErrorKind};
+use super::handle::Client;
+use super::multi::{Op, PendingMulti};
+use super::ops::{decode_data, decode_strings, none_if};
+
+/// The default number of deletes per multi, and the number of multis in flight, as in Apache's `ZKUtil.deleteInBatch`.
+const BATCH_LEN: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
+const BATCHES_IN_FLIGHT_MAX: usize = 10;
+
+/// # Subtrees and conditional writes
+///
+/// These methods need one request if the server has ClickHouse Keeper's extensions, as ours does. On Apache's server,
+/// they send ordinary requests.
+impl Client {
+    /// Like [`create`](Self::create), but an existing znode is no error. It keeps its data.
+    pub fn create_if_absent(&self, path: &str, data: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.create_if_absent_with(path, Some(data.as_ref()), CreateMode::Persistent, &AclList::OPEN)
+    }
+
+    /// Like [`create_nullable`](Self::create_nullable), but an existing znode is no error. A sequential mode fails with
+    /// [`ErrorCode::BAD_ARGUMENTS`].
+    pub fn create_if_absent_with(
+        &self,
+        path: &str,
+        data: Option<&[u8]>,
+        mode: CreateMode,
+        acl: &AclList<'_>,
+    ) -> Result<(), Error> {
+        self.on_path("create", path, |at| {
+            if mode.is_sequential() {
+                return Err(ErrorCode::BAD_ARGUMENTS.into());
+            }
+            let is_extended = mode.op() == OpCode::CREATE && self.server_has(Features::CREATE_IF_NOT_EXISTS)?;
+            let op = if is_extended { OpCode::CREATE_IF_NOT_EXISTS } else { mode.op() };
+            let request = CreateRequest::new(at, data, acl.borrowed(), mode);
+            none_if(ErrorCode::NODE_EXISTS, self.call(op, None, |out| request.encode(op, out), |_| Ok(()))).map(drop)
+        })
+    }
+
+    /// Returns the paths of all znodes below `path`, parents first. Omits the znodes that this client may not read, and
+    /// their descendants. With the extensions, a list of up to 100,000 znodes shows one state of the tree.
+    pub fn descendants(&self, path: &str) -> Result<Vec<String>, Error> {
+        let listed = self.on_path("descendants", path, |at| {
+            let listed = self.on_subtree(Features::GET_CHILDREN_RECURSIVE, OpCode::LIST_RECURSIVE, at, decode_strings);
+            Ok(none_if(ErrorCode::BAD_ARGUMENTS, listed)?.flatten())
+        })?;
+        match listed {
+            Some(paths) => Ok(paths.iter().map(|path| self.shared.servers.client_path(path).to_owned()).collect()),
+            None => self.walk(path, &[ErrorCode::NO_NODE, ErrorCode::NO_AUTH]),
+        }
+    }
+
+    /// Deletes a znode and its descendants. A missing znode is no error.
+    ///
+    /// With the extensions, this is atomic if the paths take less than about 1 MB and every znode itself grants DELETE.
+    /// Otherwise it works like [`delete_in_batches`](Self::delete_in_batches).
+    pub fn delete_recursive(&self, path: &str) -> Result<(), Error> {
+        let deleted = self.on_path("delete", path, |at| {
+            match self.on_subtree(Features::REMOVE_RECURSIVE, OpCode::REMOVE_RECURSIVE, at, |_| Ok(())) {
+                Err(ErrorKind::Code(ErrorCode::NOT_EMPTY | ErrorCode::NO_AUTH)) => Ok(None),
+                other => other,
+            }
+        })?;
+        if deleted.is_some() {
+            return Ok(());
+        }
+        match self.delete_in_batches(path, BATCH_LEN) {
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) && error.path() == Some(path) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Lists a subtree, and deletes it with multis of `batch_len` znodes. After an error, a part of it may be gone.
+    pub fn delete_in_batches(&self, path: &str, batch_len: NonZeroUsize) -> Result<(), Error> {
+        let below = self.walk(path, &[ErrorCode::NO_NODE])?;
+        let leaves_first = below.iter().rev().map(String::as_str).chain([path]);
+        let deletes: Vec<_> = leaves_first.map(|path| Op::delete(path, None)).collect();
+        let wait = |batch: PendingMulti<'_>| batch.wait().map(drop);
+        let mut in_flight = VecDeque::new();
+        for batch in deletes.chunks(batch_len.get()) {
+            if in_flight.len() >= BATCHES_IN_FLIGHT_MAX {
+                in_flight.pop_front().map_or(Ok(()), wait)?;
+            }
+            in_flight.push_back(self.submit_multi(batch)?);
+        }
+        in_flight.into_iter().try_for_each(wait)
+    }
+
+    /// Lists the descendants of `root` with one request each. Omits those that fail with one of the `skipped` errors.
+    fn walk(&self, root: &str, skipped: &[ErrorCode]) -> Result<Vec<String>, Error> {
+        let below = |parent: &str| -> Result<VecDeque<String>, Error> {
+            Ok(self.children(parent)?.iter().map(|name| format!("{}/{name}", parent.trim_end_matches('/'))).collect())
+        };
+        let (mut open, mut paths) = (below(root)?, Vec::new());
+        while let Some(path) = open.pop_front() {
+            match below(&path) {
+                Err(error) if error.code().is_some_and(|code| skipped.contains(&code)) => continue,
+                children => open.extend(children?),
+            }
+            paths.push(path);
+        }
+        Ok(paths)
+    }
+
+    /// Sends a request for the whole subtree at `at`. Returns `None` if the server lacks the feature.
+    fn on_subtree<T>(
+        &self,
+        feature: Features,
+        op: OpCode,
+        at: String,
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, ErrorKind> {
+        let request = SubtreeRequest { path: at.into(), limit: u32::MAX };
+        self.server_has(feature)?.then(|| self.call(op, None, |out| request.encode(out), decode)).transpose()
+    }
+
+    fn server_has(&self, feature: Features) -> Result<bool, ErrorKind> {
+        let known = Arc::clone(&self.shared.state().features);
+        if let Some(features) = known.get() {
+            return Ok(features.contains(feature));
+        }
+        let features = match self.read(OpCode::GET_DATA, FEATURE_FLAGS_PATH.to_owned(), None, decode_data) {
+            // A znode that a client has created says nothing about the server.
+            Ok((Some(flags), stat)) if stat.czxid == Zxid::ZERO => Features::from_bytes(&flags),
+            Ok(_) | Err(ErrorKind::Code(ErrorCode::NO_NODE | ErrorCode::NO_AUTH)) => Features::NONE,
+            Err(kind) => return Err(kind),
+        };
+        Ok(known.get_or_init(|| features).contains(feature))
+    }
+}

@@ -1,0 +1,66 @@
+"""ClickHouse Keeper's operations on whole subtrees: a few bytes ask for a lot of work."""
+
+import pytest
+
+from tests.hostile.arena import fill
+from tests.lib.client import OK
+from tests.lib.frames import Op, multi_body, path_watch
+from tests.lib.keeper import (BAD_ARGUMENTS, NOT_EMPTY, check_not_exists, create_if_not_exists, filtered_list, flags, list_recursive,
+                              list_with, remove_recursive)
+
+pytestmark = pytest.mark.quiet
+
+
+def flood(arena, request, times, expected):
+    """Four clients each pipeline the request this many times."""
+    clients = [arena.client() for _ in range(4)]
+    assert all(map(flags, clients))
+
+    def strike():
+        for client in clients:
+            client.send(b"".join(client.encode(*request) for _ in range(times)))
+        assert {client.take().err for client in clients * times} == {expected}
+    return strike
+
+
+def undone(*requests):
+    """A multi that does all the work, and then fails, so that it can be repeated."""
+    return Op.MULTI, multi_body([*requests, check_not_exists("/")])
+
+
+def test_recursive_deletes(arena):
+    """Deletes of 30,000 znodes that fail at the last moment delay no one, and neither does one that succeeds."""
+    client = arena.client()
+    fill(client, "/wide", 30_000)
+    arena.check_latency(flood(arena, remove_recursive("/wide", 30_000), 20, NOT_EMPTY), rounds=1)
+    arena.check_latency(flood(arena, undone(remove_recursive("/wide")), 5, OK), rounds=1)
+    again = [remove_recursive("/wide"), create_if_not_exists("/wide"), create_if_not_exists("/wide/a")]
+    arena.check_latency(flood(arena, undone(*again * 500), 1, OK), rounds=1)
+    assert client.exists("/wide")["numChildren"] == 30_000
+    arena.check_latency(flood(arena, remove_recursive("/wide"), 1, OK), rounds=1)
+    assert client.exists("/wide") is None
+
+
+def test_long_and_deep_paths(arena):
+    """A small limit does not make a name of 900 KB cheap, and a depth of 3,000 does not overflow the stack."""
+    client = arena.client()
+    fill(client, "/long", 1, name="x" * 900_000)
+    arena.check_latency(flood(arena, undone(remove_recursive("/long", 2)), 1000, OK), rounds=1)
+    client.ask_all(Op.CREATE, [create_if_not_exists("/d" * depth)[1] for depth in range(1, 3001)])
+    arena.check_latency(flood(arena, remove_recursive("/d"), 20, NOT_EMPTY), rounds=1)
+    arena.check_latency(flood(arena, list_recursive("/d"), 1, OK), rounds=1)
+
+
+def test_lists(arena):
+    """Lists that look at 90,000 children each, or that would return 100 MB, cost neither time nor memory."""
+    client = arena.client()
+    fill(client, "/wide", 90_000)
+    arena.check_latency(flood(arena, filtered_list("/wide", 2), 10, OK), rounds=1)
+    for request in (filtered_list("/wide"), filtered_list("/wide", 2), list_with("/wide"), list_recursive("/")):
+        arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body([request] * 10_000)), 2, BAD_ARGUMENTS), rounds=1)
+    reads = [(Op.GET_DATA, path_watch(f"/wide/{number}", True)) for number in range(100_000)]
+    arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK), rounds=1)
+    client.create("/fat")
+    for number in range(100):
+        client.create(f"/fat/{number}", bytes(1_000_000))
+    arena.check_memory(flood(arena, list_with("/fat"), 10, BAD_ARGUMENTS))
