@@ -1,8 +1,6 @@
 //! Messages between the shards and the replica. They are batched, so that all messages from one event loop turn cost
 //! the receiver only one wake-up.
 
-use std::any::Any;
-use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,10 +64,6 @@ pub enum ShardItem {
         /// When the handshake arrived.
         since: Instant,
     },
-    /// A query that needs data from every shard and the replica, for a four-letter command.
-    Query(Query),
-    /// The data that this shard reports in reply to a `Query`.
-    QueryPart(Query, Part),
 }
 
 /// The handshake of a connection.
@@ -142,17 +136,6 @@ impl Write {
     }
 }
 
-/// A query to the replica and all shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Query {
-    /// The shard that asks.
-    pub shard: u8,
-    /// The shard's id for this query, used to route the answer.
-    pub ticket: u32,
-    /// The kind of query.
-    pub kind: QueryKind,
-}
-
 /// The kinds of queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryKind {
@@ -187,10 +170,6 @@ pub enum ToShard {
     /// connection. It closes the connection earlier if the client sends a request other than `closeSession`. Apache's
     /// leader also closes the connection on such a request.
     SessionMoved(ConnectionId),
-    /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::QueryPart`].
-    Query(Query),
-    /// The complete answer to this shard's query.
-    QueryResult(Query, Arc<QueryResult>),
     /// The server's role has changed. The shard closes its connections, and serves new ones according to the new role,
     /// starting from this tree version.
     ServingState(ServingState, Version),
@@ -218,25 +197,6 @@ pub enum ServingState {
     Following,
     /// Observer. Serves clients.
     Observing,
-}
-
-/// One shard's contribution to the answer to a query. The replica passes it on without inspecting it.
-#[derive(Clone)]
-pub struct Part(pub Arc<dyn Any + Send + Sync>);
-
-impl fmt::Debug for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Part")
-    }
-}
-
-/// The complete answer to a query, collected from the replica and all shards.
-#[derive(Clone, Debug)]
-pub struct QueryResult {
-    /// The statistics that the replica itself contributes to the answer.
-    pub replica: ReplicaReport,
-    /// The data that each shard contributed to the answer, in no particular order.
-    pub parts: Vec<Part>,
 }
 
 /// The replica's statistics, for four-letter commands.

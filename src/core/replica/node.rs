@@ -7,11 +7,8 @@ use super::common::{ClientRequest, Common};
 use super::event::{Action, Event, LearnerRank, LinkId, Now, Options};
 use super::member::{EnsembleOptions, Member};
 use super::memory::Memory;
-use super::message::{
-    Condition, Part, Query, QueryKind, QueryResult, ReplicaReport, ServingState, ShardBatch, ShardItem, ToShard,
-    WorkDone,
-};
-use super::queries::{self, Queries};
+use super::message::{Condition, QueryKind, ReplicaReport, ServingState, ShardBatch, ShardItem, WorkDone};
+use super::queries;
 use super::standalone::Standalone;
 use super::transfer::{Transfer, TransferRefused};
 use crate::ids::{HistoryId, Zxid};
@@ -29,7 +26,6 @@ pub struct Replica {
     common: Common,
     mode: Mode,
     memory: Memory,
-    queries: Queries,
 }
 
 /// Whether the server is standalone or an ensemble member. This cannot change after startup.
@@ -61,7 +57,7 @@ impl Replica {
     }
 
     fn with(common: Common, mode: Mode) -> Self {
-        Self { common, mode, memory: Memory::default(), queries: Queries::default() }
+        Self { common, mode, memory: Memory::default() }
     }
 
     /// Handles one event. The caller must then poll the actions.
@@ -150,7 +146,7 @@ impl Replica {
             match item {
                 ShardItem::Connect(connect) => self.handle_request(&bodies, ClientRequest::Connect(connect)),
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
-                // Unlike the requests above, queries and reports of client activity never wait for the log. A slow disk
+                // Unlike the requests above, reports of client activity never wait for the log. A slow disk
                 // therefore cannot make sessions expire.
                 ShardItem::Heartbeat { connection, session, at } => match &self.mode {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.common, connection, session, at),
@@ -160,8 +156,6 @@ impl Replica {
                     let now = self.common.now().instant;
                     self.common.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);
                 }
-                ShardItem::Query(query) => self.queries.start(&mut self.common, query),
-                ShardItem::QueryPart(query, part) => self.handle_query_part(query, part),
             }
         }
     }
@@ -173,21 +167,18 @@ impl Replica {
         }
     }
 
-    fn handle_query_part(&mut self, query: Query, part: Part) {
-        if let Some(parts) = self.queries.add_part(query, part, self.common.shards()) {
-            let mut query_result = QueryResult { replica: self.report(query.kind), parts };
-            if let QueryKind::Transfer(transfer) = query.kind {
-                query_result.replica.transfer_refused = self.transfer(self.common.now(), transfer).err();
-            }
-            // Reset only after all shards have answered. Queries complete in order, so no query sees a partial reset.
-            match query.kind {
-                QueryKind::ResetStats => queries::reset(&mut self.common),
-                // The server may have stopped serving since the command arrived.
-                QueryKind::Snapshot if self.committed().is_some() => self.common.snapshot_now(),
-                _ => {}
-            }
-            self.common.send_to_shard(query.shard, ToShard::QueryResult(query, Arc::new(query_result)));
+    /// Reports the replica's state, and then performs the query's action, if it has one. Call [`Self::end_turn`] next.
+    pub fn query(&mut self, now: Now, kind: QueryKind) -> ReplicaReport {
+        self.begin(now);
+        let mut report = self.report(kind);
+        match kind {
+            QueryKind::Transfer(transfer) => report.transfer_refused = self.transfer(now, transfer).err(),
+            QueryKind::ResetStats => queries::reset(&mut self.common),
+            // The server may have stopped serving since the command arrived.
+            QueryKind::Snapshot if self.committed().is_some() => self.common.snapshot_now(),
+            _ => {}
         }
+        report
     }
 
     pub(super) fn report(&self, kind: QueryKind) -> ReplicaReport {

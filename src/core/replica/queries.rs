@@ -1,42 +1,7 @@
-//! The queries behind four-letter commands, which need data from every shard and from the replica.
-
-use std::collections::VecDeque;
+//! The replica's part of the answers to four-letter commands.
 
 use super::common::Common;
-use super::message::{LogReport, Part, Query, QueryKind, ReplicaReport, SessionReport, ToShard};
-
-/// The maximum number of queries that may wait for answers from the shards. If another query arrives, the oldest one is
-/// dropped. The client that sent the dropped query gets no response, and its connection times out.
-const PENDING_MAX: usize = 4096;
-
-/// The queries that still wait for answers from the shards. Each is stored with the answers that have arrived so far.
-#[derive(Default)]
-pub(super) struct Queries {
-    pending: VecDeque<(Query, Vec<Part>)>,
-}
-
-impl Queries {
-    /// Starts a query by asking every shard for its data.
-    pub(super) fn start(&mut self, common: &mut Common, query: Query) {
-        if self.pending.len() == PENDING_MAX {
-            self.pending.pop_front();
-        }
-        self.pending.push_back((query, Vec::new()));
-        common.send_to_shards(&ToShard::Query(query));
-    }
-
-    /// Adds one shard's answer to `query`. Returns all answers once every shard has answered. `shards` is the
-    /// number of shards.
-    pub(super) fn add_part(&mut self, query: Query, part: Part, shards: usize) -> Option<Vec<Part>> {
-        let index = self.pending.iter().position(|(pending, _)| *pending == query)?;
-        let (_, parts) = &mut self.pending[index];
-        parts.push(part);
-        if parts.len() < shards {
-            return None;
-        }
-        self.pending.remove(index).map(|(_, parts)| parts)
-    }
-}
+use super::message::{LogReport, QueryKind, ReplicaReport, SessionReport};
 
 /// Resets the replica's measurements (`srst`).
 pub(super) fn reset(common: &mut Common) {

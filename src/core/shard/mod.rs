@@ -42,7 +42,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::pipeline::read::KeeperOffer;
-use crate::replica::message::{ConnectionId, ServingState, ShardBatch, ShardItem, ToShard};
+use crate::replica::message::{ConnectionId, ServingState, ShardBatch, ToShard};
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::watch::WatchTable;
@@ -125,7 +125,7 @@ impl Shard {
         }
     }
 
-    /// Handles a message from the replica. Queries are the host's task, and are ignored.
+    /// Handles a message from the replica.
     pub fn handle(&mut self, message: ToShard) {
         match message {
             ToShard::Published(published) => self.publish(&published),
@@ -135,7 +135,6 @@ impl Shard {
             ToShard::RoleChanged(serving_state) => self.continue_as(serving_state),
             ToShard::KeeperWrites(are_known) => self.offer_keeper_writes(are_known),
             ToShard::Stop => self.fire_all_postponed(),
-            ToShard::Query(_) | ToShard::QueryResult(..) => {}
         }
     }
 
@@ -170,11 +169,6 @@ impl Shard {
     /// Takes the batch for the replica. Connections may wait for that, so end the turn afterwards.
     pub fn take_outgoing(&mut self) -> ShardBatch {
         mem::take(&mut self.outgoing)
-    }
-
-    /// Adds a message of the host to the batch for the replica.
-    pub fn send_to_replica(&mut self, item: ShardItem) {
-        self.outgoing.items.push(item);
     }
 
     /// The server's role.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::*;
 use crate::ids::{SessionId, Zxid};
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
+use crate::replica::message::ShardItem;
 use crate::time::WallTime;
 use crate::tree::{self, Tree};
 use crate::wire::connect::ConnectRequest;

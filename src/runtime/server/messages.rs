@@ -9,10 +9,16 @@ use zoo_core::replica::message::ShardBatch;
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 
+use super::shard::{Query, ShardPart};
+
 /// A message to the replica.
 pub(super) enum ToReplicaInbox {
     /// A batch of messages from a shard.
     Shard(ShardBatch),
+    /// A shard needs data from all threads.
+    Query(Query),
+    /// One shard's part of the answer.
+    QueryPart(Query, Box<ShardPart>),
     /// From the log thread.
     Log(LogMessage),
     /// Finish the accepted requests, then exit.

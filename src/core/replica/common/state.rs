@@ -160,10 +160,6 @@ impl Common {
         self.actions.pop_front()
     }
 
-    pub(crate) const fn shards(&self) -> usize {
-        self.shards
-    }
-
     pub(crate) fn send_to_shard(&mut self, shard: u8, message: ToShard) {
         self.emit(Action::ToShard(usize::from(shard), message));
     }

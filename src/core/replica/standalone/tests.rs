@@ -1,6 +1,5 @@
 //! Tests of the replica of a standalone server.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::{ServerId, SessionId, Zxid};
@@ -8,7 +7,7 @@ use crate::latency::{Histogram, Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::SESSION_RESERVE_BYTES;
-use crate::replica::message::{Connect, ConnectionId, Part, Query, QueryKind, ShardBatch, ShardItem, ToShard, Write};
+use crate::replica::message::{Connect, ConnectionId, QueryKind, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Action, Event, Now, Options, Replica};
 use crate::session::{Sessions, first_id};
 use crate::storage::core::Command;
@@ -205,11 +204,7 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
 
-    let query = Query { shard: 0, ticket: 1, kind: QueryKind::ResetStats };
-    replica.handle(
-        at(19),
-        items(vec![ShardItem::Query(query), ShardItem::QueryPart(query, Part(Arc::new(())))], Vec::new()),
-    );
+    replica.query(at(19), QueryKind::ResetStats);
     let report = replica.report(QueryKind::Stats);
     assert_eq!(tally(report.stages.get(Stage::Queue)), (0, 0, 0));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));

@@ -92,6 +92,7 @@ fn status() -> Status {
     (asking.reading, asking.received, asking.sent, asking.expires) = (false, 1, 0, None);
     let paths = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect::<BTreeSet<_>>();
     Status {
+        transfer_refused: None,
         keeper: Default::default(),
         log: Default::default(),
         io_backend: None,

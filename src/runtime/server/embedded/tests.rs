@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use zoo_core::ids::SessionId;
-use zoo_core::replica::message::{ConnectionId, Query, QueryKind, ShardBatch, ShardItem, Write};
+use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, Write};
 use zoo_core::wire::header::Xid;
 use zoo_core::wire::jute::Put;
 use zoo_core::wire::op::OpCode;
@@ -95,8 +95,8 @@ fn a_replica_panic_stops_the_server() {
         |_| (),
         |server| {
             // Make the replica panic: send it a request from a shard that does not exist.
-            let query = Query { shard: 200, ticket: 1, kind: QueryKind::Stats };
-            send_to_replica(server, ShardItem::Query(query), Vec::new());
+            let connection = ConnectionId { shard: 200, slot: 0, generation: 1 };
+            send_to_replica(server, ShardItem::Connect(Connect::new_session(connection, 10_000)), Vec::new());
         },
     );
 }

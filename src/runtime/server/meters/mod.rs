@@ -14,7 +14,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Namespaces};
 use zoo_core::replica::Replica;
 use zoo_core::replica::batch::Published;
-use zoo_core::replica::message::{Part, ServingState, WorkDone};
+use zoo_core::replica::message::{ServingState, WorkDone};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::log::Batch;
 use zoo_core::time::Instant;
@@ -23,6 +23,7 @@ use zoo_core::wire::watch_event::EventType;
 use self::learners::LearnerMeter;
 use self::log::LogMeter;
 use super::peers::Peers;
+use super::shard::QueryResult;
 use crate::admin::keyed::Keyed;
 use crate::admin::metrics::{Latency, Measure, Metrics};
 use crate::admin::recorded::Recorded;
@@ -118,11 +119,11 @@ impl Meters {
         self.learners = LearnerMeter::default();
     }
 
-    /// The current metrics, wrapped as `Part`s for the response to a four-letter command.
-    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
-        let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.metrics(), ..Keyed::default() };
-        let before_reset = self.before_reset.clone().map(|recorded| Part(recorded));
-        [Part(Arc::new(self.metrics.clone())), Part(Arc::new(keyed))].into_iter().chain(before_reset)
+    /// Adds the current metrics to the answer to a query.
+    pub(super) fn add_to(&self, result: &mut QueryResult) {
+        result.metrics.merge(&self.metrics);
+        result.keyed = Keyed { writes: self.writes.clone(), learners: self.learners.metrics(), ..Keyed::default() };
+        result.before_reset.clone_from(&self.before_reset);
     }
 }
 

@@ -2,6 +2,7 @@
 //! is the replica's only source of time.
 
 mod output;
+mod queries;
 mod stopwatch;
 
 use std::future::poll_fn;
@@ -18,6 +19,7 @@ use zoo_core::replica::{Event, Now, Replica, Transfer};
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 
+use self::queries::Queries;
 use self::stopwatch::Stopwatch;
 use super::acceptor::ClientAddresses;
 use super::archiver::Exchange;
@@ -169,6 +171,7 @@ impl EventLoop {
             .unzip();
         let started = clock::now();
         let output = Output {
+            queries: Queries::new(wiring.shards.len()),
             shards: wiring.shards,
             to_wake: Vec::new(),
             log: wiring.log,
@@ -248,6 +251,8 @@ impl EventLoop {
                 self.output.audit(|audit| audit.received(&batch));
                 self.replica.handle(now, Event::Shard(batch));
             }
+            ToReplicaInbox::Query(query) => self.output.queries.start(query),
+            ToReplicaInbox::QueryPart(query, part) => self.output.add_query_part(&mut self.replica, now, query, *part),
             ToReplicaInbox::Log(LogMessage::Report(report)) => {
                 self.output.stopwatch.on_report(&report, now.instant);
                 if let Report::Durable { through, took } = report {

@@ -5,13 +5,14 @@ use std::sync::{Arc, PoisonError};
 use zoo_core::ids::ServerId;
 use zoo_core::pipeline::CONFIG_PATH;
 use zoo_core::quorum::{HostPort, Membership};
-use zoo_core::replica::message::{Part, QueryKind, QueryResult, ServingState, ToShard};
-use zoo_core::replica::{Action, Replica};
+use zoo_core::replica::message::{QueryKind, ServingState, ToShard};
+use zoo_core::replica::{Action, Now, Replica};
 use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::core::Command;
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 
+use super::queries::Queries;
 use super::stopwatch::Stopwatch;
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
@@ -21,7 +22,7 @@ use crate::server::messages::LogCommand;
 use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
 use crate::server::peers::Peers;
-use crate::server::shard::{SharedState, ToShardInbox, recorded};
+use crate::server::shard::{Query, QueryResult, ShardPart, SharedState, ToShardInbox, recorded};
 
 /// The receivers of the replica's actions. Send errors are ignored: a send fails only if the receiving thread has
 /// exited, and that exit already stops the server.
@@ -30,6 +31,7 @@ pub(super) struct Output {
     /// Shards that were sent a message but not woken yet, because none of their clients is waiting for that message.
     pub(super) to_wake: Vec<usize>,
     pub(super) log: Sender<LogCommand>,
+    pub(super) queries: Queries,
     pub(super) stopwatch: Stopwatch,
     pub(super) meters: Option<Meters>,
     pub(super) recorder: Option<Recorder>,
@@ -104,35 +106,18 @@ impl Output {
             peers.flush();
             peers.limit_queues(|link| replica.learner_rank(link));
         }
+        while let Some((shard, message)) = self.queries.poll_message() {
+            let _ = self.shards[shard].send(message).await;
+        }
         // The shards in `to_wake` got a batch that contains no response for their clients. No client is waiting for
         // these shards, so wake them last.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Does the work that is needed before a message is sent to a shard. For an answer to a four-letter command, it
-    /// adds this event loop's metrics to the message. For a new version of the tree, it announces the version's zxid to
-    /// all shards.
+    /// Does the work that is needed before a message is sent to a shard. For a new version of the tree, it announces
+    /// the zxid to all shards.
     fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
         match message {
-            ToShard::QueryResult(query, query_result) => {
-                let query_result = Arc::make_mut(query_result);
-                self.stopwatch.add_to(query.kind, query_result);
-                if let (Some(ensemble), Some(peers)) = (&mut query_result.replica.ensemble, &self.peers) {
-                    ensemble.contacts = peers.contacts();
-                }
-                self.add_send_queues(query_result);
-                match query.kind {
-                    QueryKind::ResetStats => self.measure(|meters| {
-                        query_result.parts.extend(meters.parts());
-                        meters.reset(recorded(query_result));
-                    }),
-                    QueryKind::Stats => {
-                        self.measure(|meters| query_result.parts.extend(meters.parts()));
-                        self.audit(|audit| query_result.parts.push(Part(Arc::new(audit.metrics()))));
-                    }
-                    _ => {}
-                }
-            }
             ToShard::Published(published) => {
                 if let Some(sub_batch) = published.sub_batches.last() {
                     self.announce(&sub_batch.version);
@@ -157,6 +142,31 @@ impl Output {
     fn role_changed(&mut self, serving_state: ServingState) {
         self.stopwatch.role_changed(serving_state, clock::now());
         self.peers.iter().for_each(|peers| peers.relay_observers(serving_state == ServingState::Following));
+    }
+
+    /// Adds a shard's part to a query, and answers the query if that was the last. The replica is asked only then, so no
+    /// query sees a partial reset.
+    pub(super) fn add_query_part(&mut self, replica: &mut Replica, now: Now, query: Query, part: ShardPart) {
+        let Some(shards) = self.queries.add_part(query, part) else { return };
+        let mut result =
+            Box::new(QueryResult { replica: replica.query(now, query.kind), shards, ..QueryResult::default() });
+        self.stopwatch.add_to(query.kind, &mut result);
+        if let (Some(ensemble), Some(peers)) = (&mut result.replica.ensemble, &self.peers) {
+            ensemble.contacts = peers.contacts();
+        }
+        self.add_send_queues(&mut result);
+        match query.kind {
+            QueryKind::ResetStats => self.measure(|meters| {
+                meters.add_to(&mut result);
+                meters.reset(recorded(&result));
+            }),
+            QueryKind::Stats => {
+                self.measure(|meters| meters.add_to(&mut result));
+                self.audit(|audit| result.metrics.merge(&audit.metrics()));
+            }
+            _ => {}
+        }
+        self.queries.finish(query, result);
     }
 
     fn add_send_queues(&self, query_result: &mut QueryResult) {

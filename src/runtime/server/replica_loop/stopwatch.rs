@@ -1,18 +1,18 @@
 //! Timing metrics for the log and for elections. The replica's event loop measures them, because the replica itself has
 //! no clock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Stage, Stages};
-use zoo_core::replica::message::{Part, QueryKind, QueryResult, ServingState};
+use zoo_core::replica::message::{QueryKind, ServingState};
 use zoo_core::storage::core::{Command, FileEvent, Report};
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
 use crate::admin::metrics::{Counter, Measure, Metrics};
 use crate::rt::clock;
+use crate::server::shard::QueryResult;
 
 /// Startup metrics.
 pub(in crate::server) struct Recovery {
@@ -158,10 +158,10 @@ impl Stopwatch {
     pub(super) fn add_to(&mut self, kind: QueryKind, query_result: &mut QueryResult) {
         let expired = query_result.replica.expired_count;
         let mismatches = query_result.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);
-        let mut metrics = self.metrics.clone();
+        let metrics = &mut query_result.metrics;
+        metrics.merge(&self.metrics);
         metrics.add(Counter::StaleSessionsExpired, expired - self.expired_before);
         metrics.add(Counter::DigestMismatches, mismatches - self.mismatches_before);
-        query_result.parts.push(Part(Arc::new(metrics)));
         query_result.replica.stages.merge(&self.stages);
         if kind == QueryKind::ResetStats {
             self.metrics.reset();

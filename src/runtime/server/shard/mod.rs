@@ -17,6 +17,7 @@ mod socket;
 mod tls;
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -54,8 +55,8 @@ use super::options::ShardOptions;
 use super::per_address::PerAddress;
 pub(super) use super::per_address::PortKind;
 use report::CommandWaiters;
-pub(super) use report::recorded;
 pub use report::{Inspection, ListQuery, ListResult, ServerSummary, StatusReports};
+pub(super) use report::{Query, QueryResult, ShardPart, recorded};
 use tls::StalledHandshakes;
 
 /// Maximum number of messages that a shard takes from its inbox in one turn.
@@ -72,6 +73,10 @@ pub(super) enum ToShardInbox {
     Authenticated(Accepted, Vec<Id<'static>>),
     /// The web console's query, the result from the previous shards, and the channel for the reply.
     ListQuery(ListQuery, Box<ListResult>, oneshot::Sender<ListResult>),
+    /// Asks the shard for its part of the answer to a query.
+    Query(Query),
+    /// The complete answer to this shard's query.
+    QueryResult(Query, Box<QueryResult>),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
     /// The output of a four-letter command, from a helper thread. The number is the ticket that identifies this run of
@@ -181,6 +186,8 @@ struct Host {
     sender: Sleeper,
     worker: Sleeper,
     waiters: RefCell<CommandWaiters>,
+    /// Queries and their parts, on their way to the replica. The limits on waiters bound their number.
+    queries: RefCell<VecDeque<ToReplicaInbox>>,
     handshakes: StalledHandshakes,
     /// The threads that look up the names of TLS clients.
     lookups: OnceCell<Rc<Workers>>,
@@ -241,6 +248,7 @@ pub(super) async fn run(
         sender: Sleeper::default(),
         worker: Sleeper::default(),
         waiters: RefCell::default(),
+        queries: RefCell::default(),
         handshakes: StalledHandshakes::default(),
         lookups: OnceCell::new(),
         kerberos: OnceCell::new(),
@@ -271,7 +279,7 @@ impl Host {
             shard.inbox_drained();
         }
         // The sender runs after the connections that are ready now, so their requests join the same batch.
-        self.sender.wake_if(shard.has_outgoing());
+        self.sender.wake_if(shard.has_outgoing() || !self.queries.borrow().is_empty());
         self.worker.wake_if(shard.has_deferred());
     }
 
@@ -302,8 +310,8 @@ impl Host {
                 self.shared.add_connection(usize::from(self.number));
                 self.clone().adopt(shard, accepted, PortKind::Plain, identities);
             }
-            ToShardInbox::Replica(ToShard::Query(query)) => self.answer_query(shard, query),
-            ToShardInbox::Replica(ToShard::QueryResult(query, result)) => {
+            ToShardInbox::Query(query) => self.clone().answer_query(shard, query),
+            ToShardInbox::QueryResult(query, result) => {
                 self.answer_command(shard, query.ticket, Some(result));
             }
             ToShardInbox::Replica(message) => {
@@ -322,12 +330,15 @@ impl Host {
         }
     }
 
-    /// Sends batches to the replica until that has stopped. Waits while its inbox is full.
+    /// Sends batches and queries to the replica until that has stopped. Waits while its inbox is full.
     async fn send_loop(self: Rc<Self>, to_replica: Sender<ToReplicaInbox>) {
         loop {
-            self.sender.until(|| self.shard.borrow().has_outgoing()).await;
-            if to_replica.send(ToReplicaInbox::Shard(self.turn(Shard::take_outgoing))).await.is_err() {
-                return;
+            self.sender.until(|| self.shard.borrow().has_outgoing() || !self.queries.borrow().is_empty()).await;
+            let batch = Some(self.turn(Shard::take_outgoing)).filter(|batch| !batch.is_empty());
+            for message in batch.map(ToReplicaInbox::Shard).into_iter().chain(self.queries.take()) {
+                if to_replica.send(message).await.is_err() {
+                    return;
+                }
             }
         }
     }

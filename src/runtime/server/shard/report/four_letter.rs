@@ -5,15 +5,16 @@
 //! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
 //! the waiting requests share its output (see [`super::command_waiters`]).
 
+use std::rc::Rc;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use zoo_core::ids::{ServerId, SessionId};
 use zoo_core::replica::Transfer;
-use zoo_core::replica::message::{ConnectionId, Part, Query, QueryKind, QueryResult, ShardItem};
+use zoo_core::replica::message::{ConnectionId, QueryKind};
 use zoo_core::shard::{Connection, Interest, Shard};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::Watcher;
@@ -22,10 +23,12 @@ use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, S
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::{clock, limits};
 use crate::server::listings::{SMALL_BYTES_MAX, TooLarge};
+use crate::server::messages::ToReplicaInbox;
 use crate::server::options::ServerInfo;
 use crate::server::shard::{Host, SharedState, ToShardInbox};
 
-use super::status_reports::{ShardLists, ShardPart, StatusReports, mode};
+use super::query::{Query, QueryResult, ShardLists, ShardPart};
+use super::status_reports::{StatusReports, mode};
 
 /// Whether the command's output must be built on a helper thread.
 fn needs_helper_thread(command: FourLetterCommand) -> bool {
@@ -131,23 +134,37 @@ impl Host {
     }
 
     /// Sends this shard's part of a query's answer to the replica.
-    pub(in crate::server::shard) fn answer_query(&self, shard: &mut Shard, query: Query) {
+    pub(in crate::server::shard) fn answer_query(self: Rc<Self>, shard: &mut Shard, query: Query) {
         let mut lists = ShardLists::new(self.shared.listings.begin());
         match query.kind {
             QueryKind::Watches | QueryKind::WatchCounts => shard.defer(
                 Ok(lists),
                 move |shard, lists| list_some_watches(shard, query.kind, lists),
-                move |shard, lists| send_part(shard, query, lists),
+                move |shard, lists| self.send_part(shard, query, lists),
             ),
             QueryKind::Connections | QueryKind::Sessions => {
                 let (now, wall) = (clock::now(), clock::wall());
                 let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
                 let status = |connection| connection_status(connection, self.options.core.sessionless_timeout, wall_of);
                 let connections = lists.reservation.collect(shard.connections().values().map(status));
-                send_part(shard, query, connections.map(|connections| ShardLists { connections, ..lists }));
+                self.send_part(shard, query, connections.map(|connections| ShardLists { connections, ..lists }));
             }
-            _ => send_part(shard, query, Ok(lists)),
+            _ => self.send_part(shard, query, Ok(lists)),
         }
+    }
+
+    fn send_part(&self, shard: &mut Shard, query: Query, lists: Result<ShardLists, TooLarge>) {
+        if query.kind == QueryKind::ResetConnections {
+            shard.reset_connection_stats();
+        }
+        let stats = shard.stats_mut();
+        let part = ShardPart {
+            stats: if query.kind == QueryKind::ResetStats { std::mem::take(stats) } else { stats.clone() },
+            outstanding: shard.connections().values().map(|connection| connection.outstanding() as u64).sum(),
+            watches: shard.watches().len() as u64,
+            lists,
+        };
+        self.queries.borrow_mut().push_back(ToReplicaInbox::QueryPart(query, Box::new(part)));
     }
 
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
@@ -155,7 +172,7 @@ impl Host {
         &self,
         shard: &mut Shard,
         ticket: u32,
-        query_result: Option<Arc<QueryResult>>,
+        query_result: Option<Box<QueryResult>>,
     ) {
         if let Some((command, reply)) = self.waiters.borrow_mut().end_inspection(ticket) {
             // Ignore a failed send: it only means that the query has timed out.
@@ -197,7 +214,9 @@ impl Host {
     /// Asks the replica and the other shards for their reports, if the command needs them.
     fn gather(&self, shard: &mut Shard, command: FourLetterCommand, ticket: u32) {
         match kind(command) {
-            Some(kind) => shard.send_to_replica(ShardItem::Query(Query { shard: self.number, ticket, kind })),
+            Some(kind) => {
+                self.queries.borrow_mut().push_back(ToReplicaInbox::Query(Query { shard: self.number, ticket, kind }))
+            }
             None => self.answer_command(shard, ticket, None),
         }
     }
@@ -206,7 +225,7 @@ impl Host {
         &self,
         shard: &Shard,
         command: FourLetterCommand,
-        query_result: Option<Arc<QueryResult>>,
+        query_result: Option<Box<QueryResult>>,
     ) -> StatusReports {
         StatusReports {
             command,
@@ -281,20 +300,6 @@ fn list_some_watches(shard: &Shard, kind: QueryKind, result: &mut Result<ShardLi
         *result = Err(error);
     }
     has_more
-}
-
-fn send_part(shard: &mut Shard, query: Query, lists: Result<ShardLists, TooLarge>) {
-    if query.kind == QueryKind::ResetConnections {
-        shard.reset_connection_stats();
-    }
-    let stats = shard.stats_mut();
-    let part = ShardPart {
-        stats: if query.kind == QueryKind::ResetStats { std::mem::take(stats) } else { stats.clone() },
-        outstanding: shard.connections().values().map(|connection| connection.outstanding() as u64).sum(),
-        watches: shard.watches().len() as u64,
-        lists,
-    };
-    shard.send_to_replica(ShardItem::QueryPart(query, Part(Arc::new(part))));
 }
 
 /// Returns the server information that commands print. Most of it is collected at startup. The membership, role, quorum

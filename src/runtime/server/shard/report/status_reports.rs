@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use zoo_core::ids::Zxid;
-use zoo_core::replica::message::{EnsembleReport, LearnerReport, QueryResult, ReplicaReport, ServingState};
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, ReplicaReport, ServingState};
 use zoo_core::shard::ShardStats;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::Version;
@@ -13,8 +13,7 @@ use crate::admin::keyed::{self, Keyed};
 use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::recorded::Recorded;
 use crate::admin::status::{
-    ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
-    Status,
+    EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes, Status,
 };
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::{clock, process};
@@ -23,31 +22,8 @@ use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservati
 use crate::server::options::ServerInfo;
 
 use super::derived_metrics;
-use super::watch_list::{WatchCount, WatchList};
-
-/// The data that one shard contributes to the response to a command.
-#[derive(Debug)]
-pub(super) struct ShardPart {
-    pub(super) stats: ShardStats,
-    pub(super) outstanding: u64,
-    pub(super) watches: u64,
-    pub(super) lists: Result<ShardLists, TooLarge>,
-}
-
-/// The lists that a shard has copied for a command. Those that the command does not need are empty.
-#[derive(Debug)]
-pub(super) struct ShardLists {
-    pub(super) connections: Vec<ConnectionStatus>,
-    pub(super) watched: WatchList,
-    pub(super) counted: WatchCount,
-    pub(super) reservation: Reservation,
-}
-
-impl ShardLists {
-    pub(super) fn new(reservation: Reservation) -> Self {
-        Self { connections: Vec::new(), watched: WatchList::default(), counted: WatchCount::default(), reservation }
-    }
-}
+use super::query::QueryResult;
+use super::watch_list::WatchCount;
 
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
 /// thread and merged there.
@@ -62,7 +38,7 @@ pub struct StatusReports {
     pub(super) since: Instant,
     pub(super) listings: Arc<Listings>,
     /// The reports of the replica and all shards, if the command needs them.
-    pub(super) query_result: Option<Arc<QueryResult>>,
+    pub(super) query_result: Option<Box<QueryResult>>,
     pub(super) info: Arc<ServerInfo>,
     pub(super) connections_rejected: u64,
     pub(super) handshakes: u64,
@@ -98,8 +74,9 @@ impl StatusReports {
         format: impl FnOnce(Inspection) -> Result<String, E>,
     ) -> Result<Bytes, E> {
         let mut reservation = self.listings.begin();
-        if let Some(query_result) = self.query_result.clone() {
+        if let Some(query_result) = self.query_result.take() {
             self.add_lists(&query_result, &mut reservation)?;
+            self.query_result = Some(query_result);
         }
         Ok(reservation.keep_for(format(self.finish())?)?)
     }
@@ -114,7 +91,7 @@ impl StatusReports {
         self.add_http_metrics();
         let uptime_ms = clock::now().since(self.info.started).as_millis() as u64;
         let Self { status, version, serving_state, is_serving, listings, .. } = self;
-        let replica = query_result.map(|query_result| Arc::unwrap_or_clone(query_result).replica);
+        let replica = query_result.map(|query_result| query_result.replica);
         Inspection { status, version, serving_state, is_serving, replica, uptime_ms, reservation: listings.begin() }
     }
 
@@ -158,7 +135,7 @@ impl StatusReports {
     fn add(&mut self, query_result: &QueryResult) {
         let (command, status) = (self.command, &mut self.status);
         let mut stats = ShardStats::default();
-        for part in parts::<ShardPart>(query_result) {
+        for part in &query_result.shards {
             status.server.latency.merge(&part.stats.operations.tally());
             stats.packets_received += part.stats.packets_received;
             stats.packets_sent += part.stats.packets_sent;
@@ -171,15 +148,15 @@ impl StatusReports {
         status.server.packets_sent = stats.packets_sent;
         if command == FourLetterCommand::Mntr {
             status.monitor.set_recorded(recorded(query_result));
-            status.monitor.before_reset = query_result.parts.iter().find_map(|part| part.0.clone().downcast().ok());
+            status.monitor.before_reset = query_result.before_reset.clone();
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
             status.monitor.metrics.add(Counter::TlsHandshakes, self.handshakes);
             if let Some(ensemble) = &query_result.replica.ensemble {
                 derived_metrics::add_ensemble_counters(&mut status.monitor.metrics, ensemble);
             }
         } else {
-            let slow_syncs = parts::<Metrics>(query_result).filter_map(|metrics| metrics.counter(Counter::SlowSyncs));
-            status.monitor.metrics.add(Counter::SlowSyncs, slow_syncs.sum());
+            let slow_syncs = query_result.metrics.counter(Counter::SlowSyncs);
+            status.monitor.metrics.add(Counter::SlowSyncs, slow_syncs.unwrap_or(0));
         }
         status.monitor.metrics.add(Counter::ConnectionsRejected, self.connections_rejected);
         status.monitor.response_bytes = stats.response_bytes;
@@ -205,7 +182,7 @@ impl StatusReports {
 
     /// Copies the lists into the status. First reserves the memory that copying and formatting them will take.
     fn add_lists(&mut self, query_result: &QueryResult, reservation: &mut Reservation) -> Result<(), TooLarge> {
-        let shards = parts::<ShardPart>(query_result).map(|part| part.lists.as_ref().map_err(|error| *error));
+        let shards = query_result.shards.iter().map(|part| part.lists.as_ref().map_err(|error| *error));
         let shards = shards.collect::<Result<Vec<_>, _>>()?;
         let connections = || shards.iter().flat_map(|shard| &shard.connections);
         let watched = || shards.iter().flat_map(|shard| shard.watched.iter());
@@ -240,16 +217,10 @@ impl StatusReports {
     }
 }
 
-/// Returns only those reports in `query_result` that have type `T`. The reports differ in type: each shard sends a
-/// [`ShardPart`], while the replica's thread sends its own measurements.
-fn parts<T: 'static>(query_result: &QueryResult) -> impl Iterator<Item = &T> {
-    query_result.parts.iter().filter_map(|part| part.0.downcast_ref())
-}
-
 /// Merges the measurements that all threads have recorded since `srst` last reset the statistics.
 pub(in crate::server) fn recorded(query_result: &QueryResult) -> Recorded {
     let mut stats = ShardStats::default();
-    for part in parts::<ShardPart>(query_result) {
+    for part in &query_result.shards {
         stats.metrics.merge(&part.stats.metrics);
         stats.reads.merge(&part.stats.reads);
         stats.operations.merge(&part.stats.operations);
@@ -257,11 +228,12 @@ pub(in crate::server) fn recorded(query_result: &QueryResult) -> Recorded {
     }
     stats.stages.merge(&query_result.replica.stages);
     let mut metrics = derived_metrics::metrics(&stats, &query_result.replica);
-    parts::<Metrics>(query_result).chain([&stats.metrics]).for_each(|part| metrics.merge(part));
+    metrics.merge(&query_result.metrics);
+    metrics.merge(&stats.metrics);
     let keyed = Keyed {
         reads: stats.reads.bytes,
         quota_errors: query_result.replica.quota_errors.clone(),
-        ..parts::<Keyed>(query_result).next().cloned().unwrap_or_default()
+        ..query_result.keyed.clone()
     };
     Recorded { metrics, keyed, operations: stats.operations, stages: stats.stages }
 }

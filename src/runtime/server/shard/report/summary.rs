@@ -11,8 +11,8 @@ use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{EnsembleReport, ServingState};
 use zoo_core::time::Instant;
 
-use super::status_reports::{ShardPart, StatusReports};
-use crate::admin::metrics::{Counter, Metrics};
+use super::status_reports::StatusReports;
+use crate::admin::metrics::Counter;
 use crate::server::options::ServerInfo;
 
 /// A server's state and cumulative latencies at one moment. A summary does not keep any version of the tree in memory.
@@ -75,20 +75,16 @@ impl StatusReports {
             connections: self.status.server.connections,
             watches: 0,
             outstanding: 0,
-            slow_syncs: 0,
+            slow_syncs: query_result.metrics.counter(Counter::SlowSyncs).unwrap_or(0),
             operations: Operations::default(),
             stages: replica.stages.clone(),
             ensemble: replica.ensemble.clone().zip(membership),
         };
-        for part in &query_result.parts {
-            if let Some(shard) = part.0.downcast_ref::<ShardPart>() {
-                summary.operations.merge(&shard.stats.operations);
-                summary.stages.merge(&shard.stats.stages);
-                summary.watches += shard.watches;
-                summary.outstanding += shard.outstanding;
-            } else if let Some(metrics) = part.0.downcast_ref::<Metrics>() {
-                summary.slow_syncs += metrics.counter(Counter::SlowSyncs).unwrap_or(0);
-            }
+        for shard in &query_result.shards {
+            summary.operations.merge(&shard.stats.operations);
+            summary.stages.merge(&shard.stats.stages);
+            summary.watches += shard.watches;
+            summary.outstanding += shard.outstanding;
         }
         Some(summary)
     }
