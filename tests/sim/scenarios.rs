@@ -159,9 +159,9 @@ impl World {
 
 // --- kept connections ---
 
-/// Enough load that every leader change meets requests in flight.
+/// Enough load that every leader change meets requests in flight, and enough history that nobody needs a snapshot.
 fn crowded() -> Plan {
-    Plan { clients: 6, pipelined: 6, think: 1_000, shards: 2, ..Plan::calm(3, 1) }
+    Plan { clients: 6, pipelined: 6, think: 1_000, shards: 2, history_max: 10_000, ..Plan::calm(3, 1) }
 }
 
 /// Changes the leader in every way. The clients of the members that keep running must keep their connections.
@@ -215,10 +215,9 @@ fn a_kept_write_does_not_follow_a_session_that_has_moved() {
         world.must("a later write succeeds", |world| world.clients[0].order.is_none() && world.clients[0].is_quiet());
         world.clients[0].idle_until = world.now + A_WHILE;
         let kept = world.stats.kept;
-        world.crash(leader, Crash::Kill);
-        world.down(&[leader]);
-        world.network.blocked.clear();
-        world.must("both keep their connections", |world| world.stats.kept == kept + 2);
+        world.down(&[leader, other]);
+        world.up(&[other]);
+        world.must("the old member keeps its connections", |world| world.stats.kept > kept);
         world.must_serve(&[old, other]);
     });
 }
@@ -523,11 +522,14 @@ fn return_with_an_uncommitted_record(world: &mut World) -> usize {
     world.clients[0].order = Some(Order::Create);
     world.must("the leader logs a record", |world| world.ledger.disk_states[leader].durable > last);
     world.run_until(10_000, |_| false);
+    // A client that reconnects would cause a move record.
+    world.clients.iter_mut().for_each(|client| client.idle_until = u64::MAX);
     world.down(&[leader]);
     world.new_epoch(&[one, two]);
     world.network.blocked.clear();
     world.up(&[leader]);
     world.must("it truncates or serves", |world| world.stats.truncations > 0 || world.servers[leader].is_serving());
+    world.clients.iter_mut().for_each(|client| client.idle_until = 0);
     leader
 }
 

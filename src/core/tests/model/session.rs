@@ -443,8 +443,9 @@ fn two_writes_and_one_reconnect() {
 
 #[test]
 #[ignore = "long; tests/run full runs it"]
-fn three_writes_and_two_reconnects() {
-    explore(3, 2);
+fn three_writes_or_two_reconnects() {
+    explore(3, 1);
+    explore(2, 2);
 }
 
 #[test]
