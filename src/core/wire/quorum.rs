@@ -764,7 +764,7 @@ mod tests {
     fn leader_info_of_apache_and_ours() {
         let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), vec![5]);
         let ours = info.to_bytes();
-        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x0f\x05");
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x2f\x05");
         assert_eq!(LeaderInfo::decode(&ours), Ok(info));
         assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
         assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));

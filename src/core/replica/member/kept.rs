@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::forwarding::Forwarding;
 use super::options::MemberOptions;
-use crate::ids::Epoch;
+use crate::ids::{Epoch, SessionId};
 use crate::pipeline::{DigestMismatch, FollowError};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SavedWrite, SubmitOptions, clients};
@@ -42,6 +42,11 @@ impl Kept {
     /// Whether the initial history of `epoch` decides every forwarded write. The old leader may yet commit some.
     pub(super) fn is_decided_by(&self, epoch: Epoch) -> bool {
         epoch > self.epoch
+    }
+
+    /// Whether this session has requests that a record may still answer.
+    pub(super) fn has_pending_requests(&self, session: SessionId) -> bool {
+        self.forwarded.has_pending_requests(session)
     }
 
     pub(super) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {

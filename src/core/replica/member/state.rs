@@ -181,6 +181,9 @@ impl Member {
         //
         // The response may be delayed because it waits for the disk. For a local session on a learner, it may also wait
         // until the leader has answered earlier requests.
+        if let Some(kept) = &self.kept {
+            return clients::touch(common, connection, session, at, || kept.has_pending_requests(session));
+        }
         clients::touch(common, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),
