@@ -44,6 +44,10 @@ impl World {
         }
         let fault = self.plan.faults[self.random.index(self.plan.faults.len())];
         let victim = self.random.index(self.servers.len());
+        // Other faults should often meet a leader change in progress.
+        if self.plan.faults.contains(&Fault::LeaderChange) && self.random.one_in(3) {
+            self.change_leader(victim);
+        }
         self.trace(|| format!("fault: {fault:?}, victim {victim}"));
         self.stats.faults += 1;
         match fault {

@@ -538,7 +538,7 @@ impl Ledger {
             return Err(format!("request {} of {} became {zxid} after the session had resumed", request.1, request.0));
         }
         if let Some(earlier) = self.predecessors.remove(&request)
-            && err == ErrorCode::OK
+            && !matches!(err, ErrorCode::SESSION_MOVED | ErrorCode::SESSION_EXPIRED)
             && !self.may_refuse_writes
             && !self.by_request.contains_key(&(request.0, earlier))
         {

@@ -186,7 +186,8 @@ fn change_leaders(world: &mut World) {
         world.must_serve(&[0, 1, 2, 3]);
         world.write();
         let is_open = |link: &Link| world.clients.iter().any(|client| client.link == *link);
-        assert!(spared.iter().all(is_open), "round {round} has closed a connection");
+        // A sabotage is for the checkers to find, perhaps in a later round.
+        assert!(world.plan.sabotage.is_some() || spared.iter().all(is_open), "round {round} has closed a connection");
     }
 }
 
