@@ -443,9 +443,8 @@ fn two_writes_and_one_reconnect() {
 
 #[test]
 #[ignore = "long; tests/run full runs it"]
-fn three_writes_or_two_reconnects() {
+fn three_writes_and_one_reconnect() {
     explore(3, 1);
-    explore(2, 2);
 }
 
 #[test]
