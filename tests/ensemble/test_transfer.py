@@ -175,8 +175,12 @@ def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shard
 
 @pytest.mark.kazoo
 def test_local_sessions_outlast_a_leader(new_ensemble):
-    ensemble = new_ensemble(config=PATIENT | {"localSessionsEnabled": "true"})
-    ensemble.start()
+    ensemble = new_ensemble(config=PATIENT | {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"})
+    leader = ensemble.start()
+    upgraded = [Client(member) for member in ensemble.members.values()]
+    assert all(client.create(f"/lock{number}", flags=1).err == OK for number, client in enumerate(upgraded))
+    transfer(ensemble[leader].address)
+    assert all(client.sync() == OK for client in upgraded)
     assert replace_leader(ensemble, kill).closed == 0
 
 

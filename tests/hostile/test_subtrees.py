@@ -29,14 +29,16 @@ def undone(*requests):
 
 
 def test_recursive_deletes(arena):
-    """Deletes of 30,000 znodes that fail at the last moment delay no one, and neither does one that succeeds."""
+    """The largest possible deletes that fail at the last moment delay no one, and neither does one that succeeds."""
     client = arena.client()
-    fill(client, "/wide", 30_000)
-    arena.check_latency(flood(arena, remove_recursive("/wide", 30_000), 20, NOT_EMPTY), rounds=1)
+    fill(client, "/wide", 9_000)
+    arena.check_latency(flood(arena, remove_recursive("/wide", 9_000), 20, NOT_EMPTY), rounds=1)
     arena.check_latency(flood(arena, undone(remove_recursive("/wide")), 5, OK), rounds=1)
+    fill(client, "/wider", 30_000)
+    arena.check_latency(flood(arena, remove_recursive("/wider"), 20, NOT_EMPTY), rounds=1)
     again = [remove_recursive("/wide"), create_if_not_exists("/wide"), create_if_not_exists("/wide/a")]
     arena.check_latency(flood(arena, undone(*again * 500), 1, OK), rounds=1)
-    assert client.exists("/wide")["numChildren"] == 30_000
+    assert client.exists("/wide")["numChildren"] == 9_000
     arena.check_latency(flood(arena, remove_recursive("/wide"), 1, OK), rounds=1)
     assert client.exists("/wide") is None
 
@@ -51,6 +53,7 @@ def test_long_and_deep_paths(arena):
     arena.check_latency(flood(arena, list_recursive("/d"), 1, OK), rounds=1)
 
 
+@pytest.mark.full
 def test_lists(arena):
     """Lists that look at 90,000 children each, or that would return 100 MB, cost neither time nor memory."""
     client = arena.client()

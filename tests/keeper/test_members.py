@@ -18,7 +18,8 @@ def snapshot(ensemble, identity):
 
 
 def test_the_writes_survive_the_loss_of_a_member(new_ensemble):
-    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config={"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"})
+    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config={
+        "localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true", "4lw.commands.whitelist": "*,csnp"})
     ensemble.start([1, 2, 4])
     wait_advertised(ensemble, DEFAULT_FLAGS - WRITE_FLAGS)
     connect(ensemble[1]).end()

@@ -183,7 +183,7 @@ def test_64_bit_xids_in_shared_events(server):
 
 
 def test_commands_and_probe(start_server):
-    server = start_server(web.admin_keys())
+    server = start_server(web.admin_keys() | {"4lw.commands.whitelist": "*,csnp"})
     assert b'"status":"ok"' in web.fetch(server, "/ready").body
     zxid = str(Client(server).ask(*create_if_not_exists("/a")).zxid)
 

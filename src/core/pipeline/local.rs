@@ -237,6 +237,8 @@ impl Pipeline {
     /// If `session` is not a local session.
     pub fn upgrade(&mut self, now: WallTime, mono: Instant, session: SessionId, sink: &mut Sink<'_>) -> Done {
         let (timeout_ms, owner) = self.begin_upgrade(session);
+        // A leader applies the transaction at once.
+        self.awaited.remove(&session);
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
         self.sessions.create(header.zxid, session, timeout_ms, Some(owner), mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);

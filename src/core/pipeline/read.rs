@@ -233,6 +233,14 @@ struct Work {
     lookups: usize,
 }
 
+/// The path of an operation that reads one znode. It is empty for any other operation.
+fn single_path<'a>(op: &'a MultiOp<'_>) -> &'a str {
+    match op {
+        MultiOp::GetData(request) | MultiOp::KeeperRead(KeeperRead::Exists(request)) => &request.path,
+        _ => "",
+    }
+}
+
 /// Why a read failed.
 enum ReadError {
     Code(ErrorCode),
@@ -447,7 +455,7 @@ impl<'a> Answer<'a> {
             return Err(ErrorCode::BAD_ARGUMENTS.into());
         }
         let (mut work, mut discarded) = (Work { children: 0, lookups }, 0);
-        for op in ops {
+        for (op, _) in ops.iter().zip(self.view.prefetching(ops.iter().map(single_path))) {
             let (number, start) = (op.op(), out.len());
             if work.children > MULTI_READ_CHILDREN_MAX && !matches!(number, OpCode::GET_DATA | OpCode::EXISTS) {
                 return Err(ErrorCode::BAD_ARGUMENTS.into());
@@ -455,13 +463,13 @@ impl<'a> Answer<'a> {
             MultiHeader { op: number, done: false, err: ErrorCode::OK.0 }.encode(out);
             let result = match op {
                 MultiOp::GetData(request) => {
-                    self.get_data(&PathWatchRequest { watch: is_keeper && request.watch, ..request }, out)
+                    self.get_data(&PathWatchRequest { watch: is_keeper && request.watch, ..request.clone() }, out)
                 }
                 MultiOp::GetChildren(request) => {
-                    let request = PathWatchRequest { watch: is_keeper && request.watch, ..request };
+                    let request = PathWatchRequest { watch: is_keeper && request.watch, ..request.clone() };
                     self.get_children(&request, &mut work, out).map(drop)
                 }
-                MultiOp::KeeperRead(read) => self.keeper_read(&read, &mut work, out),
+                MultiOp::KeeperRead(read) => self.keeper_read(read, &mut work, out),
                 _ => {
                     out.truncate(start);
                     MultiHeader::END.encode(out);
@@ -488,8 +496,12 @@ impl<'a> Answer<'a> {
 
     /// The bytes of znode data that these operations return.
     fn data_bytes(&self, ops: &[MultiOp<'_>]) -> usize {
-        let read = |op: &MultiOp<'_>| if let MultiOp::GetData(request) = op { self.find(&request.path) } else { None };
-        let readable = ops.iter().filter_map(read).filter(|znode| self.check_acl(znode, Perms::READ).is_ok());
+        let paths = ops.iter().filter(|op| op.op() == OpCode::GET_DATA).map(single_path);
+        let readable = self
+            .view
+            .prefetching(paths)
+            .filter_map(|path| self.find(path))
+            .filter(|znode| self.check_acl(znode, Perms::READ).is_ok());
         readable.map(|znode| znode.data().map_or(0, <[u8]>::len)).sum()
     }
 

@@ -18,6 +18,9 @@ use crate::replica::message::ConnectionId;
 /// The budget, in time slices. A write needs several polls to complete, and may wait for the budget after each.
 const BUDGET_SLICES: u32 = 2;
 
+/// Work that has taken this many time slices is followed by a [rest](Shard::rest).
+const OVERRUN_SLICES: u32 = 8;
+
 /// No request joins the batch for the replica while that batch holds more than this many bytes.
 const OUTGOING_BYTES_MAX: usize = 16 << 20;
 
@@ -158,6 +161,15 @@ impl Shard {
     #[inline]
     pub fn has_deferred(&self) -> bool {
         !self.schedule.jobs.is_empty() || self.is_budget_spent()
+    }
+
+    /// How long the host must poll for I/O before [`Self::run_deferred`], if one poll is not enough.
+    ///
+    /// A single request cannot be interrupted, and may take far more than the budget. The writes that it has delayed then
+    /// get time to complete. Otherwise they would wait for another such request after each of their steps.
+    pub fn rest(&self) -> Option<Duration> {
+        let overrun = self.options.time_slice * OVERRUN_SLICES;
+        (self.schedule.spent > overrun).then(|| (self.schedule.spent / 4).min(overrun))
     }
 
     /// Queues long work of the host, so that it shares the budget. The shard calls `step` until that returns false, and

@@ -12,6 +12,9 @@ use super::znode::{Descendants, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
+/// [`View::prefetching`] does not help with longer paths.
+const PREFETCHED_LEN_MAX: usize = 256;
+
 /// A readable state of the tree.
 pub struct View {
     pub(super) seed: u64,
@@ -104,6 +107,18 @@ impl View {
             *hash = hash_bytes(self.seed, path);
         }
         self.nodes.prefetch(&hashes[..paths.len().min(AHEAD_MAX)]);
+    }
+
+    /// Yields `paths` unchanged, but prefetches their znodes in groups, for a caller that looks each of them up.
+    pub fn prefetching<'p>(&self, mut paths: impl Iterator<Item = &'p str>) -> impl Iterator<Item = &'p str> {
+        let next_group = move || {
+            let mut group = [""; AHEAD_MAX];
+            let len = group.iter_mut().zip(&mut paths).map(|(place, path)| *place = path).count();
+            // The caller may stop early, so its limit on the work must not be exceeded by hashing long paths.
+            self.prefetch(&group.map(|path| &path.as_bytes()[..path.len().min(PREFETCHED_LEN_MAX)])[..len]);
+            (len > 0).then(|| group.into_iter().take(len))
+        };
+        std::iter::from_fn(next_group).flatten()
     }
 
     /// All znodes, in no particular order.

@@ -99,9 +99,9 @@ impl FourLetterCommand {
         ALL_COMMANDS.into_iter().find(|command| command.bytes() == bytes)
     }
 
-    /// Whether the command moves the leadership.
-    const fn is_transfer(self) -> bool {
-        matches!(self, Self::Ydld | Self::Rqld)
+    /// Whether the command moves the leadership, or writes to the disk.
+    const fn is_disruptive(self) -> bool {
+        matches!(self, Self::Ydld | Self::Rqld | Self::Csnp)
     }
 
     /// The command's four bytes.
@@ -175,7 +175,8 @@ impl Whitelist {
     /// Parses `4lw.commands.whitelist`: comma-separated names, or `*` for all. Unknown names are ignored. `srvr` is
     /// always allowed because zkServer.sh uses it. `isro` is allowed in read-only mode because clients use it.
     ///
-    /// `ydld` and `rqld` must be named. Many files for Apache have `*`, and do not mean that any client may depose the leader.
+    /// `ydld`, `rqld` and `csnp` must be named. Many files for Apache have `*`, and do not mean that any client may depose
+    /// the leader or fill the disk.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Self {
         let mut commands = BTreeSet::from([FourLetterCommand::Srvr]);
         if read_only_mode {
@@ -183,7 +184,7 @@ impl Whitelist {
         }
         for name in list.unwrap_or_default().split(',').map(str::trim) {
             if name == "*" {
-                commands.extend(ALL_COMMANDS.into_iter().filter(|command| !command.is_transfer()));
+                commands.extend(ALL_COMMANDS.into_iter().filter(|command| !command.is_disruptive()));
             }
             commands.extend(ALL_COMMANDS.into_iter().filter(|command| command.name() == name));
         }
@@ -224,6 +225,8 @@ mod tests {
             [FourLetterCommand::Isro, FourLetterCommand::Ruok, FourLetterCommand::Srvr, FourLetterCommand::Stat]
         );
         let all = Whitelist::parse(Some("stat, *, rqld"), false);
-        assert!(ALL_COMMANDS.into_iter().all(|command| all.allows(command) != (command == FourLetterCommand::Ydld)));
+        assert!(
+            ALL_COMMANDS.into_iter().all(|command| all.allows(command) != matches!(command.name(), "ydld" | "csnp"))
+        );
     }
 }

@@ -67,7 +67,7 @@ impl Client {
 
     /// Deletes a znode and its descendants. A missing znode is no error.
     ///
-    /// With the extensions, this is atomic if the paths take less than about 1 MB and every znode itself grants DELETE.
+    /// With the extensions, this is atomic if the paths, plus 17 bytes each, fit into 256 KiB and every znode itself grants DELETE.
     /// Otherwise it works like [`delete_in_batches`](Self::delete_in_batches).
     pub fn delete_recursive(&self, path: &str) -> Result<(), Error> {
         let deleted = self.on_path("delete", path, |at| {

@@ -31,7 +31,7 @@ const DELETE_BYTES: usize = 17;
 
 /// The recursive deletes of one request stand for at most this many bytes of `delete`s, even if `jute.maxbuffer` is
 /// larger. Other writes wait while they run.
-const DELETES_BYTES_MAX: usize = 1 << 20;
+const DELETES_BYTES_MAX: usize = 256 << 10;
 
 /// What each znode of a request's limit adds to its [cost](multi_cost): the size of a `delete` with a short path.
 const ZNODE_COST: usize = 32;
@@ -43,7 +43,7 @@ pub(in crate::pipeline) fn descendants_bytes_max(limit: u32) -> usize {
 }
 
 /// The work that a request with several operations may cause, as the size of an ordinary `multi` that takes as long.
-/// `None` for any other request. A recursive delete is short, but may take as long as the longest `multi`.
+/// `None` for any other request. A recursive delete is short, but may take as long as a large `multi`.
 #[inline]
 pub fn multi_cost(op: OpCode, body: &[u8]) -> Option<usize> {
     matches!(op, OpCode::MULTI | OpCode::REMOVE_RECURSIVE)
@@ -178,7 +178,7 @@ impl Prep<'_> {
         };
         let mut parents = Vec::from_iter(self.view.znode(&root.path));
         while let Some(parent) = parents.pop() {
-            for path in parent.child_paths() {
+            for path in self.view.prefetching(parent.child_paths()) {
                 if visit(path, false)? > 0 {
                     parents.extend(self.view.znode(path));
                 }

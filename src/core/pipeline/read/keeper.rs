@@ -143,7 +143,7 @@ impl<'a> Answer<'a> {
             self.get_children(request, work, out)?.stat().encode(out);
         } else {
             let parent = self.find_readable(&request.path)?;
-            for path in parent.child_paths() {
+            for path in self.view.prefetching(parent.child_paths()) {
                 let child = self.find_child(path, work)?;
                 // Even the filter tells something about the child that `exists` would not tell this client.
                 self.check_acl(child, Perms::READ)?;
@@ -172,7 +172,7 @@ impl<'a> Answer<'a> {
         let mut parents = VecDeque::from([self.find_readable(&root.path)?]);
         let mut paths = Vec::new();
         'walk: while let Some(parent) = parents.pop_front() {
-            for path in parent.child_paths() {
+            for path in self.view.prefetching(parent.child_paths()) {
                 if paths.len() == root.limit as usize {
                     break 'walk;
                 }
