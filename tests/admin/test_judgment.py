@@ -115,7 +115,17 @@ def test_full_disk(mount, start_admin):
 def test_full_memory(start_admin, cgroup):
     server = start_admin(KEYS | SMALL_SEGMENTS, launch=cgroup(256 << 20))
     client = Client(server)
-    created = next(count for count in range(400) if client.create(f"/{count}", bytes(1_000_000)).err == SYSTEM_ERROR)
+    created = refused = 0
+
+    def stays_full():
+        """Temporary buffers can cause the first refusal. The server accepts writes again once they are freed."""
+        nonlocal created, refused
+        while (err := client.create(f"/{created}", bytes(1_000_000)).err) == OK:
+            created, refused = created + 1, 0
+        assert err == SYSTEM_ERROR
+        refused += 1
+        return refused > 20
+    wait_for("the server keeps refusing writes", stays_full, every=0.1)
     expect(server, "unavailable", "memory_full", RED | {"ZooWritesRefused", "ZooMemoryHigh"})
     assert fetch(server, "/health/ready?allow=memory_full").status == 200
     assert all(client.delete(f"/{count}") == OK for count in range(created))

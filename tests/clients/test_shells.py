@@ -131,7 +131,7 @@ ZKCLI_SCRIPT = [
     ("history", [r"^\d+ - version$", r"^\d+ - history$"]),
     ("redo 1", ["^Node already exists: /a$"]),
     ("redo 9999", ["^Command index out of range$"]),
-    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] \[-t ttl\] path \[data\] \[acl\]$", r"Command not found nonsense$"]),
+    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] (\[-i\] )?\[-t ttl\] path \[data\] \[acl\]$", r"Command not found nonsense$"]),
     ("deleteall /a", []),
     ("get /a", ["^Node does not exist: /a$"]),
     ("deleteall /box -b 1", []),

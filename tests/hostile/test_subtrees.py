@@ -4,7 +4,7 @@ import pytest
 
 from tests.hostile.arena import fill
 from tests.lib.client import OK
-from tests.lib.frames import Op, multi_body, path_watch
+from tests.lib.frames import Op, auth_body, multi_body, path_watch, set_watches_body
 from tests.lib.keeper import (BAD_ARGUMENTS, NOT_EMPTY, check_not_exists, create_if_not_exists, filtered_list, flags, list_recursive,
                               list_with, remove_recursive)
 
@@ -51,6 +51,17 @@ def test_long_and_deep_paths(arena):
     client.ask_all(Op.CREATE, [create_if_not_exists("/d" * depth)[1] for depth in range(1, 3001)])
     arena.check_latency(flood(arena, remove_recursive("/d"), 20, NOT_EMPTY), rounds=1)
     arena.check_latency(flood(arena, list_recursive("/d"), 1, OK), rounds=1)
+
+
+def test_many_checks_of_few_long_identities(arena):
+    """15 identities of 8 KB resemble the entries of an ACL, and one request needs that ACL 20,000 times: it is checked once."""
+    client, user = arena.client(), "u" * 8000
+    assert flags(client)
+    assert {client.ask(Op.AUTH, auth_body("digest", f"{user}{n}:p".encode()), -4).err for n in range(15)} == {OK}
+    assert client.create("/a", acls=[(31, "digest", f"{user}{n}:x") for n in range(100)]).err == OK
+    reads = multi_body([(Op.GET_DATA, path_watch("/a", False))] * 20_000)
+    for request in ((Op.MULTI_READ, reads), (Op.SET_WATCHES, set_watches_body(0, ["/a"] * 20_000))):
+        arena.check_latency(lambda: client.ask(*request), rounds=2)
 
 
 @pytest.mark.full

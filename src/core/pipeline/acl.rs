@@ -1,7 +1,7 @@
 //! Access control: the permission check of every operation (Apache's `ZooKeeperServer.checkACL`) and the normalization
 //! of the ACL in a request (`PrepRequestProcessor.fixupACL`).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -61,9 +61,15 @@ type CachedCheck = (Arc<AclEntry>, Result<(), ErrorCode>);
 /// thousand identities. The cache helps because the operations of one request mostly need the same check.
 ///
 /// The cache key is the ACL's memory address together with the wanted permissions. For a client with few identities,
-/// nothing is cached or allocated.
+/// the first [`UNCACHED_MAX`] checks allocate nothing. Even those can be slow, if the ids or the ACL are long.
 #[derive(Default)]
-pub(super) struct CheckCache(RefCell<Option<Box<CachedChecks>>>);
+pub(super) struct CheckCache {
+    uncached: Cell<u8>,
+    known: RefCell<Option<Box<CachedChecks>>>,
+}
+
+/// A request with a single operation needs no more checks than this.
+const UNCACHED_MAX: u8 = 4;
 
 struct CachedChecks {
     check_cache: BTreeMap<(*const AclEntry, i32), CachedCheck>,
@@ -94,10 +100,11 @@ impl CheckCache {
         identities: &[Id<'_>],
         options: &Options,
     ) -> Result<(), ErrorCode> {
-        if identities.len() <= FEW_IDENTITIES {
+        if identities.len() <= FEW_IDENTITIES && self.uncached.get() < UNCACHED_MAX {
+            self.uncached.update(|count| count + 1);
             return check(entry, wanted, identities, options);
         }
-        let mut known = self.0.borrow_mut();
+        let mut known = self.known.borrow_mut();
         let CachedChecks { check_cache, sorted } = known
             .get_or_insert_with(|| {
                 Box::new(CachedChecks { check_cache: BTreeMap::new(), sorted: IdentityIndex::new(identities) })
@@ -471,7 +478,7 @@ mod tests {
             }
         }
         assert_eq!(
-            check_cache.0.borrow().as_ref().map(|known| known.check_cache.len()),
+            check_cache.known.borrow().as_ref().map(|known| known.check_cache.len()),
             Some(2 * entries.len()),
             "each was checked once"
         );

@@ -6,7 +6,8 @@
 //!
 //! **Long work is deferred.** It joins one queue of [jobs](Job), which take turns of one time slice each. Between two
 //! polls for I/O, all long work together may spend one budget of time. So however many clients cause such work, an
-//! ordinary request waits only for the budget and one more step.
+//! ordinary request waits only for the budget and one more step. The kinds of job take turns too, so that a flood of
+//! large reads does not hold up TLS handshakes or watch events.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -38,24 +39,48 @@ pub(crate) enum Job {
     Host(Box<dyn FnMut(&mut Shard) -> bool>),
 }
 
+impl Job {
+    const KINDS: usize = 5;
+
+    const fn kind(&self) -> usize {
+        match self {
+            Self::Requests(_) => 0,
+            Self::Send(_) => 1,
+            Self::Release(_) => 2,
+            Self::Fire => 3,
+            Self::Host(_) => 4,
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Schedule {
     /// The connections that wait for each resource, oldest first. Some may have closed since.
     waiting: [VecDeque<ConnectionId>; Resource::ALL.len()],
-    jobs: VecDeque<Job>,
+    /// The deferred jobs of each kind, oldest first, and the kind whose turn is next.
+    jobs: [VecDeque<Job>; Job::KINDS],
+    next_kind: usize,
     /// The time that long work has taken since the last poll that the shard knows of.
     spent: Duration,
 }
 
 impl Schedule {
     pub(crate) fn push(&mut self, job: Job) {
-        if !(matches!(job, Job::Fire) && self.has_job(|queued| matches!(queued, Job::Fire))) {
-            self.jobs.push_back(job);
+        let jobs = &mut self.jobs[job.kind()];
+        // One job fires all postponed changes.
+        if jobs.is_empty() || !matches!(job, Job::Fire) {
+            jobs.push_back(job);
         }
     }
 
+    fn pop(&mut self) -> Option<Job> {
+        let job = (0..Job::KINDS).find_map(|skipped| self.jobs[(self.next_kind + skipped) % Job::KINDS].pop_front())?;
+        self.next_kind = job.kind() + 1;
+        Some(job)
+    }
+
     pub(crate) fn has_job(&self, is_wanted: impl Fn(&Job) -> bool) -> bool {
-        self.jobs.iter().any(is_wanted)
+        self.jobs.iter().flatten().any(is_wanted)
     }
 
     pub(crate) fn is_waiting(&self, resource: Resource, id: ConnectionId) -> bool {
@@ -160,7 +185,7 @@ impl Shard {
     /// Whether the host must poll for I/O, and then call [`Self::run_deferred`].
     #[inline]
     pub fn has_deferred(&self) -> bool {
-        !self.schedule.jobs.is_empty() || self.is_budget_spent()
+        self.schedule.jobs.iter().any(|jobs| !jobs.is_empty()) || self.is_budget_spent()
     }
 
     /// How long the host must poll for I/O before [`Self::run_deferred`], if one poll is not enough.
@@ -193,7 +218,7 @@ impl Shard {
     pub fn run_deferred(&mut self) {
         let start = self.clock.now();
         self.schedule.spent = Duration::ZERO;
-        while let Some(mut job) = self.schedule.jobs.pop_front() {
+        while let Some(mut job) = self.schedule.pop() {
             let slice_end = start + self.schedule.spent + self.options.time_slice;
             while self.step(&mut job) {
                 if self.clock.now() >= slice_end {

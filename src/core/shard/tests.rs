@@ -146,14 +146,19 @@ fn long_work_shares_one_budget_in_arrival_order_and_short_reads_overtake_it() {
     let time = rig.time.clone();
     rig.turn(|shard| shard.defer(time, |_, _| false, |_, time| time.now.update(|now| now + time.per_write.get())));
     rig.request(5, OpCode::GET_EPHEMERALS, 0);
-    rig.request(6, OpCode::EXISTS, 1);
+    rig.request(6, OpCode::FILTERED_LIST, 2);
     assert_eq!(rig.answered(), [0, 1, 6]);
-    for expected in [&[2, 3][..], &[4], &[5]] {
+    // The host's job overtakes all but one of the reads.
+    for expected in [&[2][..], &[3, 4], &[5]] {
         assert!(rig.shard.has_deferred());
         rig.turn(Shard::run_deferred);
         assert_eq!(rig.answered(), expected);
     }
     assert!(!rig.shard.has_deferred(), "an idle shard needs no wake-up");
+    assert_eq!(rig.shard.rest(), None);
+    rig.time.per_write.set(Duration::from_millis(20));
+    rig.request(0, OpCode::GET_EPHEMERALS, 0);
+    assert!(rig.shard.rest().is_some(), "other clients get time after a very long request");
 }
 
 #[test]

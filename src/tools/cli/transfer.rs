@@ -1,5 +1,6 @@
 //! `zoo-server transfer`: moves the leadership with `ydld` or `rqld`, and waits for the result.
 
+use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -79,9 +80,14 @@ impl Server<'_> {
 
     /// Returns whether a transfer has begun. `false` means that the server has no leadership to yield.
     fn request(&self, command: FourLetterCommand) -> Result<bool, Failure> {
-        let check_port = "name the client port of a running zoo-server, with --tls if it needs TLS. An Apache server \
+        let check_port = "name the client port, not the admin port, of a running zoo-server, with --tls if it needs TLS. An Apache server \
                           gives up its leadership only when it stops";
-        let response = self.send(command).map_err(|error| self.failure(&error.to_string(), Some(check_port)))?;
+        let response = self.send(command).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                self.failure("the server does not respond", Some(check_port))
+            }
+            _ => self.failure(&error.to_string(), Some(check_port)),
+        })?;
         if response == answer_not_allowed(command) {
             let name = command.name();
             let advice = format!(

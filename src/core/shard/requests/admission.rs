@@ -8,6 +8,7 @@ use crate::time::Instant;
 use crate::tree::View;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
+use crate::wire::keeper::Filter;
 use crate::wire::op::OpCode;
 use crate::wire::request::PathWatchRequest;
 
@@ -56,10 +57,15 @@ impl Shard {
 
 /// Whether the request is a read that may take long, or have a large response.
 fn is_large(view: &View, op: OpCode, body: &[u8]) -> bool {
-    if !matches!(op, OpCode::GET_DATA | OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2) {
+    if !matches!(op, OpCode::GET_DATA | OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 | OpCode::FILTERED_LIST) {
         return read::is_long(op);
     }
-    let Ok(request) = PathWatchRequest::decode(&mut Reader::new(body)) else { return false };
+    let mut reader = Reader::new(body);
+    let Ok(request) = PathWatchRequest::decode(&mut reader) else { return false };
+    // ClickHouse sends this in place of `getChildren`. Only a filter makes it look up every child.
+    if op == OpCode::FILTERED_LIST && reader.rest() != [Filter::All as u8] {
+        return true;
+    }
     // In a read, the empty path means the root.
     view.znode(if request.path.is_empty() { "/" } else { &request.path }).is_some_and(|znode| match op {
         OpCode::GET_DATA => znode.data().is_some_and(|data| data.len() >= LARGE_BYTES),
