@@ -372,8 +372,8 @@ fn failed_starts_name_the_remedy_and_leak_nothing() -> TestResult {
         assert!(errors.iter().any(has_remedy), "{errors:?}");
         drop(taken);
         server.crash();
-        // One idle executor remains.
-        assert_settles_at((before.0 + 2, before.1 + 1));
+        // The thread of one idle executor remains.
+        assert_settles_at((before.0, before.1 + 1));
         Ok(())
     })
 }

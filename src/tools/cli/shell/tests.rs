@@ -39,7 +39,7 @@ fn shell(form: Form) -> (Shell, Text, Text) {
 fn error_messages_match_zkcli() {
     let (mut shell, out, err) = shell(Form::Text);
     for (line, complaint) in [
-        ("create", "create [-s] [-e] [-c] [-t ttl] path [data] [acl]\n"),
+        ("create", "create [-s] [-e] [-c] [-i] [-t ttl] path [data] [acl]\n"),
         ("create a", "Path must start with / character\n"),
         ("create -e -c /x", "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.\n"),
         ("create -t 0 /x", "ttl must be positive and cannot be larger than: 1099511627775\n"),
