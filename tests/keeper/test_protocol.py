@@ -175,7 +175,8 @@ def test_64_bit_xids_in_shared_events(server):
     paths = [f"/a/{n:0100}" for n in range(6000)]
     client.ask(Op.MULTI, multi_body(map(create_if_not_exists, ["/a", *paths])))
     sock.send(frame(i64(1) + i32(Op.ADD_WATCH) + path_version("/a", 1)))
-    op, body = remove_recursive("/a")
+    assert client.ask(Op.ADD_WATCH, path_version("/a", 1)).err == OK
+    op, body = Op.MULTI, multi_body([(Op.DELETE, path_version(path, -1)) for path in [*reversed(paths), "/a"]])
     sock.send(frame(i64(1 << 40) + i32(op) + body))
     first, *events, last = (sock.receive(30) for _ in range(len(paths) + 3))
     assert (first[:8], last[:8]) == (i64(1), i64(1 << 40))
