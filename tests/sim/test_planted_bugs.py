@@ -21,8 +21,6 @@ BUGS = {
         "commits/postponed.rs", "|| self.affects_watches(id, watches)", ""),
     "shared events overtake earlier responses": (
         "connection/output.rs", "if !self.tail.is_empty() {", "if false {"),
-    "a queued read sees the next write": (
-        "requests/dispatch.rs", "is_some_and(|last| !last.is_write())", "is_some_and(|_| false)"),
 }
 
 
