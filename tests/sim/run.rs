@@ -167,7 +167,13 @@ fn heal_all(world: &mut World) {
     world.clients.iter_mut().for_each(|client| client.is_retired = false);
     world.end_standoff();
     world.heal(&all);
-    must_progress(world, "with all servers", PROGRESS_WRITES, |_| true);
+    // A member that was synchronizing may have changed sides since the operator looked.
+    let is_standoff = |world: &World| !world.ledger.timeline.is_decided() && !world.can_elect();
+    must_progress(world, "with all servers", PROGRESS_WRITES, |world| !is_standoff(world));
+    if is_standoff(world) {
+        world.end_standoff();
+        must_progress(world, "after a second standoff", PROGRESS_WRITES, |_| true);
+    }
     must_settle(world, &all);
     admit_removed_servers(world);
     must_join(world);

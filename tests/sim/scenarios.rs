@@ -691,3 +691,23 @@ fn a_foreign_member_that_declines_first_does_not_make_the_candidate_give_up() {
         world.discard_if_diverged(2);
     });
 }
+
+/// A member without records fits both sides of a standoff. But it is installing a snapshot of the side that the operator
+/// discards, so the standoff returns.
+#[test]
+fn a_member_changes_sides_while_the_operator_ends_a_standoff() {
+    // This seed has no archive, which would reject the foreign data.
+    let outcome = run_script(Plan { seed: 1, history_max: 1, ..Plan::calm(5, 1) }, |world| {
+        world.must("the member has an epoch", |world| world.servers[4].current_epoch > Epoch(0));
+        world.down(&[4]);
+        world.write();
+        let foreign = world.foreign_volumes(2);
+        world.while_stopped(
+            |_| true,
+            |world| [1, 2, 5].into_iter().for_each(|server| world.attach(server, &foreign[5])),
+        );
+        world.up(&[0, 3, 4]);
+        world.must("the member installs", |world| world.ledger.disk_states[4].installing.is_some());
+    });
+    assert_eq!((outcome.violation, outcome.stats.standoffs), (None, 2));
+}
