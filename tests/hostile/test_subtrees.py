@@ -65,16 +65,28 @@ def test_many_checks_of_few_long_identities(arena):
 
 
 @pytest.mark.full
-@pytest.mark.xfail(reason="one such read takes about 100 ms; see the compatibility guide", raises=AssertionError)
-def test_the_largest_reads(arena):
-    """Reads that look at 90,000 znodes each delay no one."""
-    client = arena.client()
-    fill(client, "/wide", 90_000)
+def test_the_largest_lists_of_names(arena):
+    """Lists that look at 90,000 znodes each delay no one."""
+    fill(arena.client(), "/wide", 90_000)
     arena.check_latency(flood(arena, filtered_list("/wide", 2), 10, OK), rounds=2)
-    for request in (filtered_list("/wide"), filtered_list("/wide", 2), list_with("/wide"), list_recursive("/")):
+    for request in (filtered_list("/wide"), filtered_list("/wide", 2), list_recursive("/")):
         arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body([request] * 10_000)), 2, BAD_ARGUMENTS), rounds=2)
-    reads = [(Op.GET_DATA, path_watch(f"/wide/{number}", True)) for number in range(100_000)]
-    arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK), rounds=2)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", ["lists", "watches"])
+def test_the_largest_reads_of_data(arena, request, kind):
+    """Reads of the data and stats of 90,000 znodes get their response, and should delay no one."""
+    fill(arena.client(), "/wide", 90_000)
+    if kind == "lists":
+        strike = flood(arena, (Op.MULTI_READ, multi_body([list_with("/wide")] * 10_000)), 2, BAD_ARGUMENTS)
+    else:
+        reads = [(Op.GET_DATA, path_watch(f"/wide/{number}", True)) for number in range(100_000)]
+        strike = flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK)
+    strike()
+    arena.check_unharmed()
+    request.applymarker(pytest.mark.xfail(reason="such a read takes about 100 ms; see the compatibility guide", raises=AssertionError))
+    arena.check_latency(strike, rounds=2)
 
 
 def test_lists(arena):
