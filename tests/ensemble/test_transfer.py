@@ -122,7 +122,7 @@ def change_under_load(ensemble, hosts, change, rate=1000):
 
 def transfer(*arguments):
     done = zoo_server("transfer", *arguments)
-    assert done.returncode == 0, done
+    assert done.returncode == 0 and done.stdout.endswith("\n"), done
     return done.stdout
 
 

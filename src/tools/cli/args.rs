@@ -136,7 +136,9 @@ Examples:
   zoo-server transfer --to zk2         to this server
 
 The server's 4lw.commands.whitelist must name ydld, or rqld for --to. `*` does not include them.
-Before a restart, this command is not needed: a leader transfers its leadership when it gets SIGTERM.";
+Before a restart, this command is not needed: a leader transfers its leadership when it gets SIGTERM.
+
+Exit code: 0 if the server has its new role, or if none of the servers leads; 1 if the transfer failed; 2 for bad arguments.";
 
 /// Options of `transfer`.
 #[derive(Args, Clone, Debug)]

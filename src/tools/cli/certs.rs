@@ -17,7 +17,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 
 const DAY: Duration = Duration::from_hours(24);
 const CA_DAYS: u32 = 3650;
@@ -90,7 +90,7 @@ fn write_all(args: &CertsArgs) -> Result<(), Box<dyn Error>> {
          ssl.quorum.trustStore.location={installed}/ca.pem\n"
     );
     replace(&args.out.join("zoo.cfg"), &lines, 0o644)?;
-    print_line(&format!(
+    print_text(&format!(
         "# Copy the files in {out}/HOST to {installed} on each member, and add these lines to its zoo.cfg.\n\
          # Keep {out}/ca.key secret. A running ensemble needs the security guide's rolling upgrade.\n{}",
         lines.trim_end()

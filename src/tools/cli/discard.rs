@@ -21,7 +21,7 @@ use zoo_runtime::server::restore;
 
 use super::args::DiscardArgs;
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::takeover::files::{chown_like, free_name, restrict_like};
 use super::takeover::{PROMISED, USED, configured, ended, folder_failed, restore_ownership, write_durably};
 use super::{EXIT_CONFIG, EXIT_DATA, advice, timeline};
@@ -38,7 +38,7 @@ pub(super) fn run(args: &DiscardArgs) -> ExitCode {
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&args.config.file.display()), Some(&advice)));
         };
         discard_and_print(&config, &options, None)?;
-        print_line(&next_steps(quorum));
+        print_text(&next_steps(quorum));
         Ok(ExitCode::SUCCESS)
     }))
 }
@@ -50,10 +50,10 @@ pub(super) fn discard_and_print(config: &Config, options: &Options, joins: Optio
     discard(config, options, joins, &mut |from, to| {
         count += 1;
         let note = if to.is_symlink() { "; only the symbolic link has moved, so create a new one" } else { "" };
-        print_line(&format!("moved {} to {}{note}\n", from.display(), to.display()));
+        print_text(&format!("moved {} to {}{note}\n", from.display(), to.display()));
     })?;
     if count == 0 {
-        print_line("nothing to move: this member has no data\n");
+        print_text("nothing to move: this member has no data\n");
     }
     Ok(())
 }

@@ -192,8 +192,8 @@ impl Write for Line {
     }
 }
 
-/// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
-pub(super) fn print_line(text: &str) {
+/// Writes to standard output, and adds no newline. Errors are ignored, because a closed output must not stop the server.
+pub(super) fn print_text(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

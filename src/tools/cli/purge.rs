@@ -13,7 +13,7 @@ use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::setting::parse_setting;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::config::{self, FOLDER, Source};
@@ -78,11 +78,11 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     for FileEntry { name, len } in &plan.files {
         let path = folder_of(name).join(name);
         if args.dry_run {
-            print_line(&format!("would remove {} ({len} bytes)\n", path.display()));
+            print_text(&format!("would remove {} ({len} bytes)\n", path.display()));
             continue;
         }
         match fs::remove_file(&path) {
-            Ok(()) => print_line(&format!("removed {} ({len} bytes)\n", path.display())),
+            Ok(()) => print_text(&format!("removed {} ({len} bytes)\n", path.display())),
             // The server's own purge was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {

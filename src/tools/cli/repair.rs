@@ -15,7 +15,7 @@ use zoo_runtime::server::repair::repair;
 
 use super::args::RepairArgs;
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::summary::folders;
 use super::takeover::{ended, with_folders};
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
@@ -36,8 +36,8 @@ pub(super) fn run(args: &RepairArgs) -> ExitCode {
         }
         let repaired = repair(options, &mut sources, args.accept_loss).map_err(|error| cannot_open(error, config))?;
         match repaired.map_err(|error| failed(&error, config))? {
-            Some(repaired) => print_line(&summary(&repaired, config)),
-            None => print_line("nothing to repair: the server can recover its data\n"),
+            Some(repaired) => print_text(&summary(&repaired, config)),
+            None => print_text("nothing to repair: the server can recover its data\n"),
         }
         Ok(ExitCode::SUCCESS)
     }))

@@ -18,7 +18,7 @@ use zoo_runtime::server::restore::{self, Finished, Staging};
 use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
-use super::logging::{self, print_error, print_line};
+use super::logging::{self, print_error, print_text};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
@@ -96,7 +96,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
-        print_line(&format!("{}\n", check_text(&config)));
+        print_text(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
@@ -284,7 +284,7 @@ fn serve(
         http.attach(server.inspector());
     }
     log_client_ports(&server);
-    print_line(&banner);
+    print_text(&banner);
     notifier.attach(server.inspector());
     loop {
         if let Err(error) = server.wait() {

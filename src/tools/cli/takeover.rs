@@ -30,7 +30,7 @@ use zoo_runtime::server::takeover::{self, ApacheFolders, Comparison, ExportFailu
 use self::files::{NewFolders, chown_like, free_name, put_in_place, restrict_like};
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::{EXIT_DATA, EXIT_FAILED, advice, configure, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, DISCARD, FOLDER, Source};
 
@@ -506,7 +506,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
             return Err(Failure::new(EXIT_DATA, problem, Some(&storage.data_dir.display()), Some(&advice)));
         }
         (Decision::Own | Decision::OwnInDoubt, None | Some(Preferred::Own), _) => {
-            print_line(&format!("nothing to do: {FOLDER} has the newest data\n"));
+            print_text(&format!("nothing to do: {FOLDER} has the newest data\n"));
         }
         (Decision::Apache, None, _) if needs_consent(config, options, &comparison) => {
             return Err(own_is_lost(config));
@@ -517,7 +517,7 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
             let may_lack_writes = comparison.decision != Decision::Backup;
             takeover::keep_own(options, comparison.apache, own, may_lack_writes)
                 .map_err(|error| failed(error, config))?;
-            print_line(&format!("the next start uses {FOLDER}\n"));
+            print_text(&format!("the next start uses {FOLDER}\n"));
         }
         (_, Some(Preferred::Apache), _) | (Decision::Apache, None, _) => {
             import_data(config, options, &comparison, args.cut_at)?;
@@ -563,7 +563,7 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let apache = apache_folders(&config).summary().map_err(|error| failed(error, &config))?;
     let Some(apache) = apache else { return Err(no_apache_data(&config)) };
     let (found, epochs) = read(&config, &options, &apache, args.cut_at)?;
-    print_line(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
+    print_text(&format!("{APACHE_FOLDER} can be imported: {}\n", found_text(&found, epochs.as_ref())));
     let is_whole = found.loss_warnings.is_empty()
         && found.digest_mismatches.0 == 0
         && (found.dropped == 0 || args.cut_at.is_some());
@@ -622,7 +622,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     // Remove the `USED` marker, which says that Apache's `version-2` folder is outdated. The export has just brought
     // that folder up to date.
     let _ = unmark_used(&config.storage.data_dir);
-    print_line(&format!(
+    print_text(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \
          in its log\n"
     ));

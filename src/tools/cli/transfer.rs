@@ -13,7 +13,7 @@ use zoo_runtime::tls::Connector;
 
 use super::args::TransferArgs;
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::{EXIT_CONFIG, EXIT_FAILED};
 
 /// How long one server may take to respond. A server that is down must not use up the time of the others.
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) fn run(args: &TransferArgs) -> ExitCode {
     match transfer(args) {
         Ok(result) => {
-            print_line(&result);
+            print_text(&format!("{result}\n"));
             ExitCode::SUCCESS
         }
         Err(failure) => {

@@ -13,7 +13,7 @@ use zoo_runtime::rt::{clock, limits};
 use crate::cli::EXIT_FAILED;
 use crate::cli::args::parse_zxid;
 use crate::cli::failure::Failure;
-use crate::cli::logging::{print_error, print_line};
+use crate::cli::logging::{print_error, print_text};
 use crate::store::Location;
 
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
@@ -126,7 +126,7 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
         }
         (None, _) => "the archive has no later one".to_owned(),
     };
-    print_line(&format!("timeline {}: the last transaction is {}; {next}\n", loaded.timeline, stamp_text(loaded.last)));
+    print_text(&format!("timeline {}: the last transaction is {}; {next}\n", loaded.timeline, stamp_text(loaded.last)));
     Ok(loaded)
 }
 

@@ -25,7 +25,7 @@ use super::common::{ProgressLine, failure, mebibytes, stamp_text};
 use crate::cli::args::ConfigArgs;
 use crate::cli::client_tls::TlsArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_line;
+use crate::cli::logging::print_text;
 use crate::cli::takeover::{check_own_is_newest, configured};
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::config::{APACHE_FOLDER, FOLDER};
@@ -80,7 +80,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let status = write(&store, mode, &options, committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
     let written = mebibytes(status.written_bytes);
-    print_line(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
+    print_text(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
     if end > committed.zxid.max(last.zxid) {
         let problem =
             format!("the backup lacks the log up to {end}, because this member cannot tell if it is committed");

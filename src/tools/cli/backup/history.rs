@@ -16,7 +16,7 @@ use zoo_core::wire::txn::{Txn, TxnRecord};
 use super::common::{ProgressLine, failure, parse_time, stamp_text, utc};
 use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_line;
+use crate::cli::logging::print_text;
 use crate::store::Location;
 
 /// A longer pause ends a run.
@@ -133,10 +133,10 @@ fn print_history(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveErr
         })?;
     }
     runs.all.retain(|run| run.times[1] >= since);
-    runs.all.iter().for_each(|run| print_line(&run.line()));
+    runs.all.iter().for_each(|run| print_text(&run.line()));
     let found = if runs.all.is_empty() { "no change" } else { "no other change" };
     let gaps = if spans.len() > 1 { "; it has gaps, which `backup list` shows" } else { "" };
-    print_line(&format!(
+    print_text(&format!(
         "{found} since {}; timeline {number} ends at {}{gaps}\n",
         utc(since),
         stamp_text(timeline.end())

@@ -13,7 +13,7 @@ use zoo_runtime::rt::process;
 use super::common::{ProgressLine, failure, mebibytes, recovery_options, stamp_text, utc};
 use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_line;
+use crate::cli::logging::print_text;
 use crate::store::Location;
 
 /// Options of `backup list` and `backup verify`.
@@ -31,13 +31,13 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
     let store = args.store.open();
     let numbers = archive::timelines(&*store).map_err(|error| failure(&args.store, &error))?;
     if numbers.is_empty() && !args.json {
-        print_line("the archive has no data yet\n");
+        print_text("the archive has no data yet\n");
     }
     let mut problems = Vec::new();
     for number in numbers {
         match read(&*store, number) {
             Ok((timeline, spans)) => {
-                print_line(&if args.json {
+                print_text(&if args.json {
                     format!("{}\n", to_json(&timeline, &spans))
                 } else {
                     text(&timeline, &spans)
@@ -100,12 +100,12 @@ pub(super) fn verify(args: &InspectArgs) -> Result<ExitCode, Failure> {
         let summary = json!({
             "snapshots": snapshots, "transactions": transactions, "bytes": bytes, "problems": problems, "notes": notes,
         });
-        print_line(&format!("{summary}\n"));
+        print_text(&format!("{summary}\n"));
     } else {
-        found.notes.iter().for_each(|note| print_line(&format!("note: {note}\n")));
-        problems.iter().for_each(|problem| print_line(&format!("problem: {problem}\n")));
+        found.notes.iter().for_each(|note| print_text(&format!("note: {note}\n")));
+        problems.iter().for_each(|problem| print_text(&format!("problem: {problem}\n")));
         let verdict = if problems.is_empty() { "the archive is whole" } else { "the archive is not whole" };
-        print_line(&format!("{verdict}: read {}\n", totals(&found)));
+        print_text(&format!("{verdict}: read {}\n", totals(&found)));
     }
     Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }

@@ -12,7 +12,7 @@ use zoo_runtime::server::restore::{self, Source, StoppedFolder};
 use super::common::{self, TargetArgs};
 use crate::cli::args::ConfigArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_line;
+use crate::cli::logging::print_text;
 use crate::cli::takeover::{check_no_discard, configured, folder_failed, restore_ownership};
 use crate::cli::{EXIT_DATA, discard, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
@@ -65,7 +65,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     } else {
         "Start the server."
     };
-    print_line(&format!("restored {summary}\nThe new timeline begins at {}.\n{next}\n", installed?));
+    print_text(&format!("restored {summary}\nThe new timeline begins at {}.\n{next}\n", installed?));
     Ok(())
 }
 

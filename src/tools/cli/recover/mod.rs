@@ -20,7 +20,7 @@ use zoo_runtime::server::restore::{self, Contents, Pending, RestoreError, Source
 use self::members::NewMembers;
 use super::args::RecoverArgs;
 use super::failure::Failure;
-use super::logging::print_line;
+use super::logging::print_text;
 use super::takeover::{check_no_discard, check_own_is_newest, configured, ended, folder_failed, restore_ownership};
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, discard, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
@@ -94,7 +94,7 @@ impl<'a> Recovery<'a> {
         self.new_members()?;
         timeline::check_none_pending(self.options, None)?;
         let (_lock, contents) = self.open()?;
-        print_line(&report::choice(self.config, &self.args.config, &contents));
+        print_text(&report::choice(self.config, &self.args.config, &contents));
         // The process ends now. Freeing each znode would take a third of the command's time.
         std::mem::forget(contents);
         Ok(())
@@ -115,7 +115,7 @@ impl<'a> Recovery<'a> {
         // The data is complete. If the list could not be saved, the operator edits it by hand.
         let path = pending.path.clone();
         pending.end().map_err(|error| folder_failed("removing the file", &path, &error))?;
-        print_line(&report::after_accept(self.args, members.as_ref(), zxid));
+        print_text(&report::after_accept(self.args, members.as_ref(), zxid));
         saved
     }
 
@@ -166,14 +166,14 @@ impl<'a> Recovery<'a> {
         }
         discard::discard_and_print(self.config, self.options, Some(promised))?;
         members.save(self.config, self.options, self.args, first)?;
-        print_line("Start this member. It receives the data of the chosen survivor.\n");
+        print_text("Start this member. It receives the data of the chosen survivor.\n");
         Ok(())
     }
 }
 
 /// No protocol can keep a quorum of the old members from electing a leader of their own.
 fn confirm() -> Result<(), Failure> {
-    print_line(
+    print_text(
         "If the lost servers start again with their old data, they can elect a leader and serve clients beside this \
          ensemble.\nHave you made sure that they cannot? Type yes to continue:\n",
     );

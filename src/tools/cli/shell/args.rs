@@ -45,7 +45,7 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   ls                             path, children, stat; with -R path, paths
   getAcl                         path, acl: [{scheme, id, perms}], stat
   getAllChildrenNumber           path, number
-  getEphemerals                  path, paths
+  getEphemerals, lsr             path, paths
   listquota                      path, limits, used: {count, bytes, countHardLimit, byteHardLimit}
   config, reconfig               config, stat; config -c version, servers
   whoami                         identities: [{scheme, id}]

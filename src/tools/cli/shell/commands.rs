@@ -194,6 +194,9 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if container && (ephemeral || sequential) {
         return Err("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into());
     }
+    if sequential && parsed.has("i") {
+        return Err("-i cannot be combined with -s. A sequential znode always gets a new name.".into());
+    }
     let ttl_ms = match parsed.value("t") {
         None => None,
         Some(text) => Some(text.parse::<i64>().map_err(|_| Failure::from("-t argument must be a long value"))?),

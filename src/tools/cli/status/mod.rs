@@ -14,7 +14,7 @@ use zoo_runtime::client::{ConnectString, HostPort};
 use self::ask::Answer;
 use super::args::StatusArgs;
 use super::client_tls::TlsArgs;
-use super::logging::{print_error, print_line};
+use super::logging::{print_error, print_text};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config::{self, ClientPort};
 
@@ -33,7 +33,7 @@ pub(super) fn run(args: &StatusArgs) -> ExitCode {
         }
     };
     let verdict = Verdict::of(&answers.iter().map(Answer::to_server).collect::<Vec<_>>(), None);
-    print_line(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
+    print_text(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
     ExitCode::from(match verdict.level {
         Level::Healthy => 0,
         Level::Degraded => EXIT_FAILED,

@@ -20,7 +20,7 @@ use self::plan::{Existing, Plan};
 use super::common::{self, TargetArgs};
 use crate::cli::client_tls::TlsArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_line;
+use crate::cli::logging::print_text;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::store::Location;
 
@@ -97,16 +97,16 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     let existing = if args.only_missing { Existing::Keep } else { Existing::Reset };
     let plan = Plan::make(archived, &args.path, &client, existing).map_err(|error| failed(&error, args))?;
     if args.dry_run {
-        plan.changes.iter().for_each(|change| print_line(&format!("{change}\n")));
-        print_line(&format!("dry run, nothing was changed. It would {}\n", plan.summary()));
+        plan.changes.iter().for_each(|change| print_text(&format!("{change}\n")));
+        print_text(&format!("dry run, nothing was changed. It would {}\n", plan.summary()));
         return Ok(());
     }
-    print_line(&format!("about to {}\n", plan.summary()));
+    print_text(&format!("about to {}\n", plan.summary()));
     let refused = apply::apply(&plan, archived, &client).map_err(|error| failed(&error, args))?;
     if !refused.is_empty() {
         return Err(incomplete(&refused, plan.changes.len(), args));
     }
-    print_line(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
+    print_text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
     Ok(())
 }
 
