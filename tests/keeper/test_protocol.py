@@ -86,6 +86,7 @@ def test_only_a_multi_read_may_exceed_maxbuffer(server):
     assert call_all(client, Op.MULTI_READ, [MISSING] * 100_000) == [NO_NODE] * 100_000
     assert client.ask(Op.MULTI_READ, multi_body([MISSING] * 100_001)).err == BAD_ARGUMENTS
     assert client.create("/a", bytes(1 << 20)).err == BAD_ARGUMENTS and client.exists("/a") is None
+    wait_for("the log names the limit", lambda: "request exceeds jute.maxbuffer" in server.log())
     for each, length in ((client, (8 << 20) + 1), (Client(server), 1 << 20)):
         each.send(i32(length))
         assert each.socket.receive(20) == CLOSED
@@ -209,6 +210,7 @@ def test_shell(start_server, kind):
         return zoo_server("shell", "-server", f"{server.address}/root", *line.split(), check=True).stdout
     shell("create -i /a/b/c first")
     shell("create -i /a/b/c second")
+    assert "cannot be combined" in zoo_server("shell", "-server", server.address, "create", "-i", "-s", "/a").stderr
     assert client.get("/root/a/b/c").data == b"first"
     assert [line for line in shell("lsr /").splitlines() if line.startswith("/")] == ["/a", "/a/b", "/a/b/c"]
     shell("deleteall /a")

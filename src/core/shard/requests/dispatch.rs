@@ -36,7 +36,7 @@ impl Shard {
                 self.admit(slot, header.op, body, defers_large)?;
                 return match header.op {
                     op if frame.len() > self.options.frame_bytes_max && op != OpCode::MULTI_READ => {
-                        Ok(self.reject_oversized(slot, header.xid))
+                        Ok(self.reject_oversized(slot, header.xid, frame.len()))
                     }
                     OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
                     _ => Ok(self.execute(slot, header, body)),
@@ -82,7 +82,12 @@ impl Shard {
 
     /// Answers a request that exceeds `jute.maxbuffer`. Only a connection with Keeper's dialect gets this far.
     #[cold]
-    fn reject_oversized(&mut self, slot: u32, xid: Xid) -> Cost {
+    fn reject_oversized(&mut self, slot: u32, xid: Xid, len: usize) -> Cost {
+        tracing::warn!(
+            target: "client",
+            peer = %self.connections[slot].peer, len, max = self.options.frame_bytes_max,
+            "request exceeds jute.maxbuffer, responding with BADARGUMENTS"
+        );
         self.connections[slot].stats.received += 1;
         self.stats.packets_received += 1;
         self.stats.metrics.add(Counter::LargeRequestsRejected, 1);
