@@ -80,6 +80,21 @@ def test_oversized_requests_change_nothing(start_server):
     assert len(client.children("/p/a")) == 12 and call(client, remove_recursive("/p/a")) == [] and not client.events
 
 
+def test_a_rejected_multi_read_keeps_only_the_earlier_watches(start_server):
+    client = Client(start_server({"multiRead.maxResponseBytes": 20_000}))
+    flags(client)
+    create_all(client, "/earlier", "/p")
+    client.create("/big", bytes(15_000))
+    earlier = (Op.GET_DATA, path_watch("/earlier", True))
+    assert client.ask(*earlier).err == OK
+    reads = [earlier, (Op.EXISTS, path_watch("/new", True)), filtered_list("/p", watch=True), list_with("/p", watch=True)]
+    reads += [(op, path_watch("/big", True)) for op in (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.GET_DATA, Op.GET_DATA)]
+    assert client.ask(Op.MULTI_READ, multi_body(reads)).err == BAD_ARGUMENTS
+    client.create("/new")
+    assert all(client.delete(path) == OK for path in ("/p", "/big", "/earlier"))
+    assert [event.path for event in client.events] == ["/earlier"]
+
+
 def test_only_a_multi_read_may_exceed_maxbuffer(server):
     client = Client(server)
     flags(client)

@@ -13,8 +13,8 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::Arc;
 
-use self::keeper::LOOKUPS_MAX;
 pub use self::keeper::{Dialect, KeeperOffer};
+use self::keeper::{LOOKUPS_MAX, requested_watch};
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
@@ -130,7 +130,7 @@ pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
             path: request.path,
         }),
         OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => NewWatches::Many,
-        OpCode::MULTI_READ if keeper::has_watch(body.rest()) => NewWatches::Many,
+        OpCode::MULTI_READ if operations(body.rest()).any(|op| requested_watch(&op).is_some()) => NewWatches::Many,
         _ => NewWatches::None,
     }
 }
@@ -432,7 +432,6 @@ impl<'a> Answer<'a> {
 
     /// Answers a `multiRead`. Each read gets its own result or error. Apache's dialect ignores watch flags.
     fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
-        let whole = out.len();
         let is_keeper = self.requester.dialect.get() != Dialect::Apache;
         // ClickHouse reads a whole block of rows at once, so `ops_max` would fail its queries.
         let lookups = if is_keeper { operations(body.rest()).take(LOOKUPS_MAX + 1).count() } else { 0 };
@@ -454,7 +453,20 @@ impl<'a> Answer<'a> {
         if is_too_long || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
             return Err(ErrorCode::BAD_ARGUMENTS.into());
         }
-        let (mut work, mut discarded) = (Work { children: 0, lookups }, 0);
+        let watcher = self.requester.watcher;
+        let requested = ops.iter().filter(|_| is_keeper).filter_map(requested_watch);
+        let new: Vec<_> = requested.filter(|(path, kind)| !self.watches.contains(path, *kind, watcher)).collect();
+        let result = self.read_each(&ops, Work { children: 0, lookups }, out);
+        if result.is_err() {
+            new.into_iter().for_each(|(path, kind)| _ = self.watches.undo_add(path, kind, watcher));
+        }
+        result
+    }
+
+    /// Appends the results of a `multiRead`. After an error, the caller must remove the watches that it has set.
+    fn read_each(&mut self, ops: &[MultiOp<'_>], mut work: Work, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        let is_keeper = self.requester.dialect.get() != Dialect::Apache;
+        let (whole, bytes_max, mut discarded) = (out.len(), self.requester.multi_read_bytes_max(), 0);
         for (op, _) in ops.iter().zip(self.view.prefetching(ops.iter().map(single_path))) {
             let (number, start) = (op.op(), out.len());
             if work.children > MULTI_READ_CHILDREN_MAX && !matches!(number, OpCode::GET_DATA | OpCode::EXISTS) {

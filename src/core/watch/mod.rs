@@ -385,6 +385,11 @@ impl WatchTable {
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
     pub fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
         self.unchecked.remove(path, kind, watcher);
+        self.undo_add(path, kind, watcher)
+    }
+
+    /// Like [`Self::remove`], for a watch that was just added. It skips the linear search of the unchecked watches.
+    pub fn undo_add(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
         let Some(IndexEntry { slot, .. }) = self.paths.find(path) else { return false };
         let before = self.paths.watchers(slot).modes(watcher);
         let removed = before & kind.modes();

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use super::{Answer, Work};
 use crate::pipeline::Options;
 use crate::tree::{View, Znode};
-use crate::watch::WatchKind;
+use crate::watch::{WatchKind, WatcherType};
 use crate::wire::acl::Perms;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Put;
 use crate::wire::keeper::{API_VERSION, Details, FEATURE_FLAGS_PATH, Features, Filter, KeeperRead, SubtreeRequest};
-use crate::wire::multi::{MultiOp, operations};
+use crate::wire::multi::MultiOp;
 use crate::wire::request::PathWatchRequest;
 use crate::wire::stat::Stat;
 
@@ -80,15 +80,17 @@ pub enum Dialect {
     KeeperWrites,
 }
 
-/// Whether an operation of this `multiRead` asks for a watch.
-pub(super) fn has_watch(body: &[u8]) -> bool {
+/// The watch that an operation of a `multiRead` asks for.
+pub(super) fn requested_watch<'a>(op: &'a MultiOp<'_>) -> Option<(&'a str, WatcherType)> {
     use KeeperRead::{Exists, GetChildren2, List};
-    operations(body).any(|op| match op {
-        MultiOp::GetData(request)
-        | MultiOp::GetChildren(request)
-        | MultiOp::KeeperRead(Exists(request) | GetChildren2(request) | List(request, ..)) => request.watch,
-        _ => false,
-    })
+    let (request, kind) = match op {
+        MultiOp::GetData(request) | MultiOp::KeeperRead(Exists(request)) => (request, WatcherType::Data),
+        MultiOp::GetChildren(request) | MultiOp::KeeperRead(GetChildren2(request) | List(request, ..)) => {
+            (request, WatcherType::Children)
+        }
+        _ => return None,
+    };
+    request.watch.then_some((&request.path, kind))
 }
 
 impl<'a> Answer<'a> {
