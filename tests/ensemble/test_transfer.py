@@ -184,6 +184,27 @@ def test_local_sessions_outlast_a_leader(new_ensemble):
     assert replace_leader(ensemble, kill).closed == 0
 
 
+@pytest.mark.parametrize("how", [yield_leadership, kill])
+def test_a_renegotiated_timeout_outlasts_a_leader(new_ensemble, how):
+    """The log has only the first timeout, and the clients are silent for longer than that."""
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT | {"minSessionTimeout": 5000, "maxSessionTimeout": 120_000})
+    leader, clients = ensemble.start(), []
+    for host in set(ensemble.ids) - ({leader} if how is kill else set()):
+        ticket = Client(ensemble[leader], timeout_ms=5000).ticket()
+        clients.append(Client(ensemble[host], **ticket | {"timeout_ms": 120_000}))
+    witness, (_, epoch) = Client(ensemble[4], timeout_ms=120_000), ensemble.term()
+
+    def outwait_a_session():
+        assert Client(ensemble[4], timeout_ms=5000).create("/short", flags=1).err == OK
+        ensemble.wait("a session with the first timeout expires", lambda: witness.exists("/short") is None)
+
+    outwait_a_session()
+    how(ensemble, leader)
+    ensemble.wait("a new epoch", lambda: ensemble.term()[1] > epoch and witness.sync() == OK)
+    outwait_a_session()
+    assert all(client.sync() == OK for client in clients)
+
+
 def test_a_member_without_a_quorum_closes_its_connections(new_ensemble):
     ensemble = new_ensemble()
     host = others(ensemble, leader := ensemble.start())[0]

@@ -226,6 +226,15 @@ impl Sessions {
         }
     }
 
+    /// Touches the owned sessions whose connection has a longer timeout than the log. A new leader learns that timeout
+    /// only from a learner's report, and the client's next ping may come too late.
+    pub fn touch_prolonged(&mut self, now: Instant) {
+        let prolonged = self.by_id.iter().filter(|(_, own)| own.owner.is_some() && own.granted_ms > own.timeout_ms);
+        for id in prolonged.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.touch(id, now);
+        }
+    }
+
     /// Takes the session from its owner, and returns that owner.
     pub fn disown(&mut self, id: SessionId) -> Option<Owner> {
         self.by_id.get_mut(&id)?.owner.take()

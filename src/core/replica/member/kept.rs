@@ -66,6 +66,8 @@ impl Kept {
     /// lacks, each connection's in order. No leader can commit them any more, so the new role must handle them again.
     pub(super) fn end(self, common: &mut Common) -> Vec<SavedWrite> {
         self.forwarded.moved().for_each(|session| clients::release(common, session));
+        let now = common.now().instant;
+        common.pipeline_mut().sessions_mut().touch_prolonged(now);
         let mut writes: Vec<_> = self.forwarded.into_writes().chain(self.unsent).collect();
         writes.retain(|(_, write)| {
             let pipeline = common.pipeline();
