@@ -12,7 +12,7 @@ use crate::ids::ServerId;
 use crate::time::Instant;
 
 /// The maximum number of non-members that may be connected at once. No real ensemble adds more servers at a time.
-const NON_MEMBERS_MAX: usize = 32;
+pub(super) const NON_MEMBERS_MAX: usize = 32;
 
 /// How much a leader depends on a learner. The caller limits send queues and snapshot transfers by rank, so that less
 /// important learners cannot crowd out voters.

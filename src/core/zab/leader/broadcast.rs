@@ -198,7 +198,6 @@ impl Leader {
             self.activate(designated);
             self.await_saved(ends_term);
             self.send_deferred();
-            self.retire_if_alone();
         }
         reconfigures
     }

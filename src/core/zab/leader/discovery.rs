@@ -375,7 +375,6 @@ impl Leader {
             self.now = now;
             self.ping_all();
         }
-        self.retire_if_alone();
     }
 
     pub(super) fn up_to_date(&mut self, now: Instant, id: LinkId) {

@@ -402,7 +402,6 @@ impl Leader {
         }
         self.syncs.retain(|sync| sync.link != Some(link));
         self.acks_changed = true;
-        self.retire_if_alone();
     }
 
     /// Extends the deadline of the learner on `link`, because that learner is still receiving or installing the
@@ -646,6 +645,8 @@ impl Leader {
             self.acks_changed = false;
             self.commit_acked();
         }
+        // Stepping down drops all links, so it must not happen inside a call that only closes one.
+        self.retire_if_alone();
         next_action(&mut self.actions)
     }
 

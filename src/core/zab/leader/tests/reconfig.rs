@@ -298,6 +298,31 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
     assert!(steps_down(&actions(&mut leader), "another server leads"));
 }
 
+/// The handover ends with the last learner's link. The leader may close that link while it handles another one.
+#[test]
+fn a_removed_leader_steps_down_when_a_new_link_displaces_its_last_learner() {
+    let reconnect: fn(&mut Leader) = |leader| {
+        leader.link_opened(NOW, LinkId(10));
+        leader.packet(NOW, LinkId(10), info(PacketType::OBSERVERINFO, 4, 5), &history());
+    };
+    let crowd_out: fn(&mut Leader) = |leader| {
+        for id in 10..10 + admission::NON_MEMBERS_MAX as u32 {
+            leader.link_opened(NOW, LinkId(id));
+            leader.packet(NOW, LinkId(id), follower_info(id.into(), 5), &history());
+        }
+    };
+    for displace in [reconnect, crowd_out] {
+        let mut leader = leading();
+        reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
+        all_acknowledge(&mut leader, &[A, B], 1);
+        leader.link_closed(A);
+        leader.link_closed(B);
+        assert_eq!(actions(&mut leader), [LeaderAction::Saved]);
+        displace(&mut leader);
+        assert!(steps_down(&actions(&mut leader), "another server leads"));
+    }
+}
+
 #[test]
 fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
     let report = packet(PacketType::SYNC, zxid(5, 1));
