@@ -73,22 +73,14 @@ fn load_frames(
         // Cap the reserved capacity, because the header's znode count is not verified until the footer is read.
         znodes_per_part: usize::try_from(info.znodes).unwrap_or(0).min(1 << 22) / options.threads.max(1),
     };
-    match options.threads {
-        0 => load.decode(disk, reader, progress)?,
-        threads => load.decode_in_parallel(disk, reader, threads, progress)?,
-    }
+    load.decode_in_parallel(disk, reader, options.threads, progress)?;
     if load.counts != [info.sessions, info.acls, info.znodes] {
         return Err(StorageError::damaged(&name, 0, "the record counts do not match the header"));
     }
     let Load { loader, sessions, .. } = load;
     let tree = match options.threads {
         0 => loader.finish_load(info.zxid),
-        _ => loader.finish_load_by(info.zxid, &|one, other| {
-            thread::scope(|scope| {
-                scope.spawn(other);
-                one();
-            });
-        }),
+        _ => loader.finish_load_by(info.zxid, &in_parallel),
     };
     let tree = tree.map_err(|error| StorageError::damaged(&name, 0, error.to_string()))?;
     let comparable = options.tree.digest_enabled && info.digest_version == TxnDigest::VERSION as u32;
@@ -98,6 +90,18 @@ fn load_frames(
         return Err(StorageError::damaged(&name, reader.offset(), what));
     }
     Ok((tree, sessions))
+}
+
+/// Runs both closures at once, or one after the other if no thread can start.
+fn in_parallel(one: &mut (dyn FnMut() + Send), other: &mut (dyn FnMut() + Send)) {
+    let has_thread = thread::scope(|scope| {
+        let spawned = thread::Builder::new().spawn_scoped(scope, &mut *other);
+        one();
+        spawned.is_ok()
+    });
+    if !has_thread {
+        other();
+    }
 }
 
 /// The result of one decoding thread. On success, it holds the decoded znodes. On failure, it holds the offset of the
@@ -156,8 +160,8 @@ impl Load<'_> {
         self.insert(part)
     }
 
-    /// Decodes the snapshot's frames on `threads` threads. If several threads fail, returns the error at the lowest
-    /// file offset.
+    /// Decodes the snapshot's frames on up to `threads` other threads, or on this one if none starts. If several
+    /// threads fail, returns the error at the lowest file offset.
     fn decode_in_parallel(
         &mut self,
         disk: &mut dyn Disk,
@@ -171,11 +175,14 @@ impl Load<'_> {
             // above already limits the number of frames.
             let (used_in, used) = flume::unbounded::<SnapshotFrame>();
             let decoders: Vec<_> = (0..threads)
-                .map(|_| {
+                .map_while(|_| {
                     let (frames, used_in, part) = (frames.clone(), used_in.clone(), self.new_part());
-                    scope.spawn(move || decode_frames(&frames, &used_in, part))
+                    thread::Builder::new().spawn_scoped(scope, move || decode_frames(&frames, &used_in, part)).ok()
                 })
                 .collect();
+            if decoders.is_empty() {
+                return self.decode(disk, reader, progress).map(|()| Vec::new());
+            }
             drop((frames, used_in));
             // Move the sender into this closure, so that even an early return drops the sender. The decoder threads
             // keep running until the sender is dropped.

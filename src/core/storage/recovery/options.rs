@@ -8,7 +8,7 @@ use crate::tree;
 pub struct Options {
     /// Options of the recovered tree.
     pub tree: tree::Options,
-    /// Number of extra decoding threads. With 0, the calling thread does all the work.
+    /// Number of extra decoding threads. With 0, or if none can start, the calling thread does all the work.
     pub threads: usize,
     /// Whether the server is an ensemble member. Only then are the epoch files read.
     pub is_member: bool,

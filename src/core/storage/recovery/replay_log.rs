@@ -8,7 +8,7 @@ use super::options::{Options, Progress};
 use crate::ids::Zxid;
 use crate::storage::disk::Disk;
 use crate::storage::error::StorageError;
-use crate::storage::log::{LogIndex, LogRepairs, LogTail, ReplaySegment};
+use crate::storage::log::{LogIndex, LogRepairs, LogTail, Replay, ReplaySegment};
 
 /// Maximum number of pieces of the log that are read but not yet applied.
 const PIECES_AHEAD_MAX: usize = 4;
@@ -29,29 +29,38 @@ pub(super) fn replay_log(
         progress(Progress::Log { zxid, transactions: applied.transactions, segments_left });
         Ok::<(), StorageError>(())
     };
-    if options.threads == 0 {
-        while let Some(piece) = replay.next_piece(disk)? {
-            apply(&piece, replay.remaining())?;
-            replay.recycle(piece);
-        }
-        return replay.finish(disk);
+    if options.threads > 0 {
+        apply_with_read_ahead(disk, &mut replay, &mut apply)?;
     }
+    while let Some(piece) = replay.next_piece(disk)? {
+        apply(&piece, replay.remaining())?;
+        replay.recycle(piece);
+    }
+    replay.finish(disk)
+}
+
+/// Applies all pieces while a second thread reads them. If that thread cannot start, leaves them all in `replay`.
+fn apply_with_read_ahead(
+    disk: &mut dyn Disk,
+    replay: &mut Replay<'_>,
+    apply: &mut dyn FnMut(&ReplaySegment, usize) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
     thread::scope(|scope| {
         let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
         // This channel returns applied pieces to the reading thread for reuse. It needs no bound, because the channel
         // above already limits the number of pieces.
         let (used_in, used) = flume::unbounded::<ReplaySegment>();
-        let reading = scope.spawn(move || {
+        let reading = thread::Builder::new().spawn_scoped(scope, move || {
             while let Some(piece) = replay.next_piece(disk)? {
                 if pieces_in.send((piece, replay.remaining())).is_err() {
                     // The other thread could not apply a record, and will report that error itself.
-                    return Ok(None);
+                    break;
                 }
                 used.try_iter().for_each(|piece| replay.recycle(piece));
             }
-            drop(pieces_in);
-            replay.finish(disk).map(Some)
+            Ok(())
         });
+        let Ok(reading) = reading else { return Ok(()) };
         let mut result = Ok(());
         for (piece, left) in &pieces {
             result = apply(&piece, left);
@@ -62,13 +71,9 @@ pub(super) fn replay_log(
             let _ = used_in.send(piece);
         }
         drop(pieces);
-        let tail = match reading.join() {
-            Ok(tail) => tail,
-            Err(panic) => std::panic::resume_unwind(panic),
-        };
+        let read = reading.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         // If both threads failed, report the applying thread's error, because it concerns an earlier position in the
         // log.
-        result?;
-        Ok(tail?.expect("the whole log was read, or one of the two sides failed"))
+        result.and(read)
     })
 }

@@ -118,6 +118,18 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
     }
 }
 
+/// Repeats the test above in a process that cannot start a thread, because no stack of that size fits.
+#[test]
+fn recovery_needs_no_second_thread() {
+    let output = std::process::Command::new(std::env::current_exe().expect("the path of the tests"))
+        .args(["--test-threads=1", "every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log"])
+        .env("RUST_MIN_STACK", (1_u64 << 60).to_string())
+        .output()
+        .expect("the tests start");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("ok. 1 passed"), "{report}{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// ZOOKEEPER-4643: a new member may stop after it has logged some of the leader's transactions, but before its
 /// synchronization is complete. Recovery must not treat the epoch of those transactions as the member's current epoch.
 #[test]

@@ -716,14 +716,18 @@ fn run_in_parallel<W: Work + Send>(
             .zip(works)
             .map(|(worker, (mut work, mut record))| {
                 let running = running.clone();
-                scope.spawn(move || {
+                thread::Builder::new().spawn_scoped(scope, move || {
                     let ended = worker.run(&mut work, plan, &mut record);
                     let by_operation = record.finish();
                     drop(running);
                     ended.map(|()| (record, by_operation))
                 })
             })
-            .collect();
+            .collect::<Result<_, _>>()
+            .map_err(|error| {
+                plan.stop.store(true, Ordering::Relaxed);
+                Failure::Run(format!("cannot start a thread: {error}; use fewer --threads"))
+            })?;
         drop(running);
         meanwhile(&over);
         threads
