@@ -148,7 +148,9 @@ def test_ensemble(oracle, new_ensemble):
     theirs.wait("all serve", lambda: None not in theirs.modes().values())
     their_leader = theirs.wait_leader()
     leader = oracle.compare("leader", theirs[their_leader], ours[our_leader])
-    assert set(leader.family_of.values()) == set(leader.types), "the comparison must see the labels of every family"
+    # This leader has no certificate and waits for nobody. test_certificates.py and test_waiting.py cover these families.
+    empty = {"zoo_certificate_expiry_timestamp_seconds", "zoo_wait_info", "zoo_waits_for"}
+    assert set(leader.family_of.values()) == set(leader.types) - empty, "the comparison must see the labels of every family"
     assert len(apache_names(leader)) == 160
     oracle.compare("follower", theirs[3 - their_leader], ours[3 - our_leader])
     oracle.compare("observer", theirs[3], ours[3])

@@ -242,7 +242,11 @@ class Server:
 
     def is_started(self):
         """Returns whether the HTTP ports, if any, have stopped saying "starting". They do so shortly after the client port
-        opens, and before our server prints its banner."""
+        opens, and before our server prints its banner. Apache opens its TLS port only after its plain port serves."""
+        if self.kind != "zoo" and self.secure_port:
+            with suppress(ConnectionRefusedError), socket.create_connection((self.host, self.secure_port)):
+                return True
+            return False
         if self.kind != "zoo" or not HTTP_KEYS & self.keys.keys():
             return True
         with open(self.log_file, "rb") as log:
