@@ -132,24 +132,28 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
     store = tmp_path / "link"
     (tmp_path / "archive").mkdir()
     store.symlink_to("archive")
-    # A segment has 16 MiB at least.
+    # A segment has just over 20 MiB, so the hold keeps one.
     server = start_server(archiving(store, hold="40m") | {"snapCount": 2, "preAllocSize": 64, "tickTime": 200})
     first_segment = Path(server.data_folder, "zoo-1", "log.0000000000000001")
     client = Client(server)
     client.create("/large")
+    large = bytes(MIB - 1000)
 
-    def write_until(what, condition):
+    def write_until(what, condition, data):
         zxid = 0
         def is_met():
             nonlocal zxid
-            zxid = client.set("/large", bytes(MIB - 1000)).stat["mzxid"]
+            zxid = client.set("/large", data).stat["mzxid"]
             return condition()
-        wait_for(what, is_met, every=0)
+        wait_for(what, is_met)
         return zxid
 
     wait_archived(server, 2)
     with away(store):
-        last = write_until("a segment is held", lambda: figure(server, "held_bytes") > 0)
+        # The figure lags, so large writes would exceed the hold meanwhile. Empty ones only cause snapshots.
+        for _ in range(first_segment.stat().st_size // len(large) + 1):
+            client.set("/large", large)
+        last = write_until("a segment is held", lambda: figure(server, "held_bytes") > 0, b"")
         assert first_segment.exists() and figure(server, "failures") > 0
     wait_archived(server, last)
     wait_for("the held segment is purged", lambda: not first_segment.exists() and figure(server, "held_bytes") == 0)
@@ -158,8 +162,8 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
 
     needed = sorted(first_segment.parent.glob("log.0*"))[-1]
     with away(store):
-        last = write_until("the log is purged all the same", lambda: not needed.exists())
-        assert 0 < figure(server, "held_bytes") <= 40 * MIB
+        last = write_until("the log is purged all the same", lambda: not needed.exists(), large)
+        assert 0 < wait_for("the figure shows the hold", lambda: figure(server, "held_bytes")) <= 40 * MIB
     wait_archived(server, last)
     assert figure(server, "gaps") == 1 and "the archive has a gap" in server.log()
     assert len(spans(store)) == 2 and "gap:" in backup("list", store)
