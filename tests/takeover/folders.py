@@ -160,6 +160,9 @@ def under_load(host, rng, answers_max):
     host.kill()
     for thread in threads:
         thread.join()
+    # Apache does not start again if it was killed before it wrote a new log's header. `test_empty_last_log` covers that.
+    if host.release and os.path.getsize(last := files(host.folder, "log")[-1]) == 0:
+        os.remove(last)
 
 
 def write_until_gone(host, number, seed, answered):

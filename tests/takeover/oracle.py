@@ -73,6 +73,11 @@ def outcome(kind, folder, config=None, *, user=None):
             return Refusal(f"{OWN_FAULT} a znode", log[-4000:])
 
 
+def lacks_an_acl(apache):
+    """Whether this outcome of an Apache server is the refusal of OWN_FAULT."""
+    return isinstance(apache, Refusal) and OWN_FAULT in apache.reason
+
+
 def last_error(log):
     """Returns our server's last message, Apache's innermost exception, or the last line that reports an error."""
     log = log.partition("exiting abnormally")[2] or log

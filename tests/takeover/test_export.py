@@ -4,8 +4,8 @@ import os
 import subprocess
 
 from tests.lib.servers import zoo_binary
-from tests.takeover.folders import FREQUENT_SNAPSHOTS, every_kind, serving, under_load
-from tests.takeover.oracle import State, copy_folder, differences, outcome
+from tests.takeover.folders import FREQUENT_SNAPSHOTS, every_kind, files, serving, under_load
+from tests.takeover.oracle import State, copy_folder, differences, lacks_an_acl, outcome
 
 OPERATIONS = 3000
 
@@ -27,6 +27,13 @@ def test_export(release, place, rng):
     subprocess.run([zoo_binary(), "export", host.config_file], check=True)
     assert differences(before, recovered(release, "exported")) == []
 
+    exported = set(files(folder, "snapshot"))
     with serving(release, folder, FREQUENT_SNAPSHOTS) as host:
         under_load(host, rng, OPERATIONS)
-    assert differences(recovered(release, "restarted"), recovered("zoo", "imported")) == []
+    restarted, imported = recovered(release, "restarted"), recovered("zoo", "imported")
+    if lacks_an_acl(restarted):
+        # Apache cannot use its own snapshot. It must still reach the same state from ours and the log.
+        for snapshot in set(files(folder, "snapshot")) - exported:
+            os.remove(snapshot)
+        restarted = recovered(release, "replayed")
+    assert isinstance(imported, State) and differences(restarted, imported) == []

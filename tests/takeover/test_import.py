@@ -21,7 +21,7 @@ from tests.lib.frames import Op, set_data_body
 from tests.takeover.apache import version_of
 from tests.takeover.folders import (FREQUENT_SNAPSHOTS, LOG_HEADER, busy, drop_logs_after, files, flip, give, last_with_records,
                                     million, overwrite, quiet, records, serving, under_load, unused, version_2)
-from tests.takeover.oracle import OWN_FAULT, Refusal, copy_folder, differences, outcome
+from tests.takeover.oracle import Refusal, copy_folder, differences, lacks_an_acl, outcome
 
 NOBODY, SOMEBODY = 65534, 12345
 KILLS = 5
@@ -97,7 +97,7 @@ class Takeover:
             with self.copied() as copy:
                 repair(copy)
                 apache = outcome(self.release, copy, self.config, user=user)
-        if isinstance(apache, Refusal) and OWN_FAULT in apache.reason:
+        if lacks_an_acl(apache):
             return
         assert [line for line in differences(apache, ours) if not ignored or ignored not in line] == []
 
