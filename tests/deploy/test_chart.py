@@ -74,6 +74,11 @@ def test_tls_between_servers(render):
     assert "secretName: own}" in render("statefulset", "--set=tls.existingSecret=own")
 
 
+def test_the_next_upgrade_finds_the_tls_mode(render):
+    before, _, data = render("configmap").partition("\ndata:")
+    assert "tlsMode" not in before and "\n  tlsMode: required\n" in data
+
+
 def test_archiving(render):
     def rendered(*settings):
         return "".join(render(name, *(f"--set={setting}" for setting in settings)) for name in ("configmap", "statefulset"))

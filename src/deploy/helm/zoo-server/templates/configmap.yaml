@@ -9,11 +9,11 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  tlsMode: {{ $mode }}
   name: {{ include "zoo-server.fullname" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "zoo-server.labels" . | nindent 4 }}
 data:
+  tlsMode: {{ $mode }}
   replicaCount: {{ .Values.replicaCount | quote }}
   {{- include "zoo-server.files" . | nindent 2 }}
