@@ -356,6 +356,11 @@ impl DurableTree {
         Ok(())
     }
 
+    #[cfg(test)]
+    pub(super) fn hold(&mut self, hold: core::Hold) {
+        self.core.handle(Command::Hold(hold));
+    }
+
     fn begin_snapshot(&mut self) {
         if !self.core.is_snapshotting() && self.failed.is_none() {
             self.since_snapshot = 0;

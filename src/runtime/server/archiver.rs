@@ -58,8 +58,8 @@ pub(super) struct Exchange {
     committed: Mutex<Option<Committed>>,
     wants_snapshot: AtomicBool,
     needs_after: AtomicI64,
-    /// The zxid of the snapshot that is being uploaded, or -1.
-    uploading: AtomicI64,
+    /// [`Status::needs_snapshot`], or -1.
+    needs_snapshot: AtomicI64,
     held_bytes: AtomicU64,
 }
 
@@ -72,7 +72,7 @@ impl Exchange {
             committed: Mutex::new(replica.committed()),
             wants_snapshot: AtomicBool::new(false),
             needs_after: AtomicI64::new(0),
-            uploading: AtomicI64::new(-1),
+            needs_snapshot: AtomicI64::new(-1),
             held_bytes: AtomicU64::new(0),
         }))
     }
@@ -97,7 +97,7 @@ impl Exchange {
         core.handle(Command::Hold(Hold {
             after: Zxid(self.needs_after.load(Ordering::Relaxed)),
             bytes_max: self.options.hold_bytes.min(spare.flatten().unwrap_or(u64::MAX)),
-            snapshot: Some(Zxid(self.uploading.load(Ordering::Relaxed))).filter(|zxid| *zxid >= Zxid::ZERO),
+            snapshot: Some(Zxid(self.needs_snapshot.load(Ordering::Relaxed))).filter(|zxid| *zxid >= Zxid::ZERO),
         }));
         self.held_bytes.store(core.held_bytes(), Ordering::Relaxed);
     }
@@ -182,7 +182,7 @@ impl Runner {
         exchange.wants_snapshot.fetch_or(archiver.take_snapshot_request(), Ordering::Relaxed);
         let status = archiver.status();
         exchange.needs_after.store(status.needs_after().0, Ordering::Relaxed);
-        exchange.uploading.store(status.uploading.map_or(-1, |zxid| zxid.0), Ordering::Relaxed);
+        exchange.needs_snapshot.store(status.needs_snapshot.map_or(-1, |zxid| zxid.0), Ordering::Relaxed);
         self.publish(status);
     }
 

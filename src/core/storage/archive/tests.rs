@@ -1,5 +1,6 @@
 //! Tests the archive with real logs and snapshots on simulated disks, and a store in memory.
 
+mod busy;
 mod damage;
 mod histories;
 mod retention;
@@ -90,7 +91,11 @@ impl Server {
     }
 
     fn step(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
-        let committed = Some(Committed { zxid: self.last(), origin: self.origin });
+        self.step_up_to(store, self.last())
+    }
+
+    fn step_up_to(&mut self, store: &dyn Store, zxid: Zxid) -> Result<(), ArchiveError> {
+        let committed = Some(Committed { zxid, origin: self.origin });
         let source = Source { log: &mut self.disk.clone(), snapshots: &mut self.disk.clone(), committed };
         let now = self.now();
         self.archiver.step(store, source, Instant(1000 * now.0.cast_unsigned()), now)

@@ -151,7 +151,7 @@ pub struct Hold {
     pub after: Zxid,
     /// The limit on the segments that stay only for this reason, in bytes. Beyond it, the oldest ones are purged.
     pub bytes_max: u64,
-    /// The snapshot that is being uploaded.
+    /// The first snapshot at or after this zxid.
     pub snapshot: Option<Zxid>,
 }
 

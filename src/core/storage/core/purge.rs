@@ -122,8 +122,10 @@ impl LogCore {
         let chosen = &mut self.purge.chosen;
         chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
-        // The snapshot that is being uploaded waits for a later purge.
-        let held = self.purge.hold.snapshot.map(snapshot_name);
+        // The snapshot that the archiver needs waits for a later purge.
+        let zxids = chosen.iter().filter_map(|name| snapshot_zxid(name));
+        let held = self.purge.hold.snapshot.and_then(|from| zxids.filter(|&zxid| zxid >= from).min());
+        let held = held.map(snapshot_name);
         self.purge.leftovers.extend(chosen.extract_if(.., |name| Some(&*name) == held.as_ref()));
         self.choose_segments();
     }

@@ -35,6 +35,9 @@ pub(super) struct Jobs {
     next_retention: Instant,
     /// The server's newest snapshot that was found damaged.
     damaged: Option<Zxid>,
+    /// The archive waits for the first snapshot at or after this zxid. Without a hold, a busy server would purge each
+    /// one before the archived log reaches it.
+    awaited: Option<Zxid>,
     error: Option<ArchiveError>,
 }
 
@@ -47,8 +50,14 @@ impl Jobs {
         self.error.as_ref()
     }
 
-    pub(super) const fn uploading(&self) -> Option<Zxid> {
-        if let Some(Job::Upload(upload)) = &self.running { Some(upload.manifest().stamp.zxid) } else { None }
+    pub(super) const fn needs_snapshot(&self) -> Option<Zxid> {
+        if let Some(Job::Upload(upload)) = &self.running { Some(upload.manifest().stamp.zxid) } else { self.awaited }
+    }
+
+    /// The snapshot with which a timeline begins or a gap ends. If there is none, the next one is held.
+    pub(super) fn base(&mut self, local: &mut Local<'_>) -> Result<Zxid, StorageError> {
+        self.awaited = Some(local.reach);
+        local.base()
     }
 
     pub(super) fn request_retention(&mut self, now: Instant, period: Duration) {
@@ -69,7 +78,7 @@ impl Jobs {
         });
         self.is_awake = attachment.is_in_charge || self.running.is_some();
         if !self.is_awake {
-            self.error = None;
+            (self.error, self.awaited) = (None, None);
         }
     }
 }
@@ -108,6 +117,7 @@ impl Archiver {
                 match &result {
                     Ok(true) => {
                         tracing::info!(target: "backup", %zxid, bytes = written, "archived a snapshot");
+                        self.jobs.awaited = None;
                         return attachment.read_snapshots(store);
                     }
                     // The server has purged the snapshot, so it has a newer one.
@@ -163,8 +173,11 @@ impl Archiver {
         now: Now,
     ) -> Result<Option<Upload>, ArchiveError> {
         // While the log catches up, the server's snapshots move on. Only a first snapshot cannot wait for that.
-        let may_wait = attachment.goal.is_some() && attachment.newest_snapshot.is_some();
-        if may_wait || !self.is_snapshot_due(attachment, now.wall) {
+        if attachment.goal.is_some() && attachment.newest_snapshot.is_some() {
+            return Ok(None);
+        }
+        self.jobs.awaited = None;
+        if !self.is_snapshot_due(attachment, now.wall) {
             return Ok(None);
         }
         // Another member may have written one since.
@@ -175,7 +188,9 @@ impl Archiver {
         let timeline = &attachment.timeline;
         let first = *timeline.ranges().last().expect("a timeline has a range").start();
         let passed = timeline.snapshots.last().copied().max(self.jobs.damaged);
-        let is_new = |zxid: &Zxid| *zxid >= first && Some(*zxid) > passed;
+        let awaited = passed.map_or(first, |passed| first.max(Zxid(passed.0.saturating_add(1))));
+        self.jobs.awaited = Some(awaited);
+        let is_new = |zxid: &Zxid| *zxid >= awaited;
         let Some(zxid) = local.newest_snapshot(timeline.end().zxid)?.filter(is_new) else {
             self.wants_snapshot |= local.newest_snapshot(Zxid::MAX)?.filter(is_new).is_none();
             return Ok(None);

@@ -90,8 +90,8 @@ pub struct Status {
     pub failures: u64,
     /// The last failure, until the work that failed succeeds.
     pub error: Option<ArchiveError>,
-    /// The snapshot that the archiver is reading. The server should keep its file.
-    pub uploading: Option<Zxid>,
+    /// The server should keep its first snapshot at or after this zxid. The archiver reads it, or waits for it.
+    pub needs_snapshot: Option<Zxid>,
 }
 
 impl Status {
@@ -199,7 +199,7 @@ impl Archiver {
             }
         }
         self.status.complete_at = self.lag.complete_at();
-        self.status.uploading = self.jobs.uploading();
+        self.status.needs_snapshot = self.jobs.needs_snapshot();
         self.status.error = result.as_ref().err().cloned().or_else(|| self.jobs.error().cloned());
         let job_result = match result {
             Ok(job_result) => {
@@ -296,7 +296,7 @@ impl Archiver {
             let payload = &body[body.len() - last.1..];
             (Kind::Records, Stamp::of(last.0, payload), Some(Fingerprint::of(payload)))
         } else if self.may_leave_gap(local) {
-            let base = local.base()?;
+            let base = self.jobs.base(local)?;
             let (last, fingerprint) = local.describe(base, now.wall)?;
             (Kind::Gap, last, fingerprint)
         } else {

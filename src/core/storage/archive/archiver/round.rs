@@ -212,7 +212,7 @@ impl Archiver {
         number: u32,
         now: Now,
     ) -> Result<Timeline, ArchiveError> {
-        let before = local.base()?;
+        let before = self.jobs.base(local)?;
         let (last, fingerprint) = local.describe(before, now.wall)?;
         let (timeline, writer, origin) = (self.random.next_u64(), local.log_id, local.committed.origin);
         let (kind, written) = (Kind::Start, now.wall);

@@ -63,3 +63,13 @@ fn a_snapshot_stays_during_its_upload() {
         assert_eq!(rig.disk.files().contains_key(&snapshot_name(first)), snapshot.is_some());
     }
 }
+
+#[test]
+fn only_the_first_snapshot_after_the_held_zxid_stays() {
+    let mut rig = holding(Hold::default());
+    let snapshot = Some(Zxid(grow(&mut rig).0 + 1));
+    rig.core.handle(Command::Hold(Hold { snapshot, ..Hold::default() }));
+    let [first, _, _, newest] = [(); 4].map(|()| snapshot_name(grow(&mut rig)));
+    let kept: Vec<_> = rig.disk.files().into_keys().filter(|name| name.starts_with("snapshot.")).collect();
+    assert_eq!(kept, [first, newest]);
+}
