@@ -25,6 +25,7 @@ from tests.takeover.oracle import Refusal, copy_folder, differences, lacks_an_ac
 
 NOBODY, SOMEBODY = 65534, 12345
 KILLS = 5
+RESTORE_LEAP = 4096
 
 
 def fingerprint(folder):
@@ -41,6 +42,16 @@ def fingerprint(folder):
                     content = hashlib.file_digest(file, "sha256").digest()
             found[os.path.relpath(path, folder)] = (info.st_mode, info.st_uid, info.st_gid, info.st_size, info.st_mtime_ns, content)
     return found
+
+
+def trailer_zxid(snapshot, release):
+    """The zxid at the end of a snapshot: the last processed one since 3.9, that of the digest since 3.6, or else 0."""
+    if version_of(release) < (3, 6):
+        return 0
+    checksum_len, trailer_len = 13, 8 if version_of(release) >= (3, 9) else 20
+    with open(snapshot, "rb") as file:
+        file.seek(-checksum_len - trailer_len, os.SEEK_END)
+        return int.from_bytes(file.read(8))
 
 
 @contextmanager
@@ -79,10 +90,11 @@ class Takeover:
         yield self.copy
         shutil.rmtree(self.copy)
 
-    def check(self, *, user=None, may_refuse=False, repair=None, ignored=None, ours_with=nullcontext):
+    def check(self, *, user=None, may_refuse=False, repair=None, ignored=None, ours_with=nullcontext, is_backup=None):
         """`user`: both servers run as this user. `may_refuse`: Apache ignores this damage, and a clear refusal also passes.
         `repair`: only Apache refuses the folder, and ours may match Apache after this repair. `ignored`: words in the
-        differences that do not count. `ours_with(folder)` is the context in which our server runs."""
+        differences that do not count. `ours_with(folder)` is the context in which our server runs.
+        `is_backup(Apache's state)`: whether our server must restore the folder, and so skip epochs."""
         with self.copied() as copy, ours_with(copy):
             before = fingerprint(copy)
             ours = outcome("zoo", copy, self.config, user=user)
@@ -99,6 +111,9 @@ class Takeover:
                 apache = outcome(self.release, copy, self.config, user=user)
         if lacks_an_acl(apache):
             return
+        if is_backup and not isinstance(apache, Refusal) and is_backup(apache):
+            assert ours.zxid >> 32 == (apache.zxid >> 32) + RESTORE_LEAP
+            ours.zxid = apache.zxid
         assert [line for line in differences(apache, ours) if not ignored or ignored not in line] == []
 
 
@@ -264,11 +279,19 @@ def test_last_log_has_only_its_header(takeover):
 
 @pytest.mark.full
 def test_snapshot_without_logs(takeover):
-    """Snapshots taken under load, and no log"""
+    """Snapshots taken under load, and no log. Apache continues at the snapshot's name, and so gives out zxids again."""
     folder = takeover.make(busy)
     for path in files(folder, "log"):
         os.remove(path)
-    takeover.check(may_refuse=True)
+    newest = files(folder, "snapshot")[-1]
+
+    def is_later_than_its_name(apache):
+        if apache.zxid != int(newest.rsplit(".", 1)[1], 16):
+            return False  # The kill has cut the file short.
+        zxids = [stat[name] for _, stat in apache.tree.values() for name in ("czxid", "mzxid", "pzxid")]
+        return max(*zxids, trailer_zxid(newest, takeover.release)) > apache.zxid
+
+    takeover.check(may_refuse=True, is_backup=is_later_than_its_name)
 
 
 @pytest.mark.full
