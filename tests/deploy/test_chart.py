@@ -10,7 +10,7 @@ from tests.deploy.node import CHART, install_helm
 from tests.deploy.sandbox import run
 from tests.lib.servers import zoo_binary
 
-pytestmark = [pytest.mark.full, pytest.mark.micromamba, ONE_AT_A_TIME]
+pytestmark = [pytest.mark.micromamba, ONE_AT_A_TIME]
 
 EVERYTHING = (
     "serviceMonitor.enabled=true,serviceMonitor.labels.a=b,prometheusRule.enabled=true,prometheusRule.labels.a=b",

@@ -58,6 +58,8 @@ def aarch64_compiler():
     """The variables that select a compiler with the standard library for aarch64: the installed one, or Debian's."""
     if Path(run("rustc", "--print", "target-libdir", "--target", AARCH64).strip()).exists():
         return {}
+    # `unpack` downloads the newest compiler, and the names of its libraries must be as new.
+    run("apt-get", "update")
     libraries = run("apt-cache", "depends", "libstd-rust-web-dev").split("Depends: ")[1].split()[0]
     llvm = next(word for word in run("apt-cache", "depends", libraries).split() if word.startswith("libllvm"))
     install_debian(llvm)
