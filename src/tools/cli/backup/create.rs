@@ -171,7 +171,8 @@ fn write(location: &Location, mode: Mode, options: &Options, committed: Committe
             Err(error) => return Err(error),
             Ok(()) if fruitless < FRUITLESS_ROUNDS_MAX => {}
             Ok(()) => {
-                let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline";
+                let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline, or \
+                               set zoo.backup.store if the server is so busy that it has purged the snapshot meanwhile";
                 return Err(ArchiveError::OutOfReach(problem.to_owned()));
             }
         }
