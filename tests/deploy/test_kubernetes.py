@@ -1,4 +1,4 @@
-"""Runs the Helm chart on a real Kubernetes node, while a client writes. It takes about 20 minutes.
+"""Runs the Helm chart on a real Kubernetes node, while a client writes. It takes about 40 minutes.
 
 Each test is a step. It first brings the release to the size that it needs, unless the previous step has left that size.
 
@@ -24,7 +24,7 @@ from tests import ROOT
 from tests.deploy import image
 from tests.deploy.marks import SANDBOXED
 from tests.deploy.node import CHART, SECCOMP_PROFILE, Node, install_kubernetes
-from tests.deploy.sandbox import Sandbox
+from tests.deploy.sandbox import Failed, Sandbox
 from tests.lib.client import OK, Client, Gone, Refused
 
 pytestmark = [*SANDBOXED, pytest.mark.micromamba]
@@ -289,6 +289,19 @@ def test_kubectl_scale(release):
     for pods in (4, 3):
         release.kubectl("scale", f"statefulset/{NAME}", f"--replicas={pods}")
         release.settle(3, pods)
+
+
+def test_tls_modes(release):
+    """Turns TLS between the servers off and on again, step by step. An upgrade that skips a step is refused."""
+    release.begin(3)
+    for modes in (("preferred", "accepted", "disabled"), ("accepted", "preferred", "required")):
+        with pytest.raises(Failed, match="would split the ensemble"):
+            release.upgrade(3, f"--set=tls.mode={modes[1]}")
+        for mode in modes:
+            before = release.uids()
+            release.upgrade(3, f"--set=tls.mode={mode}")
+            release.settle(3)
+            assert not before & release.uids(), f"a pod was not restarted for {mode}"
 
 
 def test_total_restart(release):
