@@ -317,12 +317,18 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     if saved.are_both_sound && epochs == before {
         return Ok(());
     }
-    saved.write_both(disk, &epochs)
+    saved.write_both(disk, &epochs, [0, 1])
 }
 
 /// Like [`save`], but replaces all fields, and even files that cannot be read.
 pub(super) fn overwrite(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
-    Copies::read_any(disk)?.0.write_both(disk, epochs)
+    Copies::read_any(disk)?.0.write_both(disk, epochs, [0, 1])
+}
+
+/// Like [`overwrite`], for epochs that keep `accepted` and take marks back. It writes the first copy last. Otherwise a
+/// crash could leave the new epochs with the old marks (see [`merged`]).
+pub(super) fn overwrite_marked(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
+    Copies::read_any(disk)?.0.write_both(disk, epochs, [1, 0])
 }
 
 /// Whether both epoch files claim a format version that only a later release knows.
@@ -400,10 +406,11 @@ impl Copies {
         Ok((saved, damaged))
     }
 
-    fn write_both(&self, disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
+    fn write_both(&self, disk: &mut dyn Disk, epochs: &Epochs, mut order: [usize; 2]) -> Result<(), StorageError> {
         let mut are_new = false;
-        // If the first copy is the only valid one, it must stay so until the second is repaired.
-        for index in if self.valid == [true, false] { [1, 0] } else { [0, 1] } {
+        // If only one copy is valid, it must stay so until the other is repaired.
+        order.sort_by_key(|&index| self.valid[index]);
+        for index in order {
             are_new |= self.write(disk, index, epochs)?;
         }
         if are_new {
@@ -431,7 +438,7 @@ impl Copies {
     }
 }
 
-/// Chooses between two copies that a crash has left different. The first one is written first, so it wins a tie.
+/// Chooses between two copies that a crash has left different. A save writes the first one first, so it wins a tie.
 fn merged(first: Epochs, second: Epochs) -> Epochs {
     let (trust, damaged_through) = (first.trust.max(second.trust), first.damaged_through.max(second.damaged_through));
     Epochs { trust, damaged_through, ..if second.accepted > first.accepted { second } else { first } }

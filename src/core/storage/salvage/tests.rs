@@ -273,7 +273,7 @@ fn truncated_records_stay_truncated() {
 fn a_repair_can_be_repeated_wherever_the_power_fails() {
     let (old, copy) = (damaged(member(1, 4000), 3, 4), member(2, 4000));
     for is_member in [false, true] {
-        for operations in (0..).step_by(if cfg!(debug_assertions) { 2 } else { 1 }) {
+        for operations in 0.. {
             let disk = old.restart();
             disk.cut_power_after(operations);
             let is_done = repair_from(&disk, &[&copy], &options(is_member)).is_ok();
