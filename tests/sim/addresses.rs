@@ -2,14 +2,11 @@
 //! does not know the address, it can send votes to that peer only over an existing connection. In runs with real
 //! configuration files ([`crate::folder`]), the production [`PeerView`] holds the known addresses.
 
-use std::sync::Arc;
-
 use zoo_core::ids::ServerId;
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::Configurations;
 use zoo_runtime::server::PeerView;
 use zoo_runtime::server::options::EnsembleOptions;
 
-use crate::files::Configurations;
 use crate::network::server_id;
 use crate::world::World;
 
@@ -21,18 +18,12 @@ pub struct Addresses {
 
 impl Addresses {
     pub fn new(options: &EnsembleOptions) -> Self {
-        let used = (options.replica.membership.clone(), options.replica.last_seen.clone());
-        Self { view: PeerView::new(&options.peers), used }
+        Self { view: PeerView::new(&options.peers), used: options.replica.configurations.clone() }
     }
 
-    pub fn configure(&mut self, server: usize, (committed, last_seen): &Configurations) {
-        self.view.configure(server_id(server), committed.clone(), last_seen.clone());
-        self.used = (committed.clone(), last_seen.clone());
-    }
-
-    fn is_voter(&self, id: ServerId) -> bool {
-        let (committed, last_seen) = &self.used;
-        last_seen.iter().chain([committed]).any(|membership: &Arc<Membership>| membership.is_participant(id))
+    pub fn configure(&mut self, server: usize, configurations: &Configurations) {
+        self.view.configure(server_id(server), configurations.clone());
+        self.used = configurations.clone();
     }
 }
 
@@ -42,7 +33,7 @@ impl World {
     pub fn knows_address(&mut self, server: usize, other: ServerId) -> bool {
         let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_ref()) else { return true };
         let is_known = addresses.view.member(other).is_some();
-        if !is_known && addresses.is_voter(other) {
+        if !is_known && addresses.used.is_participant(other) {
             self.check(Err(format!("server {server} must reach the voter {other:?}, and has no address for it")));
         }
         is_known

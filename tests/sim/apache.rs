@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::pipeline::{self, CONFIG_PATH, Pipeline};
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{self, Membership};
 use zoo_core::replica::event::{Action, DialId, Event, Options};
 use zoo_core::replica::message::ServingState;
 use zoo_core::replica::{EnsembleOptions, Replica};
@@ -81,8 +81,8 @@ impl Member {
         let rules = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let pipeline = Pipeline::new(rules, empty.tree, sessions, Zxid::ZERO);
         let options = Options { shards: 1, ..world.replica_options(plan.seed) };
-        let (membership, last_seen) = saved.clone();
-        let ensemble = EnsembleOptions { membership, last_seen, ..ensemble::options(plan, MEMBER) };
+        let configurations = quorum::Configurations::new(saved.0.clone(), saved.1.clone());
+        let ensemble = EnsembleOptions { configurations, ..ensemble::options(plan, MEMBER) };
         let history = History::recovered(ensemble.history, Zxid::ZERO, empty.history);
         let replica = Replica::join(options, ensemble, pipeline, empty.epochs, history, now);
         Self { replica, core, disk, saved, dial: None }
@@ -98,8 +98,8 @@ impl Member {
             while let Some(action) = self.replica.poll_action() {
                 match action {
                     Action::Log(command) => self.core.handle(command),
-                    Action::Configure { committed, last_seen } => {
-                        self.saved = (committed, last_seen);
+                    Action::Configure(next) => {
+                        self.saved = (next.committed().clone(), next.proposed().cloned());
                         events.push_back(Event::Configured);
                     }
                     Action::Dial(dial, _) => {

@@ -38,7 +38,7 @@ impl World {
             self.send_to_replica(server, if is_hidden { Event::Configured } else { Event::ConfigureFailed });
             return true;
         }
-        let first = crate::ensemble::options(&self.plan, server).membership;
+        let first = crate::ensemble::options(&self.plan, server).configurations.committed().clone();
         let (mut saved, mut proposed) = self.servers[server].configurations.clone().unwrap_or((first, None));
         if last_seen.is_some() {
             proposed.clone_from(&last_seen);

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{Configurations, Membership};
 use zoo_core::time::Instant;
 use zoo_runtime::admin::status::EnvironmentStatus;
 use zoo_runtime::server::options::EnsembleOptions;
@@ -84,11 +84,11 @@ impl World {
         let is_joining = !names_it(&committed) && next.as_deref().is_some_and(names_it);
         self.stats.joiners_restarted += u64::from(is_joining);
         let loaded = if is_joining { folder.load_without_comments(&committed) } else { folder.load() };
+        let saved = Configurations::new(committed, next);
         let verdict = match &loaded {
             Err(error) => Err(format!("server {server} does not start from its configuration files: {error}")),
-            Ok(EnsembleOptions { replica, .. }) if replica.membership != committed || replica.last_seen != next => {
-                let found = (&replica.membership, &replica.last_seen);
-                Err(format!("server {server} has saved {:?}, and loads {found:?}", (committed, next)))
+            Ok(EnsembleOptions { replica, .. }) if replica.configurations != saved => {
+                Err(format!("server {server} has saved {saved:?}, and loads {:?}", replica.configurations))
             }
             Ok(_) => Ok(()),
         };

@@ -500,7 +500,8 @@ impl World {
         };
         let history = History::recovered(ensemble::history_options(&self.plan), base, records);
         let mut ensemble = ensemble::options(&self.plan, server);
-        (ensemble.membership, ensemble.last_seen) = self.files(server);
+        let (committed, proposed) = self.files(server);
+        ensemble.configurations = zoo_core::quorum::Configurations::new(committed, proposed);
         let epochs = recovered.epochs;
         ensemble.is_new |= self.sabotages(Sabotage::TrustedDamage) && epochs.has_damaged_files();
         self.servers[server].current_epoch = epochs.current;
@@ -754,7 +755,8 @@ impl World {
                 }
                 self.send_to_shard(server, shard, message);
             }
-            Action::Configure { committed, last_seen } => {
+            Action::Configure(configurations) => {
+                let (committed, last_seen) = (configurations.committed().clone(), configurations.proposed().cloned());
                 self.trace(|| {
                     let next = last_seen.as_ref().map(|next| next.to_text());
                     format!("server {server} goes by {:?}, next {next:?}", committed.to_text())
@@ -765,11 +767,10 @@ impl World {
                     violation => self.check(violation.map(drop)),
                 }
                 self.maybe_crash_in_reconfiguration(server);
-                let configurations = (committed, last_seen);
                 if let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_mut()) {
                     addresses.configure(server, &configurations);
                 }
-                self.work(server, LogWork::Save(configurations));
+                self.work(server, LogWork::Save((committed, last_seen)));
             }
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),

@@ -40,7 +40,7 @@ use std::time::Duration;
 use self::listening::Listening;
 use super::vote::Vote;
 use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::{Membership, PeerType};
+use crate::quorum::{Configurations, Membership, PeerType};
 use crate::time::Instant;
 use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 use crate::wire::trust::Trust;
@@ -140,12 +140,10 @@ pub enum ElectionAction {
 #[derive(Debug)]
 pub struct Election {
     options: Options,
-    /// The committed configuration (`membership`) and its text form (`text`).
-    membership: Arc<Membership>,
+    /// While a configuration is proposed, a candidate needs a quorum in both that and the committed one.
+    configurations: Configurations,
+    /// The text form of the committed configuration.
     text: String,
-    /// A newer configuration that is proposed but not committed. While it is set, a candidate needs a quorum in both
-    /// this configuration and the committed one.
-    last_seen: Option<Arc<Membership>>,
     /// All servers that are voters in the committed or the proposed configuration (Apache's
     /// `getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
@@ -207,9 +205,8 @@ impl Election {
             version: 0,
         };
         let mut election = Self {
-            membership: Arc::clone(&options.membership),
+            configurations: Configurations::new(Arc::clone(&options.membership), None),
             text: String::new(),
-            last_seen: None,
             voters: BTreeSet::new(),
             state: None,
             round: 0,
@@ -233,7 +230,7 @@ impl Election {
             actions: VecDeque::new(),
             options,
         };
-        _ = election.adopt(Arc::clone(&election.options.membership), None);
+        _ = election.adopt(election.configurations.clone());
         election
     }
 
@@ -347,13 +344,12 @@ impl Election {
         }
     }
 
-    /// Sets the committed configuration and the proposed one (`last_seen`). The proposed configuration counts only if
-    /// it is newer than the committed one. If the members have changed, a server that is looking for a leader starts a
-    /// new round.
-    pub fn set_membership(&mut self, now: Instant, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
-        let same = self.membership.same_members(&committed);
+    /// Sets the committed configuration and the proposed one. If the members have changed, a server that is looking for
+    /// a leader starts a new round.
+    pub fn set_membership(&mut self, now: Instant, configurations: Configurations) {
+        let same = self.membership().same_members(configurations.committed());
         let voters_before = self.voters.clone();
-        let has_other_vote = self.adopt(committed, last_seen);
+        let has_other_vote = self.adopt(configurations);
         match self.state {
             Some(ServerState::Looking) if !same || has_other_vote => self.begin_round(now),
             Some(ServerState::Looking) | None => {}
@@ -396,7 +392,7 @@ impl Election {
         if now >= self.resend_at {
             let interval_ms = (self.interval_ms.saturating_mul(2)).min(self.options.notification_interval_max_ms);
             let is_rejected =
-                self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
+                self.voters.contains(&self.proposal.leader) && !self.membership().is_participant(self.proposal.leader);
             if is_rejected {
                 // Our candidate is a voter in the proposed configuration, but not in the committed one. Some voters
                 // reject such a candidate, so this round may never end. Start a new one.
@@ -434,23 +430,18 @@ impl Election {
 
     /// The committed configuration.
     pub const fn membership(&self) -> &Arc<Membership> {
-        &self.membership
+        self.configurations.committed()
     }
 
-    /// Replaces the committed configuration and the proposed one (`last_seen`). Returns whether the election has to
-    /// begin again; see [`Self::restart_if_voter_changed`].
+    /// Replaces the committed configuration and the proposed one. Returns whether the election has to begin again; see
+    /// [`Self::restart_if_voter_changed`].
     #[must_use]
-    fn adopt(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> bool {
-        let had_vote = self.membership.is_participant(self.options.my_id);
-        self.last_seen = last_seen.filter(|next| next.version > committed.version);
-        self.voters = committed
-            .participants()
-            .chain(self.last_seen.iter().flat_map(|next| next.participants()))
-            .map(|member| member.id)
-            .collect();
+    fn adopt(&mut self, configurations: Configurations) -> bool {
+        let had_vote = self.membership().is_participant(self.options.my_id);
+        self.voters = configurations.iter().flat_map(Membership::participants).map(|member| member.id).collect();
         self.votes.retain(|voter, _| self.voters.contains(voter));
-        self.text = committed.to_text();
-        self.membership = committed;
+        self.text = configurations.committed().to_text();
+        self.configurations = configurations;
         self.restart_if_voter_changed(had_vote)
     }
 
@@ -461,15 +452,15 @@ impl Election {
         // If the notification's configuration is invalid, ignore that configuration. The caller still processes the
         // vote.
         let Ok(mut membership) = Membership::parse_text(text) else { return false };
-        let is_newer = membership.version > self.membership.version;
+        let is_newer = membership.version > self.membership().version;
         if !self.options.reconfig_enabled || !is_newer || !self.is_plausible(membership.version, notification.state) {
             return false;
         }
-        membership.fill_wildcards(&self.membership);
-        let same = self.membership.same_members(&membership);
+        membership.fill_wildcards(self.membership());
+        let same = self.membership().same_members(&membership);
         let membership = Arc::new(membership);
-        let last_seen = self.last_seen.take();
-        let has_other_vote = self.adopt(Arc::clone(&membership), last_seen);
+        let proposed = self.configurations.proposed().cloned();
+        let has_other_vote = self.adopt(Configurations::new(Arc::clone(&membership), proposed));
         self.actions.push_back(ElectionAction::MembershipSeen(membership));
         let restarts = !same || has_other_vote;
         if restarts {
@@ -488,7 +479,7 @@ impl Election {
     /// proposal. The member still believes a sender that has a leader, because its own files may be an earlier copy.
     fn is_plausible(&self, version: i64, state: ServerState) -> bool {
         let (own, epoch) = (Epoch(u32::try_from(self.own.peer_epoch).unwrap_or(0)), Zxid(version).epoch());
-        let known = self.last_seen.as_ref().unwrap_or(&self.membership).version;
+        let known = self.configurations.newest().version;
         let is_unknown = Membership::is_reconfiguration(version) && (1..version).contains(&known);
         let is_past = epoch < self.own.zxid.max(Zxid::ZERO).epoch();
         let is_abandoned = is_unknown && is_past && self.trust == Trust::Complete && state == ServerState::Looking;
@@ -498,7 +489,7 @@ impl Election {
     /// Whether this server is a participant or an observer. Its entry in the ensemble's member list decides this. The
     /// `peerType` setting applies only if the list has no entry for this server.
     fn peer_type(&self) -> PeerType {
-        self.membership.members.get(&self.options.my_id).map_or(self.options.peer_type, |member| member.peer_type)
+        self.membership().members.get(&self.options.my_id).map_or(self.options.peer_type, |member| member.peer_type)
     }
 
     /// Returns this server's initial vote, which is normally for itself. An observer uses the lowest possible values,
@@ -510,7 +501,7 @@ impl Election {
             return Vote { election_epoch: self.round, state: ServerState::Looking, version: 0, ..vote_floor };
         }
         let own_zxid = if is_participant { self.own.zxid } else { Zxid(i64::MIN) };
-        let is_candidate = self.membership.is_participant(self.options.my_id) && self.own.zxid != LOST;
+        let is_candidate = self.membership().is_participant(self.options.my_id) && self.own.zxid != LOST;
         Vote {
             leader: if is_candidate { self.options.my_id } else { NOBODY },
             zxid: if self.listening.is_some() { LOST } else { own_zxid },
@@ -614,7 +605,7 @@ impl Election {
     ///
     /// If the sender is already a voter in the committed configuration, its `Observing` notification is ignored.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
-        if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
+        if !self.membership().is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
             self.evaluate(now);
         }
@@ -640,7 +631,7 @@ impl Election {
         }
         if self.final_at.is_some()
             && vote.election_epoch > self.round
-            && !vote.is_better_than(&self.proposal, &self.membership)
+            && !vote.is_better_than(&self.proposal, self.membership())
         {
             // Our proposal has a quorum and this vote is no better, so stay in this round and finish it.
             return;
@@ -665,7 +656,7 @@ impl Election {
             if self.is_improvement(&candidate, &self.proposal) {
                 self.propose(now, candidate);
             } else {
-                if self.proposal.is_better_than(&vote, &self.membership) && self.reminded.insert(from) {
+                if self.proposal.is_better_than(&vote, self.membership()) && self.reminded.insert(from) {
                     self.send(from);
                 }
                 self.evaluate(now);
@@ -676,9 +667,9 @@ impl Election {
     /// Whether the vote `candidate` should replace the vote `proposal`. Normally the better vote wins. But if
     /// `proposal` names a non-voter, `candidate` wins as long as it names a server with voting weight.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
-        let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
+        let has_none = !self.voters.contains(&proposal.leader) && self.membership().weight(candidate.leader) != 0;
         !self.avoided.contains_key(&candidate.leader)
-            && (has_none || candidate.is_better_than(proposal, &self.membership))
+            && (has_none || candidate.is_better_than(proposal, self.membership()))
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
@@ -699,8 +690,7 @@ impl Election {
     /// `vote`, as usual.
     fn candidate_for(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
-        let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
-            && !self.membership.is_participant(my_id);
+        let is_next_voter = self.configurations.is_participant(my_id) && !self.membership().is_participant(my_id);
         if is_next_voter && self.round % 2 == 0 && (self.own.peer_epoch, self.own.zxid) > (vote.peer_epoch, vote.zxid) {
             Vote { leader: my_id, ..self.own }
         } else {
@@ -713,7 +703,7 @@ impl Election {
     fn evaluate(&mut self, now: Instant) {
         let supporters = self.supporters(&self.votes, &self.proposal);
         self.is_early = false;
-        if !self.is_quorum(&supporters) {
+        if !self.configurations.contains_quorum(&supporters) {
             self.final_at = None;
             return;
         }
@@ -769,21 +759,13 @@ impl Election {
         votes.iter().filter(|(_, other)| vote.agrees_with(other)).map(|(id, _)| *id).collect()
     }
 
-    /// Whether `supporters` form a quorum of the committed configuration, and also of the proposed one if there is one
-    /// (`getVoteTracker`, `SyncedLearnerTracker`).
-    fn is_quorum(&self, supporters: &BTreeSet<ServerId>) -> bool {
-        let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
-        decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)
-    }
-
     /// Whether a leader has enough supporters for this server to join it.
     ///
     /// During a reconfiguration, a quorum of either the old or the new configuration is enough. Waiting for both
     /// quorums could take forever, because one of them may be incomplete until this server joins. Seed 332 of the
     /// simulator found that case. Joining early is safe, because the leader itself still needs both quorums.
     fn has_quorum_to_join(&self, supporters: &BTreeSet<ServerId>) -> bool {
-        let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
-        decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
+        self.configurations.iter().any(|each| each.contains_quorum(supporters.iter().copied()))
     }
 
     /// Computes [`Outcome::reported_epoch`], the leader's epoch as reported by other servers.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::message::{ShardBatch, ToShard};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::quorum::Membership;
+use crate::quorum::{Configurations, Membership};
 use crate::storage::core::{Command, Report};
 use crate::storage::recovery::Recovered;
 use crate::time::{Instant, WallTime};
@@ -124,12 +124,7 @@ pub enum Action {
     /// Save the committed and the proposed configuration, because one of them has changed. Both must be durable before
     /// any later log record is. Also use both for new peer connections. Answer with [`Event::Configured`] or
     /// [`Event::ConfigureFailed`].
-    Configure {
-        /// The committed configuration.
-        committed: Arc<Membership>,
-        /// A newer proposed configuration, if there is one.
-        last_seen: Option<Arc<Membership>>,
-    },
+    Configure(Configurations),
 
     /// Send a vote to another server, and connect to that server first if necessary. If an earlier vote for that
     /// destination is still unsent, this vote replaces it. After a reconnect, the caller must send the vote again.

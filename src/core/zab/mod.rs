@@ -87,7 +87,7 @@ use std::time::Duration;
 
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::lineage::Lineage;
-use crate::quorum::Membership;
+use crate::quorum::{Configurations, Membership};
 use crate::wire::capabilities::Capabilities;
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
@@ -138,11 +138,8 @@ pub struct Options {
     pub my_id: ServerId,
     /// The operator's settings.
     pub settings: Settings,
-    /// The active configuration.
-    pub membership: Arc<Membership>,
-    /// A newer configuration that was proposed and may already be committed (Apache's last seen verifier). While it is
-    /// set, a quorum of both configurations is needed.
-    pub last_seen: Option<Arc<Membership>>,
+    /// The active configuration and the proposed one.
+    pub configurations: Configurations,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829). This is a copy of
     /// `pipeline::Options::reconfig_enabled`, which never changes at runtime.
     pub reconfig_enabled: bool,
@@ -196,8 +193,7 @@ impl Options {
         Self {
             my_id,
             settings,
-            membership,
-            last_seen: None,
+            configurations: Configurations::new(membership, None),
             reconfig_enabled: false,
             epoch_timeout_ms: u64::MAX,
             want_snapshot: false,
@@ -236,11 +232,6 @@ impl Options {
         Duration::from_millis(u64::from(self.settings.tick_ms) * 3 / 2)
     }
 
-    /// Whether `server` is a voter in the committed or the proposed configuration.
-    fn is_participant(&self, server: ServerId) -> bool {
-        self.configurations().any(|configuration| configuration.is_participant(server))
-    }
-
     /// Whether `server` counts towards the quorums that establish a term. Only a voter can count, and a voter that
     /// connects as a follower always does.
     ///
@@ -253,17 +244,8 @@ impl Options {
     ///
     /// The observer does not count if the committed configuration lists it as a voter.
     fn counts_for_epoch(&self, server: ServerId, is_observer: bool) -> bool {
-        self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
-    }
-
-    /// Whether `server` is a voter or observer in the committed or the proposed configuration.
-    fn is_member(&self, server: ServerId) -> bool {
-        self.configurations().any(|configuration| configuration.members.contains_key(&server))
-    }
-
-    /// Whether these servers are a quorum of both the committed and the proposed configuration.
-    fn contains_quorum(&self, servers: &[ServerId]) -> bool {
-        self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
+        self.configurations.is_participant(server)
+            && !(is_observer && self.configurations.committed().is_participant(server))
     }
 
     /// Returns the epoch that a new leader's epoch must exceed. That is `epoch` or the epoch in which the newest
@@ -277,23 +259,8 @@ impl Options {
     /// configuration files. However, if the difference is more than [`Epoch::LEAP_MAX`], the configuration's version is
     /// not from this ensemble. In that case the function returns `epoch`.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
-        let made_in = Zxid(self.newest().version.max(0)).epoch();
+        let made_in = Zxid(self.configurations.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }
-    }
-
-    /// The newest configuration.
-    fn newest(&self) -> &Arc<Membership> {
-        self.last_seen.as_ref().filter(|newer| newer.version > self.membership.version).unwrap_or(&self.membership)
-    }
-
-    /// Whether these servers are a quorum of the committed configuration.
-    fn is_committed_quorum(&self, servers: &[ServerId]) -> bool {
-        self.membership.contains_quorum(servers.iter().copied())
-    }
-
-    fn configurations(&self) -> impl Iterator<Item = &Membership> {
-        let newer = self.last_seen.as_deref().filter(|newer| newer.version > self.membership.version);
-        std::iter::once(&*self.membership).chain(newer)
     }
 }
 

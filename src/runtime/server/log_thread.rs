@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::Configurations;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, FileEvent, LogCore, Report, ScrubEvent};
 use zoo_core::storage::disk::Disk;
@@ -73,8 +73,8 @@ pub(super) fn run(
                     reporter.space.on_tick(activity, clock::now());
                 }
                 LogCommand::Core(command) => core.handle(command),
-                LogCommand::Configure { committed, last_seen } => {
-                    reporter.send(save_configurations(config_store, &committed, last_seen.as_deref()));
+                LogCommand::Configure(configurations) => {
+                    reporter.send(save_configurations(config_store, &configurations));
                 }
                 LogCommand::Crash => return Ended::Closed,
             }
@@ -133,11 +133,8 @@ fn tick(core: &mut LogCore) {
     }
 }
 
-fn save_configurations(
-    store: Option<&dyn ConfigStore>,
-    committed: &Membership,
-    last_seen: Option<&Membership>,
-) -> LogMessage {
+fn save_configurations(store: Option<&dyn ConfigStore>, configurations: &Configurations) -> LogMessage {
+    let (committed, last_seen) = (configurations.committed(), configurations.proposed().map(Arc::as_ref));
     let Some(Err(error)) = store.map(|store| store.save(committed, last_seen)) else { return LogMessage::Configured };
     tracing::error!(
         target: "storage",

@@ -1,9 +1,8 @@
 //! The messages in the inboxes of the replica and of the log thread.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::Reloaded;
 use zoo_core::replica::message::ShardBatch;
 use zoo_core::storage::core::{Command, Report};
@@ -33,7 +32,7 @@ pub(super) enum LogCommand {
     Core(Command),
     /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
     /// [`LogMessage::ConfigureFailed`].
-    Configure { committed: Arc<Membership>, last_seen: Option<Arc<Membership>> },
+    Configure(Configurations),
     /// Exit at once, as in a power failure.
     Crash,
 }

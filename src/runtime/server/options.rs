@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use zoo_core::ids::ServerId;
 use zoo_core::pipeline;
-use zoo_core::quorum::{Member, Membership};
+use zoo_core::quorum::{Configurations, Member, Membership};
 use zoo_core::replica;
 use zoo_core::shard;
 use zoo_core::storage;
@@ -192,14 +192,12 @@ impl EnsembleOptions {
 pub struct PeerOptions {
     /// This server's id.
     pub my_id: ServerId,
-    /// All servers and their addresses.
-    pub membership: Arc<Membership>,
-    /// This server's own member entry, with its addresses. `membership` lacks this entry if this server is about to
-    /// join or was removed.
+    /// All servers and their addresses. This server must also be able to connect to the members of the proposed
+    /// configuration, so that the reconfiguration can complete.
+    pub configurations: Configurations,
+    /// This server's own member entry, with its addresses. The committed configuration lacks this entry if this server
+    /// is about to join or was removed.
     pub own: Option<Member>,
-    /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. This
-    /// server must be able to connect to the members of that configuration, so that the reconfiguration can complete.
-    pub last_seen: Option<Arc<Membership>>,
     /// Whether to listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured
     /// ones.
     pub listen_on_all: bool,
@@ -236,8 +234,7 @@ impl PeerOptions {
         Self {
             my_id,
             own: membership.members.get(&my_id).cloned(),
-            membership,
-            last_seen: None,
+            configurations: Configurations::new(membership, None),
             listen_on_all: false,
             observer_master_port: None,
             multi_address: false,

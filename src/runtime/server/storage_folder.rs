@@ -137,7 +137,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
 fn set_damage_aside(disk: &mut dyn Disk, options: &Options, error: StorageError) -> Result<(), StorageError> {
     let Some(member) = options.ensemble.as_ref().map(|ensemble| &ensemble.replica) else { return Err(error) };
     // With `initialize`, the operator has vouched for this data, and the member would vote without it.
-    if member.is_new || member.membership.participants().all(|voter| voter.id == member.my_id) {
+    if member.is_new || member.configurations.committed().participants().all(|voter| voter.id == member.my_id) {
         return Err(error);
     }
     match salvage::remedy(disk, &error)? {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::ServerId;
-use zoo_core::quorum::{ChangeRules, HostPort, PeerType};
+use zoo_core::quorum::{ChangeRules, Configurations, HostPort, PeerType};
 use zoo_core::shard::connection_throttle::ConnectionThrottle;
 use zoo_core::time::Instant;
 use zoo_core::zab::HistoryOptions;
@@ -312,10 +312,11 @@ impl QuorumConfig {
             0 => self.zab.init_limit,
             limit => limit,
         };
+        let configurations = Configurations::new(membership.clone(), self.last_seen.clone().map(Arc::new));
         let defaults = server::options::EnsembleOptions::new(my_id, membership);
         server::options::EnsembleOptions {
             replica: replica::EnsembleOptions {
-                last_seen: self.last_seen.clone().map(Arc::new),
+                configurations: configurations.clone(),
                 change_rules: ChangeRules {
                     standalone_enabled: self.standalone_enabled,
                     multi_address: self.multi_address,
@@ -339,7 +340,7 @@ impl QuorumConfig {
             },
             peers: server::options::PeerOptions {
                 own: Some(self.own.clone()),
-                last_seen: self.last_seen.clone().map(Arc::new),
+                configurations,
                 listen_on_all: self.listen_on_all,
                 observer_master_port: self.tuning.observer_master_port,
                 multi_address: self.multi_address,

@@ -9,13 +9,8 @@ impl Election {
     /// # Panics
     /// If an invariant is broken, which is a bug.
     pub fn check_invariants(&self) {
-        let (my_id, committed) = (self.options.my_id, &self.membership);
-        assert!(
-            self.last_seen.as_ref().is_none_or(|next| next.version > committed.version),
-            "the proposed configuration is not newer than the committed one, {:x}",
-            committed.version
-        );
-        let mut voters = self.last_seen.iter().chain([committed]).flat_map(|membership| membership.participants());
+        let my_id = self.options.my_id;
+        let mut voters = self.configurations.iter().flat_map(|membership| membership.participants());
         assert!(voters.all(|voter| self.voters.contains(&voter.id)), "a voter is missing from {:?}", self.voters);
         for (place, action) in self.actions.iter().enumerate() {
             let ElectionAction::Send { to, .. } = action else { continue };

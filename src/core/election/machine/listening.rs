@@ -58,7 +58,7 @@ impl Election {
 
     /// If this server is a voter, starts listening: it collects the other servers' votes before it votes itself.
     fn begin_to_listen(&mut self) {
-        self.listening = self.membership.is_participant(self.options.my_id).then(Listening::default);
+        self.listening = self.membership().is_participant(self.options.my_id).then(Listening::default);
         self.vote_floor = None;
     }
 
@@ -68,7 +68,7 @@ impl Election {
     ///
     /// `had_vote` tells whether this server was a voter before the change.
     pub(super) fn restart_if_voter_changed(&mut self, had_vote: bool) -> bool {
-        let has_vote = self.membership.is_participant(self.options.my_id);
+        let has_vote = self.membership().is_participant(self.options.my_id);
         let has_changed =
             self.state == Some(ServerState::Looking) && self.trust != Trust::Complete && has_vote != had_vote;
         if has_changed {
@@ -132,9 +132,10 @@ impl Election {
         let answers = || received.iter().filter(|(_, vote)| vote.state == ServerState::Looking && is_usable(vote));
         let answered: BTreeSet<_> = answers().map(|(from, _)| *from).chain([my_id]).collect();
         let complete = answers().filter(|(_, vote)| vote.zxid != LOST).map(|(from, _)| *from).collect();
-        let is_complete = self.membership.suffices(&answered, &complete);
+        let is_complete = self.membership().suffices(&answered, &complete);
         let is_new = self.trust == Trust::Empty && received.values().all(|vote| vote.state == ServerState::Looking);
-        let is_enough = is_new && self.is_quorum(&received.keys().copied().chain([my_id]).collect());
+        let heard: Vec<_> = received.keys().copied().chain([my_id]).collect();
+        let is_enough = is_new && self.configurations.contains_quorum(&heard);
         let wait = Duration::from_millis(self.options.finalize_wait_ms) * STARTUP_WAIT_FACTOR;
         let due = is_enough.then(|| vote_at.unwrap_or(now + wait));
         if !is_complete && due.is_none_or(|due| now < due) {

@@ -495,10 +495,10 @@ fn a_new_voter_is_told_the_established_epoch() {
     election.established(Epoch(2));
     actions(&mut election);
     let promoted = Arc::new(Membership { version: Zxid::new(Epoch(2), 1).0, ..Membership::clone(&plain(4, 0)) });
-    election.set_membership(at(300), plain(3, 1), Some(promoted.clone()));
+    election.set_membership(at(300), Configurations::new(plain(3, 1), Some(promoted.clone())));
     let is_news = |action: &ElectionAction| matches!(action, ElectionAction::Send { to: ServerId(4), notification } if notification.peer_epoch == 2);
     assert!(actions(&mut election).iter().any(is_news));
-    election.set_membership(at(400), promoted, None);
+    election.set_membership(at(400), Configurations::new(promoted, None));
     assert_eq!(sent(&mut election), [], "the commit adds no voter");
 }
 
@@ -507,11 +507,11 @@ fn the_votes_of_proposed_voters_end_with_the_proposal() {
     let of_version =
         |voters, version| Arc::new(Membership { version, ..Membership::clone(&plain(voters, 5 - voters)) });
     let mut election = Election::new(options(4, of_version(3, 1)));
-    election.set_membership(at(0), of_version(3, 1), Some(of_version(5, 2)));
+    election.set_membership(at(0), Configurations::new(of_version(3, 1), Some(of_version(5, 2))));
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     election.handle(at(1), ServerId(5), &notification_of(Looking, 1, 5, 1));
     assert_eq!(election.votes.len(), 2);
-    election.set_membership(at(2), of_version(3, 3), None);
+    election.set_membership(at(2), Configurations::new(of_version(3, 3), None));
     assert!(election.votes.is_empty());
 }
 
@@ -673,7 +673,10 @@ fn a_reconfiguration_of_an_abandoned_timeline_is_not_adopted_from_a_vote() {
         (3, first, None, Following, true, "the sender has a leader"),
     ] {
         let mut election = Election::new(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
-        election.set_membership(at(0), of_version(own).into(), proposed.map(|version| of_version(version).into()));
+        election.set_membership(
+            at(0),
+            Configurations::new(of_version(own).into(), proposed.map(|version| of_version(version).into())),
+        );
         election.start(at(0), Zxid::new(Epoch(last), 5), Epoch(3));
         let config = Some(of_version(reconfigured).to_text());
         election.handle(at(1), ServerId(3), &Notification { config, ..notification_of(state, 3, 9, 4) });
@@ -708,7 +711,7 @@ fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
 fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     let next = members("server.1=h1:2888:3888\nserver.4=h4:2888:3888\nserver.5=h5:2888:3888\nversion=9");
     let mut election = started(options(1, plain(3, 0)));
-    election.set_membership(at(0), plain(3, 0), Some(Arc::clone(&next)));
+    election.set_membership(at(0), Configurations::new(plain(3, 0), Some(Arc::clone(&next))));
     assert_eq!(election.round, 1, "the members that count are the same");
     election.handle(at(1), ServerId(2), &notification_of(Looking, 1, 5, 1));
     assert_eq!(election.timer(), Some(at(200)), "no quorum of the next configuration");
@@ -719,7 +722,7 @@ fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
 
     // Once the configuration is committed, the old members no longer count.
     let mut election = started(options(1, plain(3, 0)));
-    election.set_membership(at(1), next, None);
+    election.set_membership(at(1), Configurations::new(next, None));
     assert_eq!(election.round, 2);
     election.handle(at(2), ServerId(2), &notification_of(Looking, 1, 5, 2));
     assert!(!election.votes.contains_key(&ServerId(2)));
@@ -765,7 +768,7 @@ fn a_designated_leader_needs_no_election_unless_it_fails() {
 fn both_configurations_decide_while_one_is_proposed() {
     let mut election = looking(1);
     let next = members("server.1=h1:2888:3888\nserver.4=h4:2888:3888\nserver.5=h5:2888:3888\nversion=100000005");
-    election.set_membership(at(0), plain(3, 1), Some(next));
+    election.set_membership(at(0), Configurations::new(plain(3, 1), Some(next)));
     actions(&mut election);
     // Servers 3 and 1 are a quorum of the committed configuration, but not of the proposed one.
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 5, 1));
@@ -784,7 +787,7 @@ fn both_configurations_decide_while_one_is_proposed() {
 fn a_quorum_of_one_configuration_is_enough_to_join_a_leader() {
     let mut election = looking(1);
     let next = members("server.1=h1:2888:3888\nserver.3=h3:2888:3888\nversion=100000005");
-    election.set_membership(at(0), plain(3, 1), Some(next));
+    election.set_membership(at(0), Configurations::new(plain(3, 1), Some(next)));
     election.handle(at(1), ServerId(2), &notification_of(Following, 3, 5, 7));
     election.handle(at(2), ServerId(3), &notification_of(Leading, 3, 5, 7));
     assert_eq!(outcome(&mut election), Some((3, Following)));
@@ -806,7 +809,7 @@ fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
     let mut election = Election::new(options(my_id, members(one)));
-    election.set_membership(at(0), members(one), Some(members(two)));
+    election.set_membership(at(0), Configurations::new(members(one), Some(members(two))));
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     actions(&mut election);
     election
@@ -834,7 +837,10 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(sent(&mut observer), [(1, Observing, 1, 1)], "the observer sends its outcome instead of a vote");
 
     let mut election = Election::new(options(1, plain(1, 1)));
-    election.set_membership(at(0), plain(1, 1), Some(members("server.1=h1:1:2\nserver.2=h2:1:2\nversion=9")));
+    election.set_membership(
+        at(0),
+        Configurations::new(plain(1, 1), Some(members("server.1=h1:1:2\nserver.2=h2:1:2\nversion=9"))),
+    );
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     election.handle(at(1), ServerId(2), &notification_of(Observing, 1, 5, 0));
     election.tick(at(201));
@@ -880,7 +886,10 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
-    election.set_membership(at(0), plain(3, 0), Some(members("server.1=h1:1:2\nserver.4=h4:1:2\nversion=300000000")));
+    election.set_membership(
+        at(0),
+        Configurations::new(plain(3, 0), Some(members("server.1=h1:1:2\nserver.4=h4:1:2\nversion=300000000"))),
+    );
     election.handle(at(1), ServerId(4), &notification_of(Looking, 4, 6, 2));
     assert_eq!((election.vote().leader, election.round), (ServerId(4), 2));
     election.tick(at(300));

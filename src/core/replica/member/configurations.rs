@@ -13,14 +13,13 @@ use std::sync::Arc;
 
 use crate::election::Election;
 use crate::ids::ServerId;
-use crate::quorum::{Member, Membership};
+use crate::quorum::{self, Member, Membership};
 use crate::replica::common::Common;
 use crate::replica::event::Action;
 
 /// The committed and the proposed configuration. Every change to them is passed to the election and saved to disk.
 pub(crate) struct Configurations {
-    active: Arc<Membership>,
-    last_seen: Option<Arc<Membership>>,
+    current: quorum::Configurations,
     /// The number of requested saves whose result the storage has not reported yet.
     saving: u32,
     /// Whether the last save failed. A failed save is retried before the server votes.
@@ -28,29 +27,33 @@ pub(crate) struct Configurations {
 }
 
 impl Configurations {
-    pub(super) const fn new(active: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> Self {
-        Self { active, last_seen, saving: 0, has_failed: false }
+    pub(super) const fn new(current: quorum::Configurations) -> Self {
+        Self { current, saving: 0, has_failed: false }
+    }
+
+    pub(super) const fn current(&self) -> &quorum::Configurations {
+        &self.current
     }
 
     /// The committed configuration.
     pub(super) const fn active(&self) -> &Arc<Membership> {
-        &self.active
+        self.current.committed()
     }
 
     /// The proposed configuration (Apache's `.dynamic.next`), if it is newer than the active configuration. The
     /// ensemble may already have committed the proposal without this server knowing.
     pub(super) const fn last_seen(&self) -> Option<&Arc<Membership>> {
-        self.last_seen.as_ref()
+        self.current.proposed()
     }
 
     pub(super) fn newest(&self) -> &Arc<Membership> {
-        self.last_seen().unwrap_or(&self.active)
+        self.current.newest()
     }
 
     /// Replaces the wildcard hosts in another server's configuration with the hosts that this server knows.
     pub(super) fn with_known_hosts(&self, mut received: Membership) -> Arc<Membership> {
         received.fill_wildcards(self.newest());
-        received.fill_wildcards(&self.active);
+        received.fill_wildcards(self.active());
         Arc::new(received)
     }
 
@@ -68,12 +71,9 @@ impl Configurations {
         }
         let Ok(mut theirs) = Membership::parse_text(text) else { return false };
         theirs.members.retain(|id, _| *id == my_id);
-        let mut has_changed = false;
-        for own in self.last_seen.iter_mut().chain([&mut self.active]) {
-            has_changed |= Arc::make_mut(own).fill_wildcards(&theirs);
-        }
+        let has_changed = self.current.fill_wildcards(&theirs);
         if has_changed {
-            election.set_membership(common.now().instant, self.active.clone(), self.last_seen.clone());
+            election.set_membership(common.now().instant, self.current.clone());
         }
         has_changed
     }
@@ -81,10 +81,10 @@ impl Configurations {
     /// Stores `membership` as the proposed ("last seen") configuration. If `membership` is not newer than the active
     /// configuration, clears the proposed one instead (`QuorumPeer.setLastSeenQuorumVerifier`).
     pub(super) fn set_last_seen(&mut self, common: &mut Common, election: &mut Election, membership: Arc<Membership>) {
-        let last_seen = Some(membership).filter(|newest| newest.version > self.active.version);
-        let version = |membership: &Option<Arc<Membership>>| membership.as_ref().map(|membership| membership.version);
-        if version(&last_seen) != version(&self.last_seen) {
-            self.last_seen = last_seen;
+        let mut next = self.current.clone();
+        next.propose(membership);
+        if next.newest().version != self.newest().version {
+            self.current = next;
             self.announce_and_save(common, election);
         }
     }
@@ -97,11 +97,11 @@ impl Configurations {
         election: &mut Election,
         membership: &Arc<Membership>,
     ) -> Option<Arc<Membership>> {
-        if !common.pipeline().options().reconfig_enabled || membership.version <= self.active.version {
+        if !common.pipeline().options().reconfig_enabled || membership.version <= self.active().version {
             return None;
         }
-        let before = std::mem::replace(&mut self.active, membership.clone());
-        self.last_seen.take_if(|newest| newest.version <= membership.version);
+        let before = self.active().clone();
+        self.current.commit(membership.clone());
         let is_changed = !before.same_members(membership);
         tracing::info!(
             target: "ensemble",
@@ -114,13 +114,13 @@ impl Configurations {
     }
 
     fn announce_and_save(&mut self, common: &mut Common, election: &mut Election) {
-        election.set_membership(common.now().instant, self.active.clone(), self.last_seen.clone());
+        election.set_membership(common.now().instant, self.current.clone());
         self.save(common);
     }
 
     fn save(&mut self, common: &mut Common) {
         self.saving += 1;
-        common.emit(Action::Configure { committed: self.active.clone(), last_seen: self.last_seen.clone() });
+        common.emit(Action::Configure(self.current.clone()));
     }
 
     pub(super) const fn is_saving(&self) -> bool {

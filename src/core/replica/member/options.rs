@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::ServerId;
-use crate::quorum::{ChangeRules, Membership};
+use crate::quorum::{ChangeRules, Configurations, Membership};
 use crate::replica::event::Now;
 use crate::storage;
 use crate::zab::{self, HistoryOptions};
@@ -16,11 +16,9 @@ use crate::zab::{self, HistoryOptions};
 pub struct EnsembleOptions {
     /// The id of this server.
     pub my_id: ServerId,
-    /// The active configuration at startup: all servers, including this one.
-    pub membership: Arc<Membership>,
-    /// A newer configuration that was proposed before the server stopped (Apache's `.dynamic.next`). This server has
-    /// not seen its commit, but the ensemble may have committed it.
-    pub last_seen: Option<Arc<Membership>>,
+    /// The active configuration at startup: all servers, including this one. Also a newer one, if that was proposed
+    /// before the server stopped.
+    pub configurations: Configurations,
     /// Rules that every configuration must satisfy.
     pub change_rules: ChangeRules,
     /// The settings for ZAB, including the tick and the timeouts.
@@ -57,8 +55,7 @@ impl EnsembleOptions {
     pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
-            membership,
-            last_seen: None,
+            configurations: Configurations::new(membership, None),
             change_rules: ChangeRules { standalone_enabled: true, multi_address: false },
             zab: zab::Settings::default(),
             notification_min_ms: 200,

@@ -78,15 +78,15 @@ impl Member {
             finalize_wait_ms: options.finalize_wait_ms,
             notification_interval_min_ms: options.notification_min_ms,
             notification_interval_max_ms: options.notification_max_ms,
-            ..election::Options::new(options.my_id, options.membership.clone())
+            ..election::Options::new(options.my_id, options.configurations.committed().clone())
         });
-        election.set_membership(now, options.membership.clone(), options.last_seen.clone());
+        election.set_membership(now, options.configurations.clone());
         let mut member = Self {
             role: Role::Settling,
             election,
             history,
             disk: Disk::new(epochs),
-            configurations: Configurations::new(options.membership.clone(), options.last_seen.clone()),
+            configurations: Configurations::new(options.configurations.clone()),
             options: MemberOptions::new(options, seed),
             carryover: Carryover::default(),
             backoff: Backoff::default(),

@@ -265,10 +265,10 @@ impl World {
         while let Some(action) = self.servers.get_mut(&id).unwrap().poll_action() {
             match action {
                 Action::Log(command) => self.perform_log(id, command),
-                Action::Configure { .. } if self.unsavable.contains(&id) => {
+                Action::Configure(_) if self.unsavable.contains(&id) => {
                     self.events.push_back((id, Event::ConfigureFailed));
                 }
-                Action::Configure { .. } => self.events.push_back((id, Event::Configured)),
+                Action::Configure(_) => self.events.push_back((id, Event::Configured)),
                 Action::ToShard(_, message) => {
                     if let ToShard::ServingState(serving_state, _) = &message {
                         self.announced.insert(id, *serving_state);

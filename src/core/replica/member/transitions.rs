@@ -52,7 +52,7 @@ pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcom
 
 fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     let mut options = zab::Options::new(cx.options.my_id(), *cx.options.zab(), cx.configurations.active().clone());
-    options.last_seen = cx.configurations.last_seen().cloned();
+    options.configurations = cx.configurations.current().clone();
     options.epoch_timeout_ms = cx.backoff.epoch_timeout_ms(cx.options);
     options.reconfig_enabled = cx.is_reconfig_enabled();
     options.lineage = cx.disk.epochs().lineage.clone();

@@ -58,7 +58,7 @@ impl Leader {
     }
 
     fn is_non_member(&self, link: &Link) -> bool {
-        link.stage > Handshake::Greeting && !self.options.is_member(link.server)
+        link.stage > Handshake::Greeting && !self.options.configurations.is_member(link.server)
     }
 
     /// Closes the oldest link that has not sent its first packet yet. If there is none, closes the oldest link of an

@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 
+use super::lease::PingTimes;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId, OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::time::Instant;
@@ -41,6 +42,16 @@ pub(super) struct PendingSync {
     /// The leader answers this `sync` only after a quorum has answered the ping with this number. That ping is the
     /// first one sent after the `sync` arrived.
     number: u64,
+}
+
+/// The leader's pings, which are numbered from 1.
+#[derive(Debug, Default)]
+pub(super) struct Pings {
+    /// The newest ping that the leader has sent.
+    pub(super) sent: u64,
+    /// The newest ping that a quorum has answered.
+    pub(super) confirmed: u64,
+    pub(super) times: PingTimes,
 }
 
 impl Leader {
@@ -211,8 +222,10 @@ impl Leader {
             Some(acked) if acked >= reconfiguration => Some(reconfiguration),
             _ => {
                 let before = Zxid(reconfiguration.0 - 1);
-                self.quorum_value_by(acks, self.committed, |servers| self.options.is_committed_quorum(servers))
-                    .map(|acked| acked.min(before))
+                self.quorum_value_by(acks, self.committed, |servers| {
+                    self.membership().contains_quorum(servers.iter().copied())
+                })
+                .map(|acked| acked.min(before))
             }
         }
     }
@@ -221,7 +234,7 @@ impl Leader {
     /// the last zxid that it acknowledged or the last ping that it answered. Values at or below `floor` are
     /// ignored.
     pub(super) fn quorum_value<T: Ord + Copy>(&self, reached: Vec<(T, ServerId)>, floor: T) -> Option<T> {
-        self.quorum_value_by(reached, floor, |servers| self.options.contains_quorum(servers))
+        self.quorum_value_by(reached, floor, |servers| self.options.configurations.contains_quorum(servers))
     }
 
     fn quorum_value_by<T: Ord + Copy>(
@@ -230,7 +243,7 @@ impl Leader {
         floor: T,
         is_quorum: impl Fn(&[ServerId]) -> bool,
     ) -> Option<T> {
-        reached.retain(|(value, server)| *value > floor && self.options.is_participant(*server));
+        reached.retain(|(value, server)| *value > floor && self.options.configurations.is_participant(*server));
         reached.sort_unstable_by(|a, b| b.cmp(a));
         let servers: Vec<_> = reached.iter().map(|(_, server)| *server).collect();
         (1..=servers.len()).find(|count| is_quorum(&servers[..*count])).map(|count| reached[count - 1].0)
@@ -257,9 +270,9 @@ impl Leader {
         }
         // The `sync` must wait for the next ping. Followers may have answered the current ping before the
         // `sync` arrived. Such answers do not prove that this server still leads.
-        let number = self.ping_number + 1;
+        let number = self.pings.sent + 1;
         self.syncs.push_back(PendingSync { link, after, number });
-        if self.confirmed_ping == self.ping_number {
+        if self.pings.confirmed == self.pings.sent {
             self.ping_all();
         }
         self.acks_changed = true;
@@ -267,10 +280,10 @@ impl Leader {
 
     /// Pings all learners. An answer proves that the learner still followed this leader when the ping was sent.
     pub(super) fn ping_all(&mut self) {
-        self.ping_number += 1;
-        self.ping_times.began(self.ping_number, self.now);
+        self.pings.sent += 1;
+        self.pings.times.began(self.pings.sent, self.now);
         for (id, link) in &mut self.links {
-            if let Some(packet) = link.ping(self.ping_number, self.proposed_bytes, self.last_proposed) {
+            if let Some(packet) = link.ping(self.pings.sent, self.proposed_bytes, self.last_proposed) {
                 self.actions.push_back(LeaderAction::Send { link: *id, packet });
             }
         }
@@ -281,7 +294,7 @@ impl Leader {
     /// an extra ping. Apache's learners ignore that data and see an ordinary ping.
     pub fn notify_moved(&mut self, link: LinkId, session: SessionId) {
         self.queue_moved_notice(link, session);
-        let (number, bytes, last) = (self.ping_number, self.proposed_bytes, self.last_proposed);
+        let (number, bytes, last) = (self.pings.sent, self.proposed_bytes, self.last_proposed);
         if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(number, bytes, last)) {
             self.send(link, packet);
         }
@@ -310,13 +323,13 @@ impl Leader {
     }
 
     fn count_pongs(&mut self) {
-        let mut numbers = vec![(self.ping_number, self.options.my_id)];
+        let mut numbers = vec![(self.pings.sent, self.options.my_id)];
         numbers.extend(
             self.links.values().filter(|link| link.is_following()).map(|link| (link.confirmed_ping, link.server)),
         );
-        if let Some(number) = self.quorum_value(numbers, self.confirmed_ping) {
-            self.confirmed_ping = number;
-            self.ping_times.confirmed(number);
+        if let Some(number) = self.quorum_value(numbers, self.pings.confirmed) {
+            self.pings.confirmed = number;
+            self.pings.times.confirmed(number);
         }
     }
 
@@ -330,9 +343,9 @@ impl Leader {
     }
 
     fn answer_syncs(&mut self) {
-        let (committed, confirmed) = (self.committed, self.confirmed_ping);
+        let (committed, confirmed) = (self.committed, self.pings.confirmed);
         self.answer_syncs_while(|sync| sync.after <= committed && sync.number <= confirmed);
-        if confirmed == self.ping_number && self.syncs.iter().any(|sync| sync.number > confirmed) {
+        if confirmed == self.pings.sent && self.syncs.iter().any(|sync| sync.number > confirmed) {
             self.ping_all();
         }
     }

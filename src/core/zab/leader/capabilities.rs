@@ -1,10 +1,21 @@
 //! The features that need every voter's support. A quorum is not enough, because any voter may become the next leader.
 
+use std::collections::BTreeMap;
+
 use super::link::Handshake;
 use super::{Leader, LinkId};
-use crate::ids::Zxid;
+use crate::ids::{ServerId, Zxid};
 use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
+
+/// What the servers support, and what the leader therefore offers.
+#[derive(Debug, Default)]
+pub(super) struct Features {
+    /// What each server has last reported in this term.
+    pub(super) reported: BTreeMap<ServerId, Capabilities>,
+    /// See [`Leader::offers_keeper_writes`].
+    offers_keeper_writes: bool,
+}
 
 impl Leader {
     /// Whether this learner supports closing a session in several transactions.
@@ -22,7 +33,7 @@ impl Leader {
     /// A voter that is down counts as it did before this term. Otherwise every crash of a leader would take features
     /// from ClickHouse. A wrong guess is harmless, because a learner forwards these writes only to a leader that knows them.
     pub const fn offers_keeper_writes(&self) -> bool {
-        self.offers_keeper_writes
+        self.features.offers_keeper_writes
     }
 
     pub(super) fn update_keeper_writes(&mut self) {
@@ -30,25 +41,30 @@ impl Leader {
             && self.other_voters_have(Capabilities::KEEPER_WRITES, self.options.assumes_keeper_writes);
         // A reconfiguration may add a voter before it connects.
         self.options.assumes_keeper_writes |= offers;
-        if std::mem::replace(&mut self.offers_keeper_writes, offers) != offers {
+        if std::mem::replace(&mut self.features.offers_keeper_writes, offers) != offers {
             self.links_in(Handshake::Serving).into_iter().for_each(|link| self.send_keeper_writes(link));
         }
     }
 
     pub(super) fn send_keeper_writes(&mut self, link: LinkId) {
         if self.learner_has(link, Capabilities::KEEPER_WRITES) {
-            self.send(link, QuorumPacket::new(PacketType::KEEPERWRITES, Zxid(self.offers_keeper_writes.into())));
+            self.send(
+                link,
+                QuorumPacket::new(PacketType::KEEPERWRITES, Zxid(self.features.offers_keeper_writes.into())),
+            );
         }
     }
 
     fn learner_has(&self, link: LinkId, wanted: Capabilities) -> bool {
-        let reported = self.links.get(&link).and_then(|link| self.capabilities.get(&link.server));
+        let reported = self.links.get(&link).and_then(|link| self.features.reported.get(&link.server));
         reported.is_some_and(|reported| reported.contains(wanted))
     }
 
     /// `if_unknown` stands for a voter that has not connected in this term.
     fn other_voters_have(&self, wanted: Capabilities, if_unknown: bool) -> bool {
-        let mut others = self.options.membership.participants().filter(|member| member.id != self.options.my_id);
-        others.all(|member| self.capabilities.get(&member.id).map_or(if_unknown, |reported| reported.contains(wanted)))
+        let mut others = self.membership().participants().filter(|member| member.id != self.options.my_id);
+        others.all(|member| {
+            self.features.reported.get(&member.id).map_or(if_unknown, |reported| reported.contains(wanted))
+        })
     }
 }

@@ -155,7 +155,7 @@ impl Leader {
 
     /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
-        let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
+        let expected = if self.committed.counter() == 0 { self.discovery.summary.last } else { self.committed };
         // Compare with `last_record`, not with `last_processed`. In an epoch without proposals, `last_processed` can be
         // the zxid that starts the epoch, and no record has that zxid.
         assert!(

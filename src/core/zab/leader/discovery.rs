@@ -7,13 +7,54 @@ use std::collections::BTreeSet;
 use super::link::{Candidacy, Handshake};
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::Membership;
+use crate::quorum::{Answers, Membership};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::wire::trust::Trust;
-use crate::zab::{EPOCH_MAX, History};
+use crate::zab::{EPOCH_MAX, History, Options};
+
+/// What a leader knows about the start of its term.
+#[derive(Debug)]
+pub(super) struct Discovery {
+    pub(super) started: Instant,
+    /// When the current phase times out. An established leader has no such deadline.
+    pub(super) deadline: Instant,
+    /// The leader's position when it was elected.
+    pub(super) summary: StateSummary,
+    /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
+    own_epoch: Epoch,
+    /// The highest epoch that a member has accepted from another leader. `None` until a member reports an epoch above
+    /// this leader's own.
+    pub(super) higher_accepted_epoch: Option<Epoch>,
+    /// Voters that have reported their accepted epoch.
+    connecting: BTreeSet<ServerId>,
+    /// Voters that have reported in this term that they may have lost acknowledged records.
+    recovering: BTreeSet<ServerId>,
+    /// Servers that have accepted the epoch and are not ahead of the leader.
+    electing: BTreeSet<ServerId>,
+    /// Servers that have accepted the epoch and are ahead of the leader.
+    ahead: BTreeSet<ServerId>,
+    pub(super) new_leader_acks: BTreeSet<ServerId>,
+}
+
+impl Discovery {
+    pub(super) fn new(options: &Options, now: Instant, summary: StateSummary, own_epoch: Epoch) -> Self {
+        Self {
+            started: now,
+            deadline: now + options.settings.init_timeout(),
+            summary,
+            own_epoch,
+            higher_accepted_epoch: None,
+            connecting: BTreeSet::from([options.my_id]),
+            recovering: (options.trust > Trust::Empty).then_some(options.my_id).into_iter().collect(),
+            electing: BTreeSet::new(),
+            ahead: BTreeSet::new(),
+            new_leader_acks: BTreeSet::new(),
+        }
+    }
+}
 
 impl Leader {
     /// Handles a learner's first packet, which carries its id and its accepted epoch.
@@ -39,20 +80,21 @@ impl Leader {
         }
         self.options.supporters.remove(&server);
         let has_vote = self.options.counts_for_epoch(server, observer) && info.trust != Trust::Diverged;
-        if has_vote && info.trust.after_seeing(self.summary.current, self.summary.last, accepted) == Trust::Recovering {
-            self.recovering.insert(server);
+        let own = self.discovery.summary;
+        if has_vote && info.trust.after_seeing(own.current, own.last, accepted) == Trust::Recovering {
+            self.discovery.recovering.insert(server);
         }
         let is_collecting = self.phase == LeaderPhase::CollectingEpochs;
         // An empty server that accepted a new epoch would later take that history for a failed first leader's (S2).
-        let (trust, own_accepted) = (self.options.trust, Epoch(self.own_epoch.0 - 1));
+        let (trust, own_accepted) = (self.options.trust, Epoch(self.discovery.own_epoch.0 - 1));
         let seen = info.summary.map_or(trust, |theirs| trust.after_seeing(theirs.current, theirs.last, own_accepted));
         if is_collecting && has_vote && seen != trust {
             self.step_down(format!("this server is empty, and server {} is not", server.0));
             return Ok(());
         }
-        if is_collecting && self.options.is_member(server) {
+        if is_collecting && self.options.configurations.is_member(server) {
             // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
-            Self::check_epoch_jump(server, accepted, self.own_epoch)?;
+            Self::check_epoch_jump(server, accepted, self.discovery.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
@@ -61,27 +103,27 @@ impl Leader {
         if info.capabilities.contains(Capabilities::TRANSFER) {
             link.candidacy = Candidacy::Unwilling;
         }
-        self.capabilities.insert(server, info.capabilities);
+        self.features.reported.insert(server, info.capabilities);
         self.update_keeper_writes();
         self.limit_non_members();
         if is_collecting {
             // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not
             // count. A non-member whose accepted epoch exceeds the new epoch cannot join.
-            if self.options.is_member(server) {
+            if self.options.configurations.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
             if has_vote {
-                self.connecting.insert(server);
+                self.discovery.connecting.insert(server);
             }
             self.try_decide_epoch();
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
-            && self.options.is_member(server)
+            && self.options.configurations.is_member(server)
             // Any other member gets LEADERINFO in the branch below, and refuses to join.
             && info.summary.is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {
             Self::check_epoch_jump(server, accepted, self.epoch)?;
-            self.higher_accepted_epoch = self.higher_accepted_epoch.max(Some(accepted));
+            self.discovery.higher_accepted_epoch = self.discovery.higher_accepted_epoch.max(Some(accepted));
             self.step_down_for_higher_epoch(now);
         } else if self.phase > LeaderPhase::SavingAccepted {
             self.send_leader_info(now, id);
@@ -117,7 +159,7 @@ impl Leader {
 
     /// Rejects a server whose configuration is later than this leader's.
     fn check_version(&self, server: ServerId, theirs: i64) -> Result<(), String> {
-        let (server, own) = (server.0, self.options.membership.version);
+        let (server, own) = (server.0, self.membership().version);
         // A leader with `reconfigEnabled=false` keeps version 0. An earlier leader may have given the same
         // configuration a version. Members with that version must still be able to follow this leader.
         if theirs <= own || !self.options.reconfig_enabled && !Membership::is_reconfiguration(theirs) {
@@ -141,7 +183,7 @@ impl Leader {
     /// Settles on the new epoch if a quorum has connected. The leader first saves the epoch to disk, and only then
     /// announces it to the learners.
     pub(super) fn try_decide_epoch(&mut self) {
-        if self.suffices(&self.connecting) {
+        if self.may_begin_epoch(&self.discovery.connecting, &BTreeSet::new()) {
             self.phase = LeaderPhase::SavingAccepted;
             self.act(LeaderAction::SaveEpochs { accepted: Some(self.epoch), current: None });
         }
@@ -149,8 +191,8 @@ impl Leader {
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {
         self.phase = LeaderPhase::CollectingAcks;
-        self.phase_deadline = now + self.options.settings.init_timeout();
-        self.electing.insert(self.options.my_id);
+        self.discovery.deadline = now + self.options.settings.init_timeout();
+        self.discovery.electing.insert(self.options.my_id);
         let waiting: Vec<_> = self.links_in(Handshake::AwaitEpoch);
         for id in waiting {
             self.send_leader_info(now, id);
@@ -196,15 +238,16 @@ impl Leader {
         // example, it does so if it had already accepted the new epoch before this handshake.
         let theirs =
             u32::try_from(current).ok().map(|current| StateSummary { current: Epoch(current), last: packet.zxid });
-        let ahead = theirs.filter(|theirs| *theirs > self.summary);
+        let ahead = theirs.filter(|theirs| *theirs > self.discovery.summary);
         if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.counts_for_epoch(server, observer) {
-            let promised = if ahead.is_some() { &mut self.ahead } else { &mut self.electing };
+            let promised = if ahead.is_some() { &mut self.discovery.ahead } else { &mut self.discovery.electing };
             promised.insert(server);
         }
         if self.try_finish_election(now) {
             self.synchronize_waiting(now, history);
         } else if let Some(theirs) = ahead {
-            return Err(format!("server {} is ahead of the leader: {theirs:?}, leader: {:?}", server.0, self.summary));
+            let own = self.discovery.summary;
+            return Err(format!("server {} is ahead of the leader: {theirs:?}, leader: {own:?}", server.0));
         }
         Ok(())
     }
@@ -214,8 +257,8 @@ impl Leader {
     /// The rest include the supporters that are still connecting, because the learner that declines may always be faster.
     pub(super) fn step_down_if_declined(&mut self) {
         let left = self.links.values().map(|link| &link.server).chain(&self.options.supporters);
-        if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(left.chain(&self.electing).chain(&self.ahead))
-        {
+        let rest = left.chain(&self.discovery.electing).chain(&self.discovery.ahead);
+        if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(rest) {
             self.step_down("too few servers accept this candidate".to_owned());
         }
     }
@@ -231,8 +274,8 @@ impl Leader {
         }
         for id in self.links_in(Handshake::AwaitEpochQuorum) {
             let server = self.links[&id].server;
-            let may_be_new = !self.options.membership.is_participant(server);
-            let has_old_quorum = || self.options.membership.contains_quorum(self.new_leader_acks.iter().copied());
+            let may_be_new = !self.membership().is_participant(server);
+            let has_old_quorum = || self.membership().contains_quorum(self.discovery.new_leader_acks.iter().copied());
             if self.phase == LeaderPhase::Established || !may_be_new || has_old_quorum() {
                 self.synchronize(now, id, history);
                 if may_be_new {
@@ -243,63 +286,26 @@ impl Leader {
         }
     }
 
-    /// Whether the new epoch is accepted, which requires two things. First, a quorum has promised to follow this epoch.
-    /// Second, the leader has every record that an earlier quorum may have acknowledged.
-    ///
-    /// A server is *ahead* if its history is longer than the leader's. Its promise normally does not count.
-    ///
-    /// There is one exception. During a reconfiguration, the leader needs two quorums: one of the committed
-    /// configuration, and one of the proposed configuration. A server that is ahead may count towards the second
-    /// quorum. The leader then truncates that server's extra records, so they must be uncommitted. That is certain if
-    /// every quorum includes a complete server that lacks them.
-    ///
-    /// A server that is ahead never counts towards the quorum of the committed configuration. If it is a voter in that
-    /// configuration, it can win an election and lead instead.
-    fn is_accepted(&self) -> bool {
-        let complete = &self.electing - &self.recovering;
-        let may_overrule = complete.contains(&self.options.my_id)
-            && self.options.membership.contains_quorum(complete.iter().copied())
-            && (self.options.configurations().all(|each| each.meets_every_quorum(&complete)) || self.lacks_proposal());
-        self.suffices(&self.electing) || may_overrule && self.suffices(&(&self.electing | &self.ahead))
-    }
-
-    /// Whether the servers that have `answered` may begin an epoch. See "Who counts" in the protocol guide.
-    fn suffices(&self, answered: &BTreeSet<ServerId>) -> bool {
-        let (complete, newest) = (answered - &self.recovering, self.options.newest());
-        let was_never_active = self.summary.current <= Zxid(newest.version).epoch()
-            && self.options.membership.participants().all(|member| complete.contains(&member.id));
-        self.has_quorum(answered)
-            && self.summary.end() >= self.options.damaged_through
-            && self.options.membership.suffices(answered, &complete)
-            && (was_never_active || newest.suffices(answered, &complete))
-    }
-
-    /// Whether this leader knows of a proposed reconfiguration that is missing from its log. The proposal counts only
-    /// if it was made in the epoch of this leader's history (currentEpoch).
-    ///
-    /// If the leader lacks such a proposal, the servers that the reconfiguration adds may be ahead of the leader. The
-    /// leader may truncate their histories only if the servers that are not ahead form a quorum of the committed
-    /// configuration. The caller must check this.
-    ///
-    /// With such a quorum, truncation is safe. No server in the quorum has acknowledged the reconfiguration, and none
-    /// has accepted the history of a later leader. So the reconfiguration never took effect, and the servers that it
-    /// adds cannot have committed anything on their own.
-    fn lacks_proposal(&self) -> bool {
-        let proposal = Zxid(self.options.newest().version);
-        proposal.0 > self.options.membership.version
-            && proposal.counter() > 0
-            && self.summary.current == proposal.epoch()
-            && self.summary.last < proposal
+    /// Whether the servers that have `answered`, and those that are `ahead`, let this leader begin an epoch.
+    fn may_begin_epoch(&self, answered: &BTreeSet<ServerId>, ahead: &BTreeSet<ServerId>) -> bool {
+        self.options.configurations.may_begin_epoch(Answers {
+            candidate: self.options.my_id,
+            position: self.discovery.summary,
+            damaged_through: self.options.damaged_through,
+            answered,
+            ahead,
+            recovering: &self.discovery.recovering,
+        })
     }
 
     /// If a quorum has sent ACKEPOCH, makes the leader's history the initial history of the new epoch and returns
     /// `true`.
     fn try_finish_election(&mut self, now: Instant) -> bool {
-        if !self.is_accepted() {
+        if !self.may_begin_epoch(&self.discovery.electing, &self.discovery.ahead) {
             return false;
         }
         self.phase = LeaderPhase::SavingCurrent;
-        self.phase_deadline = now + self.options.settings.init_timeout();
+        self.discovery.deadline = now + self.options.settings.init_timeout();
         self.version_first_configuration();
         self.last_proposed = self.start_of_epoch();
         self.committed = self.start_of_epoch();
@@ -343,7 +349,7 @@ impl Leader {
         if self.phase == LeaderPhase::Established {
             self.up_to_date(now, id);
         } else if self.options.counts_for_epoch(server, observer) {
-            self.new_leader_acks.insert(server);
+            self.discovery.new_leader_acks.insert(server);
             self.synchronize_waiting(now, history);
             self.try_establish(now);
         }
@@ -353,7 +359,7 @@ impl Leader {
     pub(super) fn try_establish(&mut self, now: Instant) {
         // `has_quorum` also requires the leader's own ACK, so a quorum of other servers is not enough. The leader adds
         // its own ACK once it has saved the epoch.
-        if self.phase != LeaderPhase::Synchronizing || !self.has_quorum(&self.new_leader_acks) {
+        if self.phase != LeaderPhase::Synchronizing || !self.has_quorum(&self.discovery.new_leader_acks) {
             return;
         }
         self.phase = LeaderPhase::Established;
@@ -395,6 +401,6 @@ impl Leader {
     /// Whether `servers` are a quorum that includes the leader.
     fn has_quorum<'a>(&self, servers: impl IntoIterator<Item = &'a ServerId>) -> bool {
         let servers: Vec<_> = servers.into_iter().copied().collect();
-        servers.contains(&self.options.my_id) && self.options.contains_quorum(&servers)
+        servers.contains(&self.options.my_id) && self.options.configurations.contains_quorum(&servers)
     }
 }

@@ -22,7 +22,11 @@ impl Leader {
 
     fn check_epoch(&self) {
         let (phase, epoch) = (self.phase, self.epoch);
-        assert!(epoch > self.summary.current, "the new {epoch:?} is not above the history, {:?}", self.summary);
+        assert!(
+            epoch > self.discovery.summary.current,
+            "the new {epoch:?} is not above the history, {:?}",
+            self.discovery.summary
+        );
         assert!(
             self.established.is_some() == (phase == LeaderPhase::Established),
             "a leader in {phase:?} was established at {:?}",
@@ -31,7 +35,7 @@ impl Leader {
         if phase == LeaderPhase::Established {
             return;
         }
-        for server in &self.new_leader_acks {
+        for server in &self.discovery.new_leader_acks {
             let has_joined = || self.links.values().any(|link| link.server == *server && link.has_joined());
             let is_backed =
                 if *server == self.options.my_id { phase == LeaderPhase::Synchronizing } else { has_joined() };
@@ -41,7 +45,7 @@ impl Leader {
 
     fn check_proposals(&self) {
         let (phase, committed, last) = (self.phase, self.committed, self.last_proposed);
-        assert!(self.confirmed_ping <= self.ping_number, "ping {} is confirmed and not sent", self.confirmed_ping);
+        assert!(self.pings.confirmed <= self.pings.sent, "ping {} is confirmed and not sent", self.pings.confirmed);
         if phase < LeaderPhase::Established {
             let is_idle = self.outstanding.is_empty() && self.syncs.is_empty() && self.reconfiguration.is_none();
             return assert!(is_idle, "a leader in {phase:?} has proposals or syncs");
@@ -63,12 +67,17 @@ impl Leader {
             self.outstanding_bytes
         );
         if let Some(zxid) = self.reconfiguration {
-            let proposed = self.options.last_seen.as_ref().map(|next| next.version);
+            let proposed = self.options.configurations.proposed().map(|next| next.version);
             assert!(zxid > committed, "the reconfiguration {zxid} is committed and not active");
-            assert!(proposed == Some(zxid.0), "the reconfiguration {zxid} needs a quorum of version {proposed:x?}");
+            // A list from another ensemble may have a version above every zxid of this epoch.
+            let is_outdated = zxid.0 <= self.membership().version;
+            assert!(
+                proposed == Some(zxid.0) || is_outdated,
+                "the reconfiguration {zxid} needs a quorum of version {proposed:x?}"
+            );
         }
         assert!(
-            self.options.membership.is_participant(self.options.my_id) || self.retires_at_tick.is_some(),
+            self.membership().is_participant(self.options.my_id) || self.retires_at_tick.is_some(),
             "a leader without a vote does not hand over"
         );
     }
@@ -95,7 +104,7 @@ impl Leader {
             "server {server} would count twice"
         );
         assert!(link.acked <= self.last_proposed, "server {server} has acknowledged {}, not yet proposed", link.acked);
-        assert!(link.confirmed_ping <= self.ping_number, "server {server} has answered a ping that was not sent");
+        assert!(link.confirmed_ping <= self.pings.sent, "server {server} has answered a ping that was not sent");
         assert!(
             !link.is_catching_up() || link.flushed <= link.sent,
             "server {server} needs the log after {}, but it is kept only after {}",

@@ -79,8 +79,8 @@ impl Leader {
         }
         let is_here =
             |id| id == self.options.my_id || self.links.values().any(|link| link.is_identified() && link.server == id);
-        let mut members = self.options.configurations().flat_map(|configuration| configuration.members.keys());
-        (!self.expects_unable_server(now) && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
+        let mut members = self.options.configurations.members();
+        (!self.expects_unable_server(now) && members.all(is_here)).then_some(KeyPlan::Use)
     }
 
     /// Whether [`Self::plan_key`] has lately seen a server without key support, which may come back.
@@ -126,8 +126,8 @@ impl Leader {
             (LeaderPhase::Established, true) => None,
             // The leader has no quorum yet, and may need the joining server to form one. So delay that server by only
             // one tick.
-            (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
-            (_, true) => Some(self.started + ticks(3)),
+            (LeaderPhase::CollectingEpochs, true) => Some(self.discovery.started + ticks(1)),
+            (_, true) => Some(self.discovery.started + ticks(3)),
             (_, false) => Some(
                 self.keys
                     .withdrawn

@@ -46,7 +46,7 @@ impl Leader {
     /// The time until which this leader may answer reads. The result is in the past if the leader has no valid lease. A
     /// quorum must then confirm the leader before it answers reads.
     pub fn serves_until(&self) -> Instant {
-        self.ping_times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
+        self.pings.times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
     }
 
     /// Call this after the process was suspended. Pings the learners at once to check that a quorum still follows.
@@ -71,7 +71,7 @@ impl Leader {
         let quarter_tick = self.options.settings.half_tick() / 2;
         let covers =
             |number: Option<Instant>, asked: Instant| number.is_some_and(|number| asked <= number + quarter_tick);
-        let confirmed_at = self.ping_times.confirmed_at;
+        let confirmed_at = self.pings.times.confirmed_at;
         for id in self.links_in(Handshake::Serving) {
             while let Some(link) = self.links.get_mut(&id)
                 && link.lease_requests.pop_front_if(|asked| covers(confirmed_at, *asked)).is_some()
@@ -79,7 +79,7 @@ impl Leader {
                 self.revalidated(id, SessionId::NONE, false);
             }
         }
-        let newest_ping = self.ping_times.open.back().map(|(_, began)| *began);
+        let newest_ping = self.pings.times.open.back().map(|(_, began)| *began);
         if self.links.values().filter_map(|link| link.lease_requests.back()).any(|asked| !covers(newest_ping, *asked)) {
             self.ping_all();
         }

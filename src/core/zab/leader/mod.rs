@@ -24,15 +24,16 @@ pub(super) mod sync;
 mod throttle;
 mod transfer;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::admission::LearnerRank;
-use self::broadcast::PendingSync;
+use self::broadcast::{PendingSync, Pings};
+use self::capabilities::Features;
+use self::discovery::Discovery;
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
-use self::lease::PingTimes;
 use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 use self::throttle::Throttle;
@@ -43,14 +44,12 @@ use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::acl::Id;
-use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
     ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches, revalidated_password,
     revalidated_to_bytes,
 };
-use crate::wire::trust::Trust;
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
 /// it may reconnect before the leader notices that its old link has closed.
@@ -251,28 +250,11 @@ pub struct LearnerStatus {
 pub struct Leader {
     options: Options,
     phase: LeaderPhase,
-    /// When the current phase times out.
-    phase_deadline: Instant,
-    started: Instant,
     /// This term's epoch. It can still increase during `CollectingEpochs`.
     epoch: Epoch,
-    /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
-    own_epoch: Epoch,
-    summary: StateSummary,
+    discovery: Discovery,
     links: BTreeMap<LinkId, Link>,
-    /// Voters that have reported their accepted epoch.
-    connecting: BTreeSet<ServerId>,
-    /// Voters that have reported in this term that they may have lost acknowledged records.
-    recovering: BTreeSet<ServerId>,
-    /// What each server has last reported in this term.
-    capabilities: BTreeMap<ServerId, Capabilities>,
-    /// See [`Leader::offers_keeper_writes`].
-    offers_keeper_writes: bool,
-    /// Servers that have accepted the epoch and are not ahead of the leader.
-    electing: BTreeSet<ServerId>,
-    /// Servers that have accepted the epoch and are ahead of the leader.
-    ahead: BTreeSet<ServerId>,
-    new_leader_acks: BTreeSet<ServerId>,
+    features: Features,
     /// The proposals that are not yet committed, oldest first.
     outstanding: VecDeque<broadcast::Proposal>,
     outstanding_bytes: usize,
@@ -284,7 +266,7 @@ pub struct Leader {
     /// Whether an ACK has arrived since ACKs were last counted.
     acks_changed: bool,
     syncs: VecDeque<PendingSync>,
-    /// The zxid of the uncommitted reconfiguration, if any. The configuration that it proposes is `options.last_seen`.
+    /// The zxid of the uncommitted reconfiguration, if any. `options.configurations` has what it proposes.
     reconfiguration: Option<Zxid>,
     /// The tick by which this leader must hand over to its successor. It is set when a reconfiguration designates
     /// another leader. This leader steps down as soon as all its learners have disconnected, or at the latest when this
@@ -293,9 +275,7 @@ pub struct Leader {
     /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
     /// quorum has saved the new configuration.
     unsaved: Option<Unsaved>,
-    ping_number: u64,
-    confirmed_ping: u64,
-    ping_times: PingTimes,
+    pings: Pings,
     /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
@@ -304,9 +284,6 @@ pub struct Leader {
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
-    /// The highest epoch that a member has accepted from another leader. `None` until a member reports an epoch above
-    /// this leader's own.
-    higher_accepted_epoch: Option<Epoch>,
     keys: Keys,
     throttle: Throttle,
     actions: VecDeque<LeaderAction>,
@@ -317,27 +294,22 @@ impl Leader {
     /// of the log, which must be durable and fully applied.
     ///
     /// # Panics
-    /// If this server has no vote in `options.membership`, because it then cannot have won an election.
+    /// If this server has no vote in `options.configurations`, because it then cannot have won an election.
     pub fn new(options: Options, now: Instant, accepted: Epoch, current: Epoch, last_zxid: Zxid) -> Self {
-        assert!(options.is_participant(options.my_id), "server {} leads without a vote", options.my_id.0);
+        assert!(
+            options.configurations.is_participant(options.my_id),
+            "server {} leads without a vote",
+            options.my_id.0
+        );
         // Raise currentEpoch to the last record's epoch. The `zab` module documentation explains why this is safe.
         let current = current.max(last_zxid.epoch());
         let own_epoch = Epoch(options.epoch_of_configuration(accepted.max(current)).0 + 1);
         let mut leader = Self {
             phase: LeaderPhase::CollectingEpochs,
-            phase_deadline: now + options.settings.init_timeout(),
-            started: now,
             epoch: own_epoch,
-            own_epoch,
-            summary: StateSummary { current, last: last_zxid },
+            discovery: Discovery::new(&options, now, StateSummary { current, last: last_zxid }, own_epoch),
             links: BTreeMap::new(),
-            connecting: BTreeSet::from([options.my_id]),
-            recovering: (options.trust > Trust::Empty).then_some(options.my_id).into_iter().collect(),
-            capabilities: BTreeMap::new(),
-            offers_keeper_writes: false,
-            electing: BTreeSet::new(),
-            ahead: BTreeSet::new(),
-            new_leader_acks: BTreeSet::new(),
+            features: Features::default(),
             outstanding: VecDeque::new(),
             outstanding_bytes: 0,
             proposed_bytes: 0,
@@ -349,16 +321,13 @@ impl Leader {
             reconfiguration: None,
             retires_at_tick: None,
             unsaved: None,
-            ping_number: 0,
-            confirmed_ping: 0,
-            ping_times: PingTimes::default(),
+            pings: Pings::default(),
             now,
             tick: 0,
             sync_timeout: options.settings.sync_timeout(),
             next_half_tick: None,
             half: false,
             established: None,
-            higher_accepted_epoch: None,
             keys: Keys::default(),
             throttle: Throttle::Off { cooldown_until: now },
             actions: VecDeque::new(),
@@ -394,10 +363,10 @@ impl Leader {
     fn forget_link(&mut self, link: LinkId) {
         if let Some(link) = self.links.remove(&link) {
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
-            self.new_leader_acks.remove(&link.server);
-            if !self.options.is_member(link.server) {
+            self.discovery.new_leader_acks.remove(&link.server);
+            if !self.options.configurations.is_member(link.server) {
                 // A peer may connect under any number of ids.
-                self.capabilities.remove(&link.server);
+                self.features.reported.remove(&link.server);
             }
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -416,9 +385,9 @@ impl Leader {
         link.deadline = deadline;
         link.alive_until_tick = link.alive_until_tick.max(alive);
         if matches!(self.phase, LeaderPhase::SavingCurrent | LeaderPhase::Synchronizing)
-            && self.options.is_participant(link.server)
+            && self.options.configurations.is_participant(link.server)
         {
-            self.phase_deadline = deadline;
+            self.discovery.deadline = deadline;
         }
     }
 
@@ -511,7 +480,7 @@ impl Leader {
             LeaderPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
             LeaderPhase::SavingCurrent if current >= self.epoch => {
                 self.phase = LeaderPhase::Synchronizing;
-                self.new_leader_acks.insert(self.options.my_id);
+                self.discovery.new_leader_acks.insert(self.options.my_id);
                 self.try_establish(now);
             }
             _ => {}
@@ -524,9 +493,9 @@ impl Leader {
         if matches!(self.phase, LeaderPhase::Dead) {
             return;
         }
-        let is_epoch_overdue =
-            self.phase == LeaderPhase::CollectingEpochs && now.since(self.started) >= self.options.epoch_timeout();
-        if self.phase < LeaderPhase::Established && (now >= self.phase_deadline || is_epoch_overdue) {
+        let is_epoch_overdue = self.phase == LeaderPhase::CollectingEpochs
+            && now.since(self.discovery.started) >= self.options.epoch_timeout();
+        if self.phase < LeaderPhase::Established && (now >= self.discovery.deadline || is_epoch_overdue) {
             let what = match self.phase {
                 LeaderPhase::CollectingEpochs | LeaderPhase::SavingAccepted => "for an epoch from a quorum",
                 LeaderPhase::CollectingAcks => "for a quorum to accept the epoch",
@@ -580,7 +549,7 @@ impl Leader {
     /// Returns the highest epoch that a member has accepted from another leader, if it exceeds this leader's own epoch.
     /// The next time this server leads, it must choose an epoch above the returned one.
     pub const fn higher_accepted_epoch(&self) -> Option<Epoch> {
-        self.higher_accepted_epoch
+        self.discovery.higher_accepted_epoch
     }
 
     /// The deadline for the next call to [`Leader::tick`].
@@ -593,9 +562,9 @@ impl Leader {
             return self.next_half_tick.into_iter().chain(self.commits_resume_at()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
-        let epoch_deadline = self.started + self.options.epoch_timeout();
+        let epoch_deadline = self.discovery.started + self.options.epoch_timeout();
         let epoch_deadline = (self.phase == LeaderPhase::CollectingEpochs).then_some(epoch_deadline);
-        links.chain([self.phase_deadline]).chain(epoch_deadline).chain(self.admits_waiting_at()).min()
+        links.chain([self.discovery.deadline]).chain(epoch_deadline).chain(self.admits_waiting_at()).min()
     }
 
     /// Pings the learners every half tick, and checks every tick that a quorum is alive.
@@ -619,7 +588,7 @@ impl Leader {
                 .values()
                 .filter(|link| (is_starting || !link.observer) && self.tick <= link.alive_until_tick);
             alive.extend(alive_links.map(|link| link.server));
-            if !self.options.contains_quorum(&alive) {
+            if !self.options.configurations.contains_quorum(&alive) {
                 let why = format!(
                     "not enough followers: only {:?} are alive",
                     alive.iter().map(|id| id.0).collect::<Vec<_>>()
@@ -665,7 +634,7 @@ impl Leader {
         self.phase == LeaderPhase::Established
             && self.reconfiguration.is_none()
             && self.retires_at_tick.is_none()
-            && self.options.contains_quorum(&others)
+            && self.options.configurations.contains_quorum(&others)
     }
 
     /// The current phase of the term.
@@ -675,7 +644,7 @@ impl Leader {
 
     /// The lineage of the leader's history, up to its newest proposal. It is final once the epoch is chosen.
     pub fn lineage(&self) -> Lineage {
-        let lineage = self.options.lineage.continued(self.summary, self.epoch, self.options.epoch_id);
+        let lineage = self.options.lineage.continued(self.discovery.summary, self.epoch, self.options.epoch_id);
         lineage.up_to(StateSummary { current: self.epoch, last: self.last_proposed })
     }
 

@@ -41,7 +41,7 @@ impl Leader {
         assert!(self.reconfiguration.is_none(), "a reconfiguration while another is under way");
         assert_eq!(membership.version, zxid.0, "the version of a configuration must be the zxid of its transaction");
         self.reconfiguration = Some(zxid);
-        self.options.last_seen = Some(membership);
+        self.options.configurations.propose(membership);
     }
 
     /// Whether the leader must keep the proposal `zxid` from its followers for now. The leader defers every proposal
@@ -70,14 +70,12 @@ impl Leader {
 
     /// The active configuration.
     pub const fn membership(&self) -> &Arc<Membership> {
-        &self.options.membership
+        self.options.configurations.committed()
     }
 
     /// Applies [`Membership::fill_wildcards`] to the active and the proposed configuration.
     pub fn fill_wildcards(&mut self, known: &Membership) {
-        for own in self.options.last_seen.iter_mut().chain([&mut self.options.membership]) {
-            Arc::make_mut(own).fill_wildcards(known);
-        }
+        self.options.configurations.fill_wildcards(known);
     }
 
     /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
@@ -97,10 +95,10 @@ impl Leader {
     /// have its own initial configuration, which has no version either. The new version makes the leader's
     /// configuration count as the newer one (ZOOKEEPER-1783).
     pub(super) fn version_first_configuration(&mut self) {
-        if self.options.reconfig_enabled && self.options.newest().version == 0 {
-            let mut established = Membership::clone(&self.options.membership);
+        if self.options.reconfig_enabled && self.options.configurations.newest().version == 0 {
+            let mut established = Membership::clone(self.membership());
             established.version = self.start_of_epoch().0;
-            self.options.last_seen = Some(Arc::new(established));
+            self.options.configurations.propose(Arc::new(established));
         }
     }
 
@@ -110,7 +108,7 @@ impl Leader {
     /// activates it. Afterwards, the leader sends the active configuration. A newer configuration may exist then, but
     /// it is only a proposal and may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
-        if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
+        if self.phase == LeaderPhase::Established { self.membership() } else { self.options.configurations.newest() }
     }
 
     /// Activates the newest configuration at the start of the term. By then, two quorums have accepted it by
@@ -125,9 +123,8 @@ impl Leader {
 
     /// Makes the newest configuration the active one.
     pub(super) fn activate(&mut self, designated: ServerId) {
-        let membership = self.options.newest().clone();
-        self.options.membership = membership.clone();
-        self.options.last_seen = None;
+        let membership = self.options.configurations.newest().clone();
+        self.options.configurations.commit(membership.clone());
         self.reconfiguration = None;
         self.act(LeaderAction::Activate { membership, designated });
         if designated != self.options.my_id {
@@ -137,7 +134,7 @@ impl Leader {
 
     /// Asks the learners whether they have saved the configuration that was just activated.
     pub(super) fn await_saved(&mut self, ends_term: bool) {
-        let number = self.ping_number + 1;
+        let number = self.pings.sent + 1;
         self.unsaved = Some(Unsaved { number, ends_term, saved: BTreeSet::new() });
         if self.retires_at_tick.is_none() {
             self.ping_all();
@@ -152,7 +149,7 @@ impl Leader {
         let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
         // In a handover, the leader does not count itself: the confirmation may go out before its own save ends.
         saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
-        if self.options.membership.contains_quorum(saved) {
+        if self.membership().contains_quorum(saved) {
             self.unsaved = None;
             // Also tell the learners that are still saving. The operator may stop this server before they ask.
             self.links_in(Handshake::Serving).into_iter().for_each(|id| self.confirm_handover_to(id));
@@ -192,13 +189,13 @@ impl Leader {
 
     fn confirm_handover_to(&mut self, id: LinkId) {
         if self.retires_at_tick.is_some() && self.links.get(&id).is_some_and(|link| link.reports_saved) {
-            self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.options.membership.version)));
+            self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.membership().version)));
         }
     }
 
     /// Whether this server is a voter in the newest configuration, at the same address as now.
     pub(super) fn stays_leader(&self) -> bool {
-        let (present, newest, my_id) = (&self.options.membership, self.options.newest(), self.options.my_id);
+        let (present, newest, my_id) = (self.membership(), self.options.configurations.newest(), self.options.my_id);
         // If the current configuration lists no address for this server, there is nothing to compare. The learners
         // reached this server anyway, so assume that its address does not change.
         let is_same = |before| Some(before) == quorum_addresses(newest, my_id);
@@ -212,7 +209,7 @@ impl Leader {
     /// `through`. The voter with the highest acknowledged zxid wins. If no voter qualifies, or the others are no quorum
     /// without this server, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
-        let (newest, my_id) = (self.options.newest(), self.options.my_id);
+        let (newest, my_id) = (self.options.configurations.newest(), self.options.my_id);
         if self.stays_leader() {
             return my_id;
         }
@@ -238,7 +235,7 @@ impl Leader {
         let is_hopeless = |unsaved: &Unsaved| {
             let present = self.links.values().filter(|link| link.has_joined()).map(|link| link.server);
             let possible: BTreeSet<_> = present.chain(unsaved.saved.iter().copied()).collect();
-            !self.options.membership.contains_quorum(possible)
+            !self.membership().contains_quorum(possible)
         };
         let is_over = || is_alone() || self.unsaved.as_ref().is_some_and(is_hopeless);
         if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_over() {

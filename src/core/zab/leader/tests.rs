@@ -5,11 +5,12 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 use super::*;
-use crate::quorum::Membership;
+use crate::quorum::{Configurations, Membership};
 use crate::wire::capabilities::Capabilities;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
 use crate::wire::session_key::KeyUse;
+use crate::wire::trust::Trust;
 use crate::zab::tests::record;
 use crate::zab::{HistoryOptions, Settings};
 
@@ -22,6 +23,13 @@ const C: LinkId = LinkId(3);
 
 const fn zxid(epoch: u32, counter: u32) -> Zxid {
     Zxid::new(Epoch(epoch), counter)
+}
+
+/// The usual options, with a proposed configuration.
+fn proposing(proposed: Option<Arc<Membership>>) -> Options {
+    let mut options = options();
+    options.configurations = Configurations::new(options.configurations.committed().clone(), proposed);
+    options
 }
 
 fn options() -> Options {
@@ -252,7 +260,7 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
 #[test]
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
-    let grown = Options { last_seen: Some(Arc::new(Membership::parse_text(text).unwrap())), ..options() };
+    let grown = proposing(Some(Arc::new(Membership::parse_text(text).unwrap())));
     for (trust, of_2, wins) in [(Trust::Complete, 7, true), (Trust::Complete, 8, false), (Trust::Recovering, 7, false)]
     {
         let options = Options { trust, ..grown.clone() };
@@ -293,7 +301,7 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
         [("400000008", 7, true), ("400000008", 8, false), ("400000007", 7, false), ("300000008", 7, false)]
     {
         let last_seen = Some(Arc::new(Membership::parse_text(&format!("{text}{version}")).unwrap()));
-        let options = Options { last_seen, ..options() };
+        let options = proposing(last_seen);
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
         let learners = [(A, 2, of_2), (B, 4, 9), (C, 5, 9)];
         for (link, server, _) in learners {
@@ -317,7 +325,10 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
-    let options = Options { membership: Arc::new(Membership::parse_text(text).unwrap()), ..options() };
+    let options = Options {
+        configurations: Configurations::new(Arc::new(Membership::parse_text(text).unwrap()), None),
+        ..options()
+    };
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for (link, server) in [(A, 2), (B, 3)] {
         leader.link_opened(NOW, link);
@@ -397,7 +408,11 @@ fn zk2325_only_members_that_suffice_begin_an_epoch() {
         (4, Complete, &[(2, Recovering), (3, Empty)], false),
         (5, Complete, &[(2, Complete), (3, Empty), (4, Empty)], false),
     ] {
-        let options = Options { trust, membership: voters(&[1, 2, 3, 4, 5][..count], "0"), ..options() };
+        let options = Options {
+            trust,
+            configurations: Configurations::new(voters(&[1, 2, 3, 4, 5][..count], "0"), None),
+            ..options()
+        };
         assert_eq!(passes_discovery(options, learners), passes, "{count} voters, {trust:?}, {learners:?}");
     }
 }
@@ -412,7 +427,7 @@ fn empty_new_voters_complete_a_reconfiguration_that_cannot_have_been_active() {
         ("400000007", &[(3, Complete), (4, Empty)], false, "server 2 may have activated it"),
         ("400000007", &[(3, Complete), (4, Empty), (5, Empty)], true, "all new voters"),
     ] {
-        let options = Options { last_seen: Some(voters(&[3, 4, 5], version)), ..options() };
+        let options = proposing(Some(voters(&[3, 4, 5], version)));
         assert_eq!(passes_discovery(options, learners), passes, "{case}");
     }
 }
@@ -988,10 +1003,10 @@ fn the_link_limit_evicts_the_oldest_silent_link_then_the_oldest_non_member_never
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
     // Each link that was silent so far now identifies itself as an observer of the ensemble.
     let observers = (1000..1000 + LINKS_MAX as i64).map(ServerId);
-    let mut membership = Membership::clone(&leader.options.membership);
+    let mut membership = Membership::clone(leader.membership());
     let observer = membership.members[&ServerId(4)].clone();
     membership.members.extend(observers.map(|id| (id, crate::quorum::Member { id, ..observer.clone() })));
-    leader.options.membership = Arc::new(membership);
+    leader.options.configurations.commit(Arc::new(membership));
     for link in 11..10 + LINKS_MAX as u32 - 2 {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 990 + i64::from(link), 4));
     }

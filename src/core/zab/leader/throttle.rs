@@ -81,7 +81,7 @@ impl Leader {
     }
 
     fn is_joining_voter(&self, link: &Link) -> bool {
-        link.stage < Handshake::Serving && !link.observer && self.options.is_participant(link.server)
+        link.stage < Handshake::Serving && !link.observer && self.options.configurations.is_participant(link.server)
     }
 
     /// Returns the first pass of a catch-up that begins now.

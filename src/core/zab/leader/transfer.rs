@@ -48,7 +48,7 @@ impl Leader {
         if self.reconfiguration.is_some() || self.unsaved.is_some() {
             return Prospect::Undecided;
         }
-        let membership = &self.options.membership;
+        let membership = self.membership();
         let voters = |answers: &'static [Candidacy]| {
             let followers = self.links.values().filter(|link| link.is_following() && answers.contains(&link.candidacy));
             followers.filter(|link| membership.is_participant(link.server) && membership.weight(link.server) != 0)

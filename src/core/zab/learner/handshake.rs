@@ -27,7 +27,7 @@ impl Learner {
         let info = LearnerInfo {
             server: Some(self.options.my_id),
             protocol: PROTOCOL_VERSION,
-            config_version: self.options.membership.version,
+            config_version: self.options.configurations.committed().version,
             capabilities: self.options.capabilities(),
             trust: self.options.trust,
             summary: Some(self.position()),
@@ -161,7 +161,8 @@ impl Learner {
             if self.options.want_snapshot { (None, FORCE_SNAPSHOT) } else { (current, self.last_logged) };
         // Apache knows no trust states. A voter supports a candidate only after it has listened. Apache decides alone
         // about a server that it is adding.
-        let Options { my_id, trust, supporters, membership, .. } = &self.options;
+        let Options { my_id, trust, supporters, configurations, .. } = &self.options;
+        let membership = configurations.committed();
         let is_safe = *trust == Trust::Complete || supporters.contains(my_id) || !membership.is_participant(*my_id);
         let counts = *trust != Trust::Diverged && (is_safe || !self.has_apache_leader());
         let counts = counts && self.leaders_lineage.leaders_position().end() >= self.options.damaged_through;

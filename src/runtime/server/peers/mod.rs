@@ -50,7 +50,7 @@ pub(super) use outbox::SendQueue;
 pub use view::PeerView;
 
 use zoo_core::ids::{ServerId, Zxid};
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::{DialId, LinkId};
 use zoo_core::replica::{Event, LearnerRank};
 use zoo_core::storage::apache::SnapWriter;
@@ -123,8 +123,8 @@ impl Peers {
     /// Handles [`Action::Configure`](zoo_core::replica::Action::Configure) by applying the new configuration to the peer
     /// connections. A change of this server's quorum port takes effect only when the replica next starts listening. No
     /// open listener needs to move: only a leader listens on that port, and it steps down when its address changes.
-    pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
-        self.view.configure(self.my_id, committed, last_seen);
+    pub(super) fn configure(&self, configurations: Configurations) {
+        self.view.configure(self.my_id, configurations);
         self.votes.configured();
     }
 

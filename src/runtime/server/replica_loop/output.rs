@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError};
 
 use zoo_core::ids::ServerId;
 use zoo_core::pipeline::CONFIG_PATH;
-use zoo_core::quorum::{HostPort, Membership};
+use zoo_core::quorum::{Configurations, HostPort, Membership};
 use zoo_core::replica::message::{QueryKind, ServingState, ToShard};
 use zoo_core::replica::{Action, Now, Replica};
 use zoo_core::storage::apache::SnapWriter;
@@ -98,7 +98,7 @@ impl Output {
                         let _ = self.shards[shard].send(ToShardInbox::Replica(message)).await;
                     }
                 }
-                Action::Configure { committed, last_seen } => self.configure(committed, last_seen).await,
+                Action::Configure(configurations) => self.configure(configurations).await,
                 action => self.perform_for_peers(replica, action),
             }
         }
@@ -178,17 +178,18 @@ impl Output {
         }
     }
 
-    async fn configure(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
+    async fn configure(&mut self, configurations: Configurations) {
+        let committed = configurations.committed();
         if let Some(peers) = &self.peers {
-            peers.configure(committed.clone(), last_seen.clone());
+            peers.configure(configurations.clone());
         }
         if let Some(client_ports) = &mut self.client_ports
-            && let Some(addresses) = client_ports.configured(&committed)
+            && let Some(addresses) = client_ports.configured(committed)
         {
             let _ = client_ports.port_manager.send(addresses).await;
         }
         *self.shared.configuration.lock().unwrap_or_else(PoisonError::into_inner) = Some(committed.clone());
-        let _ = self.log.send(LogCommand::Configure { committed, last_seen }).await;
+        let _ = self.log.send(LogCommand::Configure(configurations)).await;
     }
 
     pub(super) fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
@@ -256,7 +257,7 @@ impl Output {
             }
             Action::ToLeader(dial, bytes) => peers.to_leader(dial, bytes),
             Action::HangUp(dial) => peers.hang_up(dial),
-            Action::Log(_) | Action::ToShard(..) | Action::Configure { .. } => panic!("not a peer action"),
+            Action::Log(_) | Action::ToShard(..) | Action::Configure(_) => panic!("not a peer action"),
         }
     }
 }

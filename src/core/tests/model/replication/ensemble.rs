@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::{Epoch, ServerId, Zxid};
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{Configurations, Membership};
 use zoo_core::replica::event::{Action, DialId, Event, LinkId};
 use zoo_core::storage::apache::SnapWriter;
 use zoo_core::wire::acl::AclList;
@@ -142,7 +142,9 @@ impl Ensemble {
                 self.volume = Some(folder);
             }
             Step::Restore(member) => self.stop(state, member).folder = self.volume.clone().expect("there is a volume"),
-            Step::Edit(member) => self.stop(state, member).files = (first_version(&rules.new.membership), None),
+            Step::Edit(member) => {
+                self.stop(state, member).files = Configurations::new(first_version(&rules.new.membership), None)
+            }
             Step::Install(member) | Step::Recover(member) => {
                 let Beginning { origin, record } = Beginning::of(state, step);
                 self.stop(state, member).folder.restore(origin, record.zxid());
@@ -183,7 +185,7 @@ impl Ensemble {
         let vote = Notification {
             zxid: position.last,
             peer_epoch: position.current.0.into(),
-            ..forged_vote(ServerState::Looking, id, &self.servers[sender].files.0)
+            ..forged_vote(ServerState::Looking, id, self.servers[sender].files.committed())
         };
         self.restart(member);
         self.vote(member, id, &vote);
@@ -197,7 +199,7 @@ impl Ensemble {
             let Action::Notify { to, bytes } = action else { continue };
             let vote = Notification::decode(&bytes).expect("the vote is valid");
             if vote.zxid == NO_ZXID {
-                let answer = forged_vote(ServerState::Looking, to, &self.servers[candidate].files.0);
+                let answer = forged_vote(ServerState::Looking, to, self.servers[candidate].files.committed());
                 self.vote(candidate, to, &Notification { zxid: NO_ZXID, ..answer });
             } else if vote.leader != server_id(candidate) {
                 return Err(RuledOut);
@@ -213,7 +215,7 @@ impl Ensemble {
             let info = LearnerInfo {
                 server: Some(server_id(learner)),
                 protocol: PROTOCOL_VERSION,
-                config_version: self.servers[learner].files.0.version,
+                config_version: self.servers[learner].files.committed().version,
                 capabilities: Capabilities::own(KeyUse::Unable),
                 // The leader would remember a worse state, even if the learner is complete by the time of its ACKEPOCH.
                 trust: Trust::Complete,
@@ -265,7 +267,7 @@ impl Ensemble {
     fn connect(&mut self, learner: usize, leader: usize, reported: Epoch, until: Stage) -> Result<(), RuledOut> {
         for sender in (0..self.servers.len()).filter(|sender| *sender != learner) {
             let state = if sender == leader { ServerState::Leading } else { ServerState::Following };
-            let vote = forged_vote(state, server_id(leader), &self.servers[learner].files.0);
+            let vote = forged_vote(state, server_id(leader), self.servers[learner].files.committed());
             self.vote(learner, server_id(sender), &Notification { peer_epoch: reported.0.into(), ..vote });
         }
         let dial_of = |action| if let Action::Dial(dial, _) = action { Some(dial) } else { None };

@@ -112,8 +112,8 @@ impl Replay<'_> {
             trust: folder.epochs.trust.max(if is_empty { Trust::Empty } else { Trust::Complete }),
             damaged_through: folder.epochs.damaged_through,
             shown: folder.records.iter().map(|(zxid, _)| *zxid).rfind(|zxid| *zxid <= shown).unwrap_or_default(),
-            has_proposal: server.files.1.is_some(),
-            is_reconfigured: Zxid(server.files.0.version).epoch() > Epoch(0),
+            has_proposal: server.files.proposed().is_some(),
+            is_reconfigured: Zxid(server.files.committed().version).epoch() > Epoch(0),
             is_established,
         }
     }

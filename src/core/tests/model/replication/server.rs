@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use zoo_core::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{Configurations, Membership};
 use zoo_core::replica::batch::ReplyKind;
 use zoo_core::replica::event::{Action, Event, Now, Options, Reloaded};
 use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
@@ -85,7 +85,7 @@ pub(super) struct Server {
     pub(super) id: ServerId,
     pub(super) folder: Folder,
     /// The active and the proposed configuration.
-    pub(super) files: (Arc<Membership>, Option<Arc<Membership>>),
+    pub(super) files: Configurations,
     /// The records that the process has handed to its disk, including those that never get there.
     pub(super) history: Records,
     /// The records that the next snapshot from a leader may contain.
@@ -105,7 +105,7 @@ impl Server {
         Self {
             id,
             folder: Folder::default(),
-            files: (membership, None),
+            files: Configurations::new(membership, None),
             history: Vec::new(),
             leaders_history: Vec::new(),
             hang: Hang::Never,
@@ -142,8 +142,9 @@ impl Server {
             containers_per_minute_max: 10_000,
             seed,
         };
-        let (active, last_seen) = self.files.clone();
-        let ensemble = EnsembleOptions { last_seen, local_sessions: true, ..EnsembleOptions::new(self.id, active) };
+        let (active, configurations) = (self.files.committed().clone(), self.files.clone());
+        let ensemble =
+            EnsembleOptions { configurations, local_sessions: true, ..EnsembleOptions::new(self.id, active) };
         let history = match last.counter() {
             0 => History::new(HistoryOptions::default(), last),
             _ => History::recovered(HistoryOptions::default(), Zxid::ZERO, records.clone()),
@@ -204,11 +205,11 @@ impl Server {
     fn perform(&mut self, action: Action, events: &mut VecDeque<Event>) {
         match action {
             Action::Log(command) => self.write(command, events),
-            Action::Configure { last_seen: Some(_), .. } if !self.can_save_proposal => {
+            Action::Configure(files) if files.proposed().is_some() && !self.can_save_proposal => {
                 // The member would try again for ever, so it gets no answer.
             }
-            Action::Configure { committed, last_seen } => {
-                self.files = (committed, last_seen);
+            Action::Configure(files) => {
+                self.files = files;
                 events.push_back(Event::Configured);
             }
             Action::LookUpMember(server) => events.push_back(Event::MemberAddresses(server, Vec::new())),

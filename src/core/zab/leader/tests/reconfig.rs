@@ -1,12 +1,14 @@
 //! Tests how the leader handles a reconfiguration: which quorums it needs, and what happens when a learner joins or the
 //! leader is removed.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 /// Like [`options`], with reconfiguration enabled.
 fn changing(last_seen: Option<&str>) -> Options {
     let last_seen = last_seen.map(|text| Arc::new(Membership::parse_text(text).unwrap()));
-    Options { reconfig_enabled: true, last_seen, ..options() }
+    Options { reconfig_enabled: true, ..proposing(last_seen) }
 }
 
 fn membership(text: &str, version: Zxid) -> Arc<Membership> {
@@ -133,7 +135,13 @@ fn the_new_epoch_exceeds_the_epoch_of_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
         let text = format!("server.1=a:1:2\nserver.2=b:1:2\nversion={version}");
         let membership = Arc::new(Membership::parse_text(&text).unwrap());
-        let leader = Leader::new(Options { membership, ..changing(None) }, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+        let leader = Leader::new(
+            Options { configurations: Configurations::new(membership, None), ..changing(None) },
+            NOW,
+            Epoch(4),
+            Epoch(4),
+            zxid(4, 7),
+        );
         assert_eq!(leader.epoch(), Epoch(epoch), "{version}");
     }
 }

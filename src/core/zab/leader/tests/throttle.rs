@@ -224,6 +224,7 @@ fn a_voter_that_never_joins_does_not_slow_the_leader_for_good() {
 #[test]
 fn the_slowdown_ends_when_a_reconfiguration_removes_the_voter() {
     let mut race = Race::throttled(10_000);
-    race.leader.options.membership = Arc::new(Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2").unwrap());
+    let voters = Arc::new(Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2").unwrap());
+    race.leader.options.configurations.commit(voters);
     assert!(actions(&mut race.leader).contains(&LeaderAction::Unthrottled));
 }
