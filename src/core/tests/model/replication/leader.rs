@@ -33,11 +33,11 @@ impl Rules {
         }
         let known = state.reconfiguration.filter(|_| *files != Files::Old).map(Zxid::epoch);
         let highest = heard.iter().map(|member| data_of(member).accepted).chain(known).max()?;
-        let suffice = self.suffice(state, *files, data.position().current, up_to(Trust::Recovering), complete);
+        let suffice = self.suffice(state, candidate, up_to(Trust::Recovering), Set::default(), complete);
         // An empty candidate gives up when it sees a history.
         let gives_up =
             Self::trust_after_seeing(state, candidate, up_to(Trust::Recovering) & self.voters(*files)) != data.trust;
-        (suffice && !gives_up && self.reaches_damage(state, candidate, candidate)).then_some(Epoch(highest.0 + 1))
+        (suffice && !gives_up).then_some(Epoch(highest.0 + 1))
     }
 
     pub(super) fn lead(&self, state: &mut State, candidate: usize, connected: Set) {
@@ -65,14 +65,7 @@ impl Rules {
         let ahead = leader.learners(|link| matches!(link, Link::Answered { is_ahead: true, .. }));
         let learners = leader.learners(|link| matches!(link, Link::Answered { is_complete: true, .. }));
         let complete = if data.trust <= Trust::Empty { learners.with(candidate) } else { learners };
-        let (current, witnesses) = (data.position().current, answered & complete);
-        let lacks_proposal = state.reconfiguration.is_some_and(|zxid| current == zxid.epoch() && data.last < zxid);
-        // The extra records of a new voter are uncommitted if every quorum has a complete member without them.
-        let may_overrule = *files == Files::Proposed
-            && witnesses.contains(candidate)
-            && self.old.is_quorum(witnesses)
-            && (self.new.meets_every_quorum(witnesses) || lacks_proposal);
-        if !self.suffice(state, *files, current, if may_overrule { answered | ahead } else { answered }, complete) {
+        if !self.suffice(state, candidate, answered, ahead, complete) {
             return;
         }
         let empty = answered & state.select(|member| member.data.trust == Trust::Empty);

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use zoo_core::wire::trust::Trust;
 
 use super::bound::{Flaw, Stage};
-use super::rules::Rules;
+use super::rules::{Discovery, Rules};
 use super::state::{Files, Phase, State};
 use super::voters::Set;
 
@@ -43,7 +43,8 @@ impl Rules {
     /// The premise of L1 for a `group` of the members that are `up`.
     fn is_promised_a_leader(&self, state: &State, group: Set, up: Set) -> bool {
         let data = |member: usize| &state.members[member].data;
-        let Some(best) = group.iter().map(data).max_by_key(|data| data.position()) else { return false };
+        let Some(candidate) = group.iter().max_by_key(|member| data(*member).position()) else { return false };
+        let best = data(candidate);
         let is_of_timeline = |member: usize| {
             let mut committed = data(member).log.iter().filter(|record| state.ledger.committed().contains(record));
             // Each restore of a file has the same record here, but begins a timeline of its own. Only a member that
@@ -55,13 +56,14 @@ impl Rules {
                 && committed.all(|record| best.log.contains(record))
         };
         let is_complete = |member: &usize| Self::trust_after_seeing(state, *member, up) <= Trust::Empty;
-        let (complete, current) = (group.iter().filter(is_complete).collect(), best.position().current);
+        let (complete, position) = (group.iter().filter(is_complete).collect(), best.position());
+        let (damaged_through, answered, ahead) = (best.damaged_through(), group, Set::default());
+        let discovery = |files| Discovery { candidate, files, position, damaged_through, answered, ahead, complete };
         let files = || group.iter().map(|member| state.members[member].files);
         let is_outdated = |own: Files| own < Files::New && files().any(|other| other == Files::New);
         let is_edited = |files: Files| files == Files::Edited;
         (files().all(is_edited) || !files().any(is_edited))
-            && files()
-                .all(|files| is_outdated(files) || self.suffice_with(None, state, files, current, group, complete))
+            && files().all(|files| is_outdated(files) || self.may_begin_epoch(state, discovery(files)))
             && group.iter().all(|member| data(member).trust != Trust::Diverged)
             && group.iter().all(|member| data(member).damaged_through() <= best.position().end())
             && (!state.ledger.may_fork() || group.iter().all(is_of_timeline))

@@ -1,13 +1,32 @@
 //! Who counts, and how two histories compare. These functions call the server's own rules, unless a flaw replaces them.
 
-use zoo_core::ids::Epoch;
+use std::collections::HashMap;
+use std::sync::{Arc, RwLock};
+
+use zoo_core::ids::Zxid;
 use zoo_core::lineage::{Lineage, Relation};
+use zoo_core::quorum::{Answers, Configurations, Membership};
 use zoo_core::wire::quorum::StateSummary;
 use zoo_core::wire::trust::Trust;
 
 use super::bound::{Bound, Flaw};
 use super::state::{Files, Phase, State};
-use super::voters::{Set, Voters};
+use super::voters::{Set, Voters, server_id};
+
+/// What a candidate knows in discovery: the model's form of [`Answers`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Discovery {
+    pub(super) candidate: usize,
+    pub(super) files: Files,
+    pub(super) position: StateSummary,
+    pub(super) damaged_through: Zxid,
+    pub(super) answered: Set,
+    pub(super) ahead: Set,
+    pub(super) complete: Set,
+}
+
+/// The results of the server's rule, for a discovery and the zxid of the proposed configuration.
+type Verdicts = HashMap<(Discovery, Option<Zxid>), bool>;
 
 #[derive(Clone)]
 pub(super) struct Rules {
@@ -15,12 +34,14 @@ pub(super) struct Rules {
     pub(super) new: Voters,
     pub(super) observers: Set,
     pub(super) flaw: Option<Flaw>,
+    /// The checker asks the same questions millions of times.
+    verdicts: Arc<RwLock<Verdicts>>,
 }
 
 impl Rules {
     pub(super) fn new(bound: &Bound) -> Self {
         let [old, new] = [None, bound.new_voters].map(|all| Voters::new(all.unwrap_or(bound.voters), bound.observers));
-        Self { old, new, observers: bound.observers, flaw: bound.flaw }
+        Self { old, new, observers: bound.observers, flaw: bound.flaw, verdicts: Arc::default() }
     }
 
     pub(super) fn has(&self, flaw: Flaw) -> bool {
@@ -48,30 +69,45 @@ impl Rules {
         self.active(files).is_quorum(members) && self.newest(files).is_quorum(members)
     }
 
-    /// The section "Who counts" of the guide, for a candidate with these `files` and this `current` epoch.
-    pub(super) fn suffice(&self, state: &State, files: Files, current: Epoch, answered: Set, complete: Set) -> bool {
-        self.suffice_with(self.flaw, state, files, current, answered, complete)
+    /// Whether a candidate may begin an epoch with these members. A flaw may make it wait for more of them.
+    pub(super) fn suffice(&self, state: &State, candidate: usize, answered: Set, ahead: Set, complete: Set) -> bool {
+        let (data, files) = (&state.members[candidate].data, state.members[candidate].files);
+        let (active, all) = (self.active(files), answered | ahead);
+        let waits = match self.flaw {
+            Some(Flaw::WaitsForAllVoters) => !active.is_quorum(answered & complete) && !answered.includes(active.all),
+            Some(Flaw::WaitsForNewVoters) => {
+                !self.newest(files).membership.suffices(&all.ids(), &(all & complete).ids())
+            }
+            _ => false,
+        };
+        let damaged_through = if self.has(Flaw::ForgetsDamage) { Zxid::ZERO } else { data.damaged_through() };
+        let position = data.position();
+        !waits
+            && self.may_begin_epoch(
+                state,
+                Discovery { candidate, files, position, damaged_through, answered, ahead, complete },
+            )
     }
 
-    pub(super) fn suffice_with(
-        &self,
-        flaw: Option<Flaw>,
-        state: &State,
-        files: Files,
-        current: Epoch,
-        answered: Set,
-        complete: Set,
-    ) -> bool {
-        let suffice = |voters: &Voters| match flaw {
-            Some(Flaw::WaitsForAllVoters) => voters.is_quorum(answered & complete) || answered.includes(voters.all),
-            _ => voters.suffices(answered, complete),
-        };
-        let was_never_active = state.reconfiguration.is_some_and(|zxid| current <= zxid.epoch())
-            && (answered & complete).includes(self.old.all)
-            && flaw != Some(Flaw::WaitsForNewVoters);
-        self.is_quorum(files, answered)
-            && suffice(self.active(files))
-            && (files != Files::Proposed || was_never_active || suffice(&self.new))
+    /// The server's own rule, without a flaw. See "Who counts" in the guide.
+    pub(super) fn may_begin_epoch(&self, state: &State, discovery: Discovery) -> bool {
+        let Discovery { candidate, files, position, damaged_through, answered, ahead, complete } = discovery;
+        let proposal = (files == Files::Proposed).then(|| state.reconfiguration.expect("a leader has proposed it"));
+        if let Some(verdict) = self.verdicts.read().unwrap().get(&(discovery, proposal)) {
+            return *verdict;
+        }
+        let proposed = proposal.map(|zxid| Arc::new(Membership { version: zxid.0, ..self.new.membership.clone() }));
+        let configurations = Configurations::new(Arc::new(self.active(files).membership.clone()), proposed);
+        let verdict = configurations.may_begin_epoch(Answers {
+            candidate: server_id(candidate),
+            position,
+            damaged_through,
+            answered: &answered.ids(),
+            ahead: &ahead.ids(),
+            recovering: &(&(answered | ahead).ids() - &complete.ids()),
+        });
+        self.verdicts.write().unwrap().insert((discovery, proposal), verdict);
+        verdict
     }
 
     /// Whether the candidate has come as far as a member's damaged files.

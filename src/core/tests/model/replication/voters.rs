@@ -46,7 +46,7 @@ impl Set {
         (0..=self.0).map(Self).filter(move |subset| self.includes(*subset))
     }
 
-    fn ids(self) -> BTreeSet<ServerId> {
+    pub(super) fn ids(self) -> BTreeSet<ServerId> {
         self.iter().map(server_id).collect()
     }
 }
@@ -89,8 +89,6 @@ pub(super) struct Voters {
     pub(super) all: Set,
     pub(super) membership: Membership,
     is_quorum: Vec<bool>,
-    meets_every_quorum: Vec<bool>,
-    suffices: Vec<Vec<bool>>,
 }
 
 impl Voters {
@@ -102,24 +100,10 @@ impl Voters {
         let text: String = (all | observers).iter().map(line).collect();
         let membership = Membership::parse_text(&text).expect("the member list is valid");
         let sets = || (0..1 << MEMBERS_MAX).map(|bits| Set(bits).ids());
-        Self {
-            all,
-            is_quorum: sets().map(|set| membership.contains_quorum(set)).collect(),
-            meets_every_quorum: sets().map(|set| membership.meets_every_quorum(&set)).collect(),
-            suffices: sets().map(|set| sets().map(|complete| membership.suffices(&set, &complete)).collect()).collect(),
-            membership,
-        }
+        Self { all, is_quorum: sets().map(|set| membership.contains_quorum(set)).collect(), membership }
     }
 
     pub(super) fn is_quorum(&self, members: Set) -> bool {
         self.is_quorum[usize::from(members.0)]
-    }
-
-    pub(super) fn meets_every_quorum(&self, members: Set) -> bool {
-        self.meets_every_quorum[usize::from(members.0)]
-    }
-
-    pub(super) fn suffices(&self, answered: Set, complete: Set) -> bool {
-        self.suffices[usize::from(answered.0)][usize::from((complete & answered).0)]
     }
 }
