@@ -39,6 +39,7 @@ pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
             init_limit: INIT_LIMIT,
             sync_limit: SYNC_LIMIT,
             epoch_wait_max_ms: None,
+            failover_ms: 400,
             force_snapshot_sync: plan.force_snapshot_sync,
         },
         notification_min_ms: 100,

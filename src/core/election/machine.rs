@@ -190,6 +190,8 @@ pub struct Election {
     unreachable: BTreeSet<ServerId>,
     /// The candidates that this server does not vote for, each with the time at which that ends.
     avoided: BTreeMap<ServerId, Instant>,
+    /// The silent leader that this server has just left, and until when that matters. See [`Election::depose`].
+    deposed: Option<(ServerId, Instant)>,
     actions: VecDeque<ElectionAction>,
 }
 
@@ -227,6 +229,7 @@ impl Election {
             answered_rounds: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             avoided: BTreeMap::new(),
+            deposed: None,
             actions: VecDeque::new(),
             options,
         };
@@ -271,6 +274,26 @@ impl Election {
     pub fn avoid(&mut self, candidate: ServerId, until: Instant) {
         self.avoided.entry(candidate).or_insert(until);
         self.avoided.values_mut().for_each(|end| *end = until.max(*end));
+    }
+
+    /// Notes that a quorum is leaving `leader`, which has fallen silent. Until the given time, the election does not wait
+    /// for that server's vote, and ignores reports that it leads.
+    pub const fn depose(&mut self, leader: ServerId, until: Instant) {
+        self.deposed = Some((leader, until));
+    }
+
+    fn is_deposed(&self, now: Instant, server: ServerId) -> bool {
+        self.deposed.is_some_and(|(leader, until)| leader == server && now < until)
+    }
+
+    /// Whether the election port of `peer` is known to be unreachable.
+    pub fn is_unreachable(&self, peer: ServerId) -> bool {
+        self.unreachable.contains(&peer)
+    }
+
+    /// Whether the voters that may be reachable are enough for a leader that this server could join.
+    pub fn can_reach_quorum(&self) -> bool {
+        self.has_quorum_to_join(&(&self.voters - &self.unreachable))
     }
 
     /// Handles a notification received on the connection to `from`.
@@ -590,6 +613,7 @@ impl Election {
         }
         match notification.state {
             ServerState::Looking => self.count_looking(now, from, vote),
+            ServerState::Following | ServerState::Leading if self.is_deposed(now, vote.leader) => {}
             ServerState::Following | ServerState::Leading => self.count_established(now, from, vote),
             ServerState::Observing => self.count_observing(now, from, vote),
         }
@@ -709,8 +733,8 @@ impl Election {
         }
         let wait = Duration::from_millis(self.options.finalize_wait_ms);
         self.final_at.get_or_insert(now + wait);
-        let is_unanimous =
-            self.voters.iter().all(|voter| supporters.contains(voter) || self.unreachable.contains(voter));
+        let is_absent = |voter: &ServerId| self.unreachable.contains(voter) || self.is_deposed(now, *voter);
+        let is_unanimous = self.voters.iter().all(|voter| supporters.contains(voter) || is_absent(voter));
         self.is_early = self.options.decide_early && is_unanimous && !self.unreachable.contains(&self.proposal.leader);
     }
 
@@ -808,7 +832,8 @@ impl Election {
         self.send_to_voters();
     }
 
-    fn send_to_voters(&mut self) {
+    /// Sends this server's current vote to all other voters.
+    pub fn send_to_voters(&mut self) {
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

@@ -37,6 +37,9 @@ pub struct MemberOptions {
 /// never proposes the maximum.
 const COUNTER_LAST: u32 = Zxid::COUNTER_MAX - 1;
 
+/// The zxids that are left for the transfer at the end of an epoch. They last half a minute at 500,000 writes/s.
+const COUNTER_RESERVE: u32 = 1 << 24;
+
 impl Pipeline {
     /// Switches to ensemble mode. The pipeline acts as a learner until this server [starts leading](Self::begin_epoch).
     pub fn join(&mut self, ensemble: MemberOptions) {
@@ -77,6 +80,12 @@ impl Pipeline {
     /// Whether the epoch has no zxid left. The leader must then step down without processing another request.
     pub fn is_epoch_full(&self) -> bool {
         self.is_leading() && self.zxid.counter() >= COUNTER_LAST.min(self.options.epoch_txns_max)
+    }
+
+    /// Whether the leader should end its epoch by a transfer, while there is time for that.
+    pub fn is_epoch_nearly_full(&self) -> bool {
+        let last = COUNTER_LAST.min(self.options.epoch_txns_max);
+        self.is_leading() && self.zxid.counter() >= last - COUNTER_RESERVE.min(last / 2)
     }
 
     /// Marks all transactions up to `through` as committed and discards their undo information.

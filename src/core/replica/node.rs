@@ -107,6 +107,31 @@ impl Replica {
         self.member().is_some_and(Member::is_transferring)
     }
 
+    /// Whether an answer of the leader is overdue. The caller then calls [`Self::report_leader_socket`] before each tick.
+    pub fn awaits_leader(&self) -> bool {
+        self.member().is_some_and(Member::awaits_leader)
+    }
+
+    /// Reports whether the leader's kernel leaves this server's bytes unacknowledged. That tells a host that is gone from
+    /// a process that is slow. A caller that cannot know reports false.
+    pub fn report_leader_socket(&mut self, is_stalled: bool) {
+        if let Mode::Member(member) = &mut self.mode {
+            member.report_leader_socket(is_stalled);
+        }
+    }
+
+    /// Reports the number of client connections. A transfer prefers the successor with the fewest.
+    pub fn report_connections(&mut self, count: u32) {
+        if let Mode::Member(member) = &mut self.mode {
+            member.report_connections(count);
+        }
+    }
+
+    /// The number of elections that this server has begun. Accepting a named successor is none.
+    pub fn elections(&self) -> u64 {
+        self.member().map_or(0, Member::elections)
+    }
+
     /// Call this before closing the log, because the log cannot ask for the state afterwards.
     pub fn prepare_to_stop(&mut self, now: Now) {
         self.offer_snapshot(now);

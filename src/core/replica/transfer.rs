@@ -1,4 +1,4 @@
-//! The operator's requests to move the leadership. See "Leadership transfer" in the protocol guide.
+//! The operator's requests to move the leadership. See "Ending a term" in the protocol guide.
 
 use thiserror::Error;
 
@@ -27,7 +27,7 @@ pub enum TransferRefused {
     InProgress,
     #[error("too few voters follow this leader; start the missing ones")]
     NoSuccessor,
-    #[error("this server has no vote, is still recovering, or has a full disk")]
+    #[error("this server has no vote, is still recovering, or has a full or hanging disk")]
     Unfit,
     #[error("the leader is an Apache server; stop it to get another leader")]
     ApacheLeader,

@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A [closing](Sessions::set_closing) session is never touched, reopened or given a new owner.
 //! - Every other session is in an expiry bucket that ends no later than the session's deadline. Deadlines are rounded
-//!   up to a whole tick, so a session outlives its timeout by at most a tick.
+//!   up to a whole tick, so a session outlives its timeout by at most a tick. The exception is a session that a silent
+//!   member may still [hold](Hold). It waits in a later bucket.
 //!
 //! In an ensemble only the leader expires sessions (Apache's `LeaderSessionTracker`). Learners track the committed
 //! sessions and report client activity to the leader (`LearnerSessionTracker`). The leader's table includes uncommitted
@@ -17,6 +18,7 @@
 //! never become live again. If a restart or a leader change interrupts the close, the session then expires at once.
 
 mod expiry;
+mod holds;
 mod journal;
 mod password;
 
@@ -26,6 +28,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 
 use self::expiry::ExpiryQueue;
+pub use self::holds::Hold;
 use self::journal::Journal;
 use self::password::KeyedIds;
 pub use self::password::{Passwords, check_password, generation_of, password};
@@ -86,7 +89,7 @@ struct Session {
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
     /// The expiry bucket that currently holds the session. When the deadline is extended, the session stays in its old
-    /// bucket for a while. So this value can be earlier than `expires`, but never later. On a learner the session is in
+    /// bucket for a while. So this value can be earlier than `expires`. It is later only during a [`Hold`]. On a learner the session is in
     /// no bucket, and the value is [`NO_BUCKET`].
     queued_bucket: u64,
 }
@@ -528,12 +531,14 @@ impl Sessions {
     /// Marks all sessions that have timed out by `now` as closing, and returns them. The caller must close each one
     /// with a `closeSession` transaction.
     pub fn expire(&mut self, now: Instant) -> Vec<SessionId> {
-        std::iter::from_fn(|| self.expire_next(now)).collect()
+        std::iter::from_fn(|| self.expire_next(now, &[])).collect()
     }
 
     /// Like `expire`, but marks and returns only one session. Other sessions that have timed out stay live for now.
     /// Such a session survives if its client becomes active again before a later call marks it.
-    pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
+    ///
+    /// A session that one of the `holds` covers does not expire yet.
+    pub fn expire_next(&mut self, now: Instant, holds: &[Hold]) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
             // Skip the entry if its session has moved to another bucket.
@@ -545,13 +550,16 @@ impl Sessions {
             if ends_anyway || session.queued_bucket != bucket {
                 continue;
             }
+            let (deadline, tick) = (self.queue.instant(session.expires), self.queue.tick());
             if session.expires > bucket {
                 session.queued_bucket = session.expires;
-                self.queue.file(id, session.expires);
+            } else if !session.closing && holds.iter().any(|hold| hold.covers(session, deadline, now, tick)) {
+                session.queued_bucket = self.queue.bucket(now, 0);
             } else {
                 session.closing = true;
                 return Some(id);
             }
+            self.queue.file(id, session.queued_bucket);
         }
         None
     }

@@ -303,6 +303,38 @@ impl Notification {
     }
 }
 
+/// What a follower thinks of the leader in its vote. It follows the notification, where Apache's servers ignore it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Suspicion {
+    /// The leader answers. Nothing is appended.
+    None,
+    /// An answer is overdue. The receiver should probe the leader too.
+    Overdue = 1,
+    /// The sender would leave the leader if a quorum agreed.
+    Firm = 2,
+}
+
+impl Suspicion {
+    /// No configuration text ends with this and one more byte.
+    const TAG: &[u8] = b"zoos\0";
+
+    /// Reads the end of a notification's payload.
+    pub fn decode(payload: &[u8]) -> Self {
+        match payload.split_last().filter(|(_, rest)| rest.ends_with(Self::TAG)) {
+            Some((1, _)) => Self::Overdue,
+            Some((2, _)) => Self::Firm,
+            _ => Self::None,
+        }
+    }
+
+    /// Appends the suspicion to an encoded notification.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        if self != Self::None {
+            out.extend(Self::TAG.iter().chain([&(self as u8)]));
+        }
+    }
+}
+
 #[cfg(test)]
 #[path = "election/tests.rs"]
 mod tests;

@@ -51,7 +51,7 @@
 //! - `history`: the last committed records, from which a DIFF is made.
 //! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER),
 //!   `throttle` (slower commits during a catch-up), `broadcast` (proposals, acks, commits, syncs), `transfer`
-//!   (the choice of a successor), `link`.
+//!   (the choice of a successor), `ending` (transfers and handovers), `lease`, `link`.
 //! - `learner`: `handshake` registers with the leader, and `sync` synchronizes with it until UPTODATE. After that,
 //!   `follow` handles the leader's proposals and commits.
 //!
@@ -66,7 +66,7 @@
 //! acknowledges the reconfig transaction, it saves the new configuration as its *last seen* configuration. Until the
 //! transaction is committed or dropped, that server uses both the old and the new configuration to vote, lead and
 //! follow.
-//! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
+//! - `leader::reconfig` tracks both quorums, and chooses the next leader. A new leader completes its
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
 //!   INFORMANDACTIVATE activates it, and UPTODATE activates the one in NEWLEADER
@@ -95,8 +95,8 @@ use crate::wire::trust::Trust;
 pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan};
 pub use leader::{
-    KeyPlan, LINK_BYTES_MAX, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus,
-    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Prospect,
+    Goal, Grant, KeyPlan, LINK_BYTES_MAX, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus,
+    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Parting, Unfinished,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 pub use settings::Settings;
@@ -219,17 +219,6 @@ impl Options {
 
     fn epoch_timeout(&self) -> Duration {
         Duration::from_millis(self.epoch_timeout_ms).min(self.settings.init_timeout())
-    }
-
-    /// The length of the read lease, one and a half ticks. A member answers reads for this long after its state was
-    /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
-    /// causing a gap.
-    ///
-    /// The lease must be short, because a server must stop answering a client within two ticks after the client's
-    /// session ends. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
-    /// of 1.75 ticks is within that limit.
-    fn lease(&self) -> Duration {
-        Duration::from_millis(u64::from(self.settings.tick_ms) * 3 / 2)
     }
 
     /// Whether `server` counts towards the quorums that establish a term. Only a voter can count, and a voter that

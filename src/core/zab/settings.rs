@@ -17,11 +17,21 @@ pub struct Settings {
     pub epoch_wait_max_ms: Option<u64>,
     /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
     pub force_snapshot_sync: bool,
+    /// `zoo.failover`, in milliseconds: how long the leader's host may be silent before its followers suspect it. 0 leaves
+    /// that to `syncLimit`.
+    pub failover_ms: u32,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { tick_ms: 2000, init_limit: 10, sync_limit: 5, epoch_wait_max_ms: None, force_snapshot_sync: false }
+        Self {
+            tick_ms: 2000,
+            init_limit: 10,
+            sync_limit: 5,
+            epoch_wait_max_ms: None,
+            force_snapshot_sync: false,
+            failover_ms: 400,
+        }
     }
 }
 
@@ -34,6 +44,21 @@ impl Settings {
     /// Half a tick, in whole milliseconds. It is never zero, so it can serve as the period of a timer.
     pub fn half_tick(&self) -> Duration {
         Duration::from_millis(u64::from((self.tick_ms / 2).max(1)))
+    }
+
+    /// The length of a lease, one and a half ticks. A member answers clients for this long after its state was last known
+    /// to be current. It renews the lease every half tick, so a renewal can be a whole tick late without causing a gap.
+    ///
+    /// The lease must be short, because a server must stop answering a client within two ticks after the client's
+    /// session ends. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
+    /// of 1.75 ticks is within that limit.
+    pub const fn lease(&self) -> Duration {
+        Duration::from_micros(self.tick_ms as u64 * 1500)
+    }
+
+    /// `zoo.failover` as a duration, or `None` if it is turned off.
+    pub fn failover(&self) -> Option<Duration> {
+        (self.failover_ms > 0).then(|| Duration::from_millis(self.failover_ms.into()))
     }
 
     /// `initLimit` as a duration.

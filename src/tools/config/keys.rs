@@ -254,6 +254,7 @@ pub(super) const APPLIED: &[&str] = &[
     "zoo.backup.interval",
     "zoo.backup.keep",
     "zoo.backup.store",
+    "zoo.failover",
     "zoo.io",
     "zoo.keeperExtensions",
     "zoo.log.core",

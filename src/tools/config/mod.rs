@@ -13,6 +13,7 @@
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
 //! | `zoo.scrub.interval` | time between two passes that read all data files; 0 turns them off | `7d` |
+//! | `zoo.failover` | how long the leader's host may be silent before its followers replace it; 0 leaves that to `syncLimit` | `400ms` |
 //! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
 //! | `zoo.spin` | the most microseconds that a thread polls for work before it sleeps | 400 if each thread is pinned to its own core, else 0 |
 //!

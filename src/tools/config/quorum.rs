@@ -12,7 +12,7 @@ use super::error::{ConfigError, ErrorKind};
 use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
 use super::quorum_tls;
-use super::settings::{Setting, Settings};
+use super::settings::{Setting, Settings, parse_interval};
 
 /// Additional settings of an ensemble member.
 #[derive(Clone, Debug)]
@@ -188,6 +188,7 @@ impl QuorumKeys {
             sync_limit: ticks(settings.int("syncLimit", "use a number of ticks, e.g. 5")?),
             epoch_wait_max_ms: u64::try_from(settings.lenient_int("leader.maxTimeToWaitForEpoch", -1)).ok(),
             force_snapshot_sync: settings.flag("forceSnapshotSync", false),
+            failover_ms: failover_ms(settings)?,
         };
         let connect_limit = ticks(settings.int("connectToLearnerMasterLimit", "use a number of ticks")?);
         let local_sessions = settings.boolean("localSessionsEnabled", false)?;
@@ -349,6 +350,18 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
         if let Some(setting) = settings.text(key).filter(|setting| !setting.value.eq_ignore_ascii_case("false")) {
             settings.notice(NoticeKind::EnsembleOnly, &setting, "");
         }
+    }
+}
+
+/// `zoo.failover`. Below 100 ms, a delayed TCP acknowledgment would look like a host that is gone.
+fn failover_ms(settings: &mut Settings) -> Result<u32, ConfigError> {
+    let Some(setting) = settings.text("zoo.failover") else { return Ok(zab::Settings::default().failover_ms) };
+    match parse_interval(&setting.value, 1).and_then(|ms| u32::try_from(ms).ok()) {
+        Some(ms @ (0 | 100..=60_000)) => Ok(ms),
+        _ => Err(setting.refuse(
+            format!("\"{}\" is not a time between 100 ms and 60 s", setting.value),
+            "use milliseconds, or a number with ms or s; 0 leaves a silent leader to syncLimit",
+        )),
     }
 }
 

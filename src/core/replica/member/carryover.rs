@@ -1,7 +1,14 @@
 //! The state that a member carries over from one role to the next.
 
+use std::time::Duration;
+
+use super::options::MemberOptions;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
+use crate::time::Instant;
+
+/// After a false alarm, a member waits twice as long for a silent leader. It does so for this time.
+const CAUTION: Duration = Duration::from_mins(10);
 
 /// Information from this server's earlier roles that affects its next election and its next role.
 #[derive(Default)]
@@ -19,6 +26,9 @@ pub(crate) struct Carryover {
     declined: Option<(ServerId, Option<Epoch>)>,
     /// Whether the tree's digest has differed from a leader's. A snapshot ends this, and so does leading.
     has_wrong_tree: bool,
+    /// The last silent leader that this member has left early, and the time at which `syncLimit` would have ended.
+    deposed: Option<(ServerId, Instant)>,
+    cautious_until: Instant,
     last_dial: u32,
 }
 
@@ -76,6 +86,32 @@ impl Carryover {
 
     pub(super) const fn note_serving(&mut self) {
         (self.declined, self.has_wrong_tree) = (None, false);
+    }
+
+    pub(super) const fn note_deposed(&mut self, leader: ServerId, sync_limit_ends: Instant) {
+        self.deposed = Some((leader, sync_limit_ends));
+    }
+
+    /// When `syncLimit` would have removed the last deposed leader, unless that leader has returned.
+    pub(super) fn sync_limit_ends(&self) -> Instant {
+        self.deposed.map_or(Instant(0), |(_, at)| at)
+    }
+
+    /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.
+    pub(super) fn note_vote(&mut self, now: Instant, server: ServerId) {
+        if self.deposed.take_if(|(leader, until)| *leader == server && now < *until).is_some() {
+            self.cautious_until = now + CAUTION;
+            tracing::warn!(
+                target: "ensemble",
+                server = server.0,
+                "the replaced leader is back, so zoo.failover is doubled for ten minutes; raise it if this recurs"
+            );
+        }
+    }
+
+    /// How long the leader's host may be silent before this member suspects it.
+    pub(super) fn failover_limit(&self, now: Instant, options: &MemberOptions) -> Duration {
+        options.zab().failover().unwrap_or_default() * if now < self.cautious_until { 2 } else { 1 }
     }
 
     /// Allocates the id of the next connection to a leader.

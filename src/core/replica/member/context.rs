@@ -5,6 +5,7 @@ use super::carryover::Carryover;
 use super::configurations::Configurations;
 use super::disk::Disk;
 use super::full_disk::FullDisk;
+use super::hanging_disk::HangingDisk;
 use super::kept::Kept;
 use super::lease::Lease;
 use super::options::MemberOptions;
@@ -58,6 +59,7 @@ pub(crate) struct Context<'a> {
     pub(super) carryover: &'a mut Carryover,
     pub(super) backoff: &'a mut Backoff,
     pub(super) full_disk: &'a mut FullDisk,
+    pub(super) hanging_disk: &'a HangingDisk,
     pub(super) lease: &'a mut Lease,
     pub(super) stats: &'a mut Stats,
     /// `Some` while the member has client connections, but does not serve.

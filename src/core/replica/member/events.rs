@@ -8,7 +8,7 @@ use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
 use crate::storage::core::Report;
-use crate::wire::election::Notification;
+use crate::wire::election::{Notification, ServerState, Suspicion};
 
 pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
     match event {
@@ -19,7 +19,12 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::Notification { from, bytes } => handle_notification(role, cx, from, &bytes),
         // The election tracks which peers are reachable, so that it does not wait for votes of unreachable peers.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
-        Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
+        Event::PeerLost(peer) => {
+            cx.election.disconnected(cx.now(), peer);
+            if let Role::Following(following) = role {
+                return following.handle_peer_lost(peer);
+            }
+        }
         event => match (role, event) {
             (Role::Leading(leading), event) => return leading.handle_link_event(cx, event),
             (_, Event::LinkOpened(link, _)) => cx.common.emit(Action::CloseLink(link)),
@@ -88,8 +93,7 @@ fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
     reconfig_common::note_saved(cx);
     match role {
         _ if cx.configurations.is_saving() => Ok(()),
-        Role::Settling | Role::Looking(_) => Ok(()),
-        Role::Leading(leading) => leading.finish_reconfiguration_if_saved(cx),
+        Role::Settling | Role::Looking(_) | Role::Leading(_) => Ok(()),
         Role::Following(following) => following.handle_configurations_saved(cx),
     }
 }
@@ -177,6 +181,14 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
                 leading.fill_wildcards(cx.configurations.newest());
             }
             cx.election.handle(cx.now(), from, &notification);
+            if notification.state == ServerState::Looking {
+                cx.carryover.note_vote(cx.now(), from);
+            }
+            if let Role::Following(following) = role
+                && let Err(step_down) = following.handle_vote(cx, from, &notification, Suspicion::decode(bytes))
+            {
+                transitions::step_down(role, cx, step_down);
+            }
         }
         Err(error) => tracing::warn!(target: "ensemble", from = from.0, %error, "ignoring malformed vote"),
     }
@@ -191,6 +203,9 @@ pub(super) fn perform_election(role: &mut Role, cx: &mut Context<'_>, action: El
         ElectionAction::Send { to, notification } => {
             let mut bytes = Vec::new();
             notification.encode(&mut bytes);
+            if let Role::Following(following) = role {
+                following.suspicion().encode(&mut bytes);
+            }
             cx.common.emit(Action::Notify { to, bytes: bytes.into() });
         }
         ElectionAction::Elected(outcome) => transitions::enter_role(role, cx, &outcome),

@@ -62,6 +62,11 @@ fn request_sync(zab: &mut Learner, session: SessionId) {
 
 /// The methods that forward writes and `sync` requests to the leader.
 impl Forwarding {
+    /// Whether any request or handshake waits for the leader.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty() || !self.revalidating.is_empty()
+    }
+
     /// Whether this session has requests that wait for the leader.
     pub(super) fn has_pending_requests(&self, session: SessionId) -> bool {
         self.waiting.has_pending(session)

@@ -14,14 +14,17 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SavedWrite, SubmitOptions, clients};
 use crate::time::Instant;
 
-/// How long the clients wait for a new leader. After that, another member is more likely to help them.
+/// How long the clients wait for a new leader that is in sight. After that, another member is more likely to help them.
 const KEEP_TICKS: u32 = 2;
+
+/// How long they wait until one is in sight, as a multiple of `finalizeWait`.
+const SEARCH_ELECTIONS: u32 = 5;
 
 /// The unanswered requests of the kept connections. The shards limit their number and size.
 pub(crate) struct Kept {
     /// The epoch in which the member last served.
     epoch: Epoch,
-    until: Instant,
+    since: Instant,
     /// The requests that the old leader may have received.
     forwarded: Forwarding,
     /// The writes that have arrived since.
@@ -30,13 +33,15 @@ pub(crate) struct Kept {
 
 impl Kept {
     /// Keeps all connections but those whose handshake or upgrade waits for the old leader.
-    pub(super) fn begin(common: &mut Common, options: &MemberOptions, epoch: Epoch, mut forwarded: Forwarding) -> Self {
+    pub(super) fn begin(common: &mut Common, epoch: Epoch, mut forwarded: Forwarding) -> Self {
         forwarded.abort_handshakes(common);
-        Self { epoch, until: common.now().instant + options.ticks(KEEP_TICKS), forwarded, unsent: Vec::new() }
+        Self { epoch, since: common.now().instant, forwarded, unsent: Vec::new() }
     }
 
-    pub(super) const fn until(&self) -> Instant {
-        self.until
+    /// When the connections close. A new leader `is_in_sight` if this member leads, or is connected to a candidate.
+    pub(super) fn until(&self, is_in_sight: bool, options: &MemberOptions) -> Instant {
+        let longest = options.ticks(KEEP_TICKS);
+        self.since + if is_in_sight { longest } else { longest.min(options.finalize_wait() * SEARCH_ELECTIONS) }
     }
 
     /// Whether the initial history of `epoch` decides every forwarded write. The old leader may yet commit some.

@@ -23,6 +23,8 @@ const WAIT_TICKS: u32 = 5;
 /// The state of a member in an election.
 pub(crate) struct Looking {
     since: Instant,
+    /// False if the member only accepts a leader that was named.
+    is_election: bool,
     is_read_only: bool,
     /// Whether the member has already logged which voters it is waiting for.
     has_logged_wait: bool,
@@ -43,23 +45,30 @@ impl Looking {
             cx.history.last_record(),
             "a voting member must have applied its whole log and logged every applied record"
         );
-        cx.stats.count_election();
         // The vote's epoch must be at least the epoch of the last record in the log. With a lower epoch, a server with
         // an older history could win the election. That winner would learn only later, from ACKEPOCH, that this server
         // is ahead. Raising the epoch is safe, because this server has synchronized with the leader that created the
         // record.
         let current = cx.disk.epochs().current.max(log_end.epoch());
-        match (take_designated(cx), trust::current(cx)) {
+        let designated = take_designated(cx);
+        if designated.is_none() {
+            cx.stats.count_election();
+        }
+        match (designated, trust::current(cx)) {
             (Some(leader), _) => cx.election.designate(leader, log_end, current),
             (None, Trust::Complete) => cx.election.start(now, log_end, current),
             (None, Trust::Diverged) => cx.election.start(now, LOST, current),
             (None, trust) => cx.election.listen(now, log_end, [current, accepted], trust),
         }
-        Self { since: now, is_read_only: false, has_logged_wait: false }
+        Self { since: now, is_election: designated.is_none(), is_read_only: false, has_logged_wait: false }
     }
 
     pub(super) const fn since(&self) -> Instant {
         self.since
+    }
+
+    pub(super) const fn is_election(&self) -> bool {
+        self.is_election
     }
 
     /// Whether the server serves read-only clients.

@@ -25,6 +25,7 @@ mod events;
 mod following;
 mod forwarding;
 mod full_disk;
+mod hanging_disk;
 mod kept;
 mod leading;
 mod lease;

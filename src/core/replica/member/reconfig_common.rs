@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::context::{Context, Step, StepDown};
+use super::context::Context;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{self, Membership};
@@ -25,21 +25,6 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
     let quorum =
         |member: &quorum::Member| -> Vec<_> { member.addresses.iter().map(|address| address.quorum.clone()).collect() };
     before.members.get(&leader).is_none_or(|old| quorum(old) == quorum(new))
-}
-
-/// Answers the client that asked for a reconfiguration. Call this only after the new configuration is saved on this
-/// server and on a quorum of the new members. The client may shut down the removed members as soon as it has the
-/// answer. By then, the remaining members must be able to restart without them.
-///
-/// This function also carries out a pending step-down, but never in the same call in which it answers a client.
-/// Stepping down may close all connections, and the response would then be lost.
-///
-/// A call that answers a client keeps `pending_step_down` for a later turn. Any other call takes the step-down and
-/// returns it as an `Err`.
-pub(super) fn answer_or_step_down(cx: &mut Context<'_>, pending_step_down: &mut Option<StepDown>) -> Step {
-    let is_answered = cx.common.release_configuration();
-    cx.publish_ready();
-    pending_step_down.take_if(|_| !is_answered).map_or(Ok(()), Err)
 }
 
 /// Records with the epochs that the files have the active configuration. If they lack it later, an operator has edited

@@ -4,6 +4,8 @@ use super::following::Following;
 use super::leading::Leading;
 use super::looking::Looking;
 use crate::replica::message::ServingState;
+use crate::time::Instant;
+use crate::zab::LearnerPhase;
 
 /// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
@@ -47,6 +49,24 @@ impl Role {
     /// Whether the member leads or follows, even if it serves no clients yet.
     pub(super) const fn has_leader(&self) -> bool {
         matches!(self, Self::Leading(_) | Self::Following(_))
+    }
+
+    /// Whether the member leads, or has reached the server that it is to follow.
+    pub(super) fn has_leader_in_sight(&self) -> bool {
+        match self {
+            Self::Settling | Self::Looking(_) => false,
+            Self::Leading(_) => true,
+            Self::Following(following) => following.zab().phase() != LearnerPhase::Dialling,
+        }
+    }
+
+    /// Whether this member's ensemble would replace a silent leader only after `syncLimit`.
+    pub(super) fn waits_for_sync_limit(&self) -> bool {
+        match self {
+            Self::Settling | Self::Looking(_) => false,
+            Self::Leading(leading) => leading.lease().is_some() && !leading.zab().can_fail_over(),
+            Self::Following(following) => following.lease() > Some(Instant(0)) && !following.zab().can_fail_over(),
+        }
     }
 
     /// The role as clients see it.

@@ -12,6 +12,7 @@ use super::configurations::Configurations;
 use super::context::{Context, Step, StepDown};
 use super::disk::Disk;
 use super::full_disk::FullDisk;
+use super::hanging_disk::HangingDisk;
 use super::kept::Kept;
 use super::leading::Leading;
 use super::lease::Lease;
@@ -31,6 +32,7 @@ use crate::replica::message::{ConnectionId, EnsembleReport, HistoryReport, Servi
 use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
+use crate::wire::election::Suspicion;
 use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
@@ -50,6 +52,7 @@ pub(crate) struct Member {
     carryover: Carryover,
     backoff: Backoff,
     full_disk: FullDisk,
+    hanging_disk: HangingDisk,
     outbox: Outbox,
     lease: Lease,
     stats: Stats,
@@ -91,6 +94,7 @@ impl Member {
             carryover: Carryover::default(),
             backoff: Backoff::default(),
             full_disk: FullDisk::default(),
+            hanging_disk: HangingDisk::default(),
             outbox: Outbox::default(),
             lease: Lease::new(now),
             stats: Stats::default(),
@@ -114,6 +118,7 @@ impl Member {
             carryover: &mut self.carryover,
             backoff: &mut self.backoff,
             full_disk: &mut self.full_disk,
+            hanging_disk: &self.hanging_disk,
             lease: &mut self.lease,
             stats: &mut self.stats,
             kept: &mut self.kept,
@@ -194,10 +199,9 @@ impl Member {
 
     pub(crate) fn tick(&mut self, common: &mut Common) {
         let now = common.now().instant;
-        self.lease.log_if_expired(now);
-        if self.kept.as_ref().is_some_and(|kept| now >= kept.until()) {
-            self.split(common).1.close_kept("no new leader within two ticks");
-        }
+        self.watch_lease(common);
+        self.watch_disk(common);
+        self.watch_kept(common);
         self.run(common, |role, cx| match role {
             Role::Settling => Ok(()),
             Role::Looking(looking) => {
@@ -217,6 +221,54 @@ impl Member {
         self.drive(common);
         clients::expire_local_sessions(common);
         self.run_leader(common, Leading::maintain);
+    }
+
+    fn watch_lease(&mut self, common: &mut Common) {
+        let now = common.now().instant;
+        self.lease.note_tick(now);
+        if self.role.waits_for_sync_limit() {
+            self.lease.extend(now, &self.options);
+        }
+        self.lease.log_if_expired(now);
+        self.lease.close_overdue(common, &self.options);
+    }
+
+    fn watch_disk(&mut self, common: &Common) {
+        let (now, durable) = (common.now().instant, common.log_durable());
+        let has_work = durable < common.log_end() || self.leading().is_some_and(Leading::waits_for_log_space);
+        let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || self.disk.is_rebuilding();
+        let waits_at = (has_work && !has_excuse).then_some(durable);
+        self.hanging_disk.tick(now, self.lease.running_since(now), waits_at, &self.options);
+        if matches!(self.role, Role::Settling) && self.hanging_disk.is_hanging() {
+            // The election would go on telling the others of this member's last role.
+            self.election.abstain();
+        }
+    }
+
+    /// Closes the kept connections unless a new leader is in sight, or may be in a moment.
+    fn watch_kept(&mut self, common: &mut Common) {
+        let Some(until) = self.kept_until() else { return };
+        let why = match self.role {
+            _ if common.now().instant >= until => "no new leader in time",
+            Role::Settling if self.hanging_disk.is_hanging() => "the log makes no progress",
+            Role::Looking(_) if !self.election.can_reach_quorum() => "no quorum can be reached",
+            _ => return,
+        };
+        self.split(common).1.close_kept(why);
+    }
+
+    fn kept_until(&self) -> Option<Instant> {
+        Some(self.kept.as_ref()?.until(self.role.has_leader_in_sight(), &self.options))
+    }
+
+    pub(crate) fn report_leader_socket(&mut self, is_stalled: bool) {
+        if let Role::Following(following) = &mut self.role {
+            following.note_socket(is_stalled);
+        }
+    }
+
+    pub(crate) const fn report_connections(&mut self, count: u32) {
+        self.stats.connections = count;
     }
 
     /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
@@ -288,7 +340,7 @@ impl Member {
     /// turn.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
         self.run_leader(common, Leading::process_close_queue);
-        self.run_leader(common, Leading::advance_transfer);
+        self.run_leader(common, Leading::advance_ending);
         if self.kept.is_none() && common.queue().len() < BATCHES_IN_FLIGHT_MAX && !common.open().is_empty() {
             match &mut self.role {
                 Role::Settling | Role::Looking(_) => common.submit_batch(SubmitOptions::default()),
@@ -338,7 +390,7 @@ impl Member {
             Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
         };
-        of_role.into_iter().chain(self.election.timer()).chain(self.kept.as_ref().map(Kept::until)).min()
+        of_role.into_iter().chain(self.election.timer()).chain(self.kept_until()).chain(self.lease.timer()).min()
     }
 
     pub(crate) fn serving_state(&self) -> ServingState {
@@ -351,6 +403,14 @@ impl Member {
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.leading().is_none_or(|leading| leading.is_drained(common))
+    }
+
+    pub(crate) fn awaits_leader(&self) -> bool {
+        matches!(&self.role, Role::Following(following) if following.suspicion() != Suspicion::None)
+    }
+
+    pub(crate) const fn elections(&self) -> u64 {
+        self.stats.elections()
     }
 
     pub(crate) fn is_transferring(&self) -> bool {

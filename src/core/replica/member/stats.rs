@@ -12,12 +12,18 @@ pub(crate) struct Stats {
     elections: u64,
     election_ms: Option<u64>,
     commits: u64,
+    /// The number of client connections, as last reported by the host.
+    pub(super) connections: u32,
     syncs: SyncCounts,
 }
 
 impl Stats {
     pub(super) const fn count_election(&mut self) {
         self.elections += 1;
+    }
+
+    pub(super) const fn elections(&self) -> u64 {
+        self.elections
     }
 
     pub(super) const fn record_election_ms(&mut self, took_ms: u64) {

@@ -37,7 +37,9 @@ pub(super) fn enter_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcom
     let Role::Looking(looking) = role else { panic!("an election ended although this server was not looking") };
     looking.end_read_only(cx.common);
     let took_ms = u64::try_from(cx.now().since(looking.since()).as_millis()).unwrap_or(u64::MAX);
-    cx.stats.record_election_ms(took_ms);
+    if looking.is_election() {
+        cx.stats.record_election_ms(took_ms);
+    }
     cx.disk.begin_role();
     let (options, zxid) = (zab_options(cx, outcome), cx.common.log_end());
     role.enter(if outcome.role == ServerState::Leading {

@@ -311,6 +311,10 @@ impl PendingQueues {
         header.op != OpCode::CLOSE_SESSION && self.moved.contains(&header.session)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty() && self.syncs.is_empty()
+    }
+
     /// Whether this session has a queue of requests that wait for their responses.
     pub(super) fn has_pending(&self, session: SessionId) -> bool {
         self.queues.contains_key(&session)

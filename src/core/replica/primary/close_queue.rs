@@ -1,10 +1,11 @@
 //! The queue of sessions being closed. [`super::session_close`] works through it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use crate::ids::{SessionId, Zxid};
 use crate::replica::message::ConnectionId;
-use crate::session::{PARTLY_CLOSED_MS, Sessions};
+use crate::session::{Hold, PARTLY_CLOSED_MS, Sessions};
 use crate::time::Instant;
 use crate::wire::header::Xid;
 
@@ -35,6 +36,8 @@ pub(crate) struct CloseQueue {
     /// The cutoff time for session expiry. The server closes the sessions that had timed out by this time, one after
     /// another. Such a session survives if its client becomes active again before the server closes it.
     expiry_cutoff: Instant,
+    /// On a leader: its learners, as of the last tick.
+    holds: Vec<Hold>,
     /// Whether the last attempt to close a session failed for lack of log space. The next attempt follows when there is
     /// more space, or at the next tick.
     waits_for_space: bool,
@@ -120,15 +123,24 @@ impl CloseQueue {
         self.queue.push_back(session);
     }
 
+    /// Replaces what is known of the learners that may hold sessions.
+    pub(crate) fn set_holds(&mut self, holds: impl Iterator<Item = Hold>) {
+        self.holds.clear();
+        self.holds.extend(holds);
+    }
+
     /// Sets the cutoff for `expire_next`, which will return the sessions that have timed out by `now`.
-    pub(super) const fn set_expiry_cutoff(&mut self, now: Instant) {
-        self.expiry_cutoff = now;
+    ///
+    /// The learners' reports get a quarter of a `tick` to arrive. A session that a hold covers would lose a whole tick.
+    pub(super) fn set_expiry_cutoff(&mut self, now: Instant, tick: Duration) {
+        let reported = self.holds.iter().map(|hold| hold.reported).fold(now, Instant::min);
+        self.expiry_cutoff = reported.max(now - tick / 4);
     }
 
     /// Finds the next session that has timed out, marks it as closing, and returns it.
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
-            let session = sessions.expire_next(self.expiry_cutoff)?;
+            let session = sessions.expire_next(self.expiry_cutoff, &self.holds)?;
             // `Sessions::expire_next` also returns any session that a former leader left partly closed. Skip that
             // session if a close request has already put it in the queue.
             if !sessions.is_partly_closed(session) || !self.queue.contains(&session) {

@@ -26,7 +26,7 @@ use crate::wire::response::put_header_reply;
 pub(super) fn expire_sessions<P: Primary>(primary: &mut P, common: &mut Common) -> Result<(), P::Stop> {
     let now = common.now().instant;
     if common.schedule_mut().allows_expiry(now) {
-        primary.close_queue().set_expiry_cutoff(now);
+        primary.close_queue().set_expiry_cutoff(now, common.pipeline().sessions().tick());
     }
     primary.close_queue().retry();
     process_close_queue(primary, common)

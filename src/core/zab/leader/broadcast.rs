@@ -51,6 +51,8 @@ pub(super) struct Pings {
     pub(super) sent: u64,
     /// The newest ping that a quorum has answered.
     pub(super) confirmed: u64,
+    /// The first ping after the last reconfiguration of this term, or 0.
+    pub(super) after_activation: u64,
     pub(super) times: PingTimes,
 }
 
@@ -146,12 +148,11 @@ impl Leader {
         self.end_slowdown_if_done();
         // Each iteration commits only as far as the next reconfiguration, because the proposals after it need a
         // different quorum.
-        while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}
-        if self.retires_at_tick.is_some() {
+        while !self.is_handing_over() && self.commit_up_to_a_reconfiguration() {}
+        if self.is_handing_over() {
             return;
         }
         self.count_pongs();
-        self.report_saved_if_confirmed();
         self.answer_syncs();
         self.answer_lease_requests();
     }
@@ -205,9 +206,8 @@ impl Leader {
         self.charge_commit(outstanding_bytes - self.outstanding_bytes);
         self.act(LeaderAction::Commit { through });
         if let Some(designated) = designated {
-            let ends_term = !self.stays_leader();
-            self.activate(designated);
-            self.await_saved(ends_term);
+            self.activate(designated, false);
+            self.await_saved(designated);
             self.send_deferred();
         }
         reconfigures
@@ -283,7 +283,7 @@ impl Leader {
         self.pings.sent += 1;
         self.pings.times.began(self.pings.sent, self.now);
         for (id, link) in &mut self.links {
-            if let Some(packet) = link.ping(self.pings.sent, self.proposed_bytes, self.last_proposed) {
+            if let Some(packet) = link.ping(self.now, self.pings.sent, self.proposed_bytes, self.last_proposed) {
                 self.actions.push_back(LeaderAction::Send { link: *id, packet });
             }
         }
@@ -295,7 +295,7 @@ impl Leader {
     pub fn notify_moved(&mut self, link: LinkId, session: SessionId) {
         self.queue_moved_notice(link, session);
         let (number, bytes, last) = (self.pings.sent, self.proposed_bytes, self.last_proposed);
-        if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(number, bytes, last)) {
+        if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(self.now, number, bytes, last)) {
             self.send(link, packet);
         }
     }
@@ -315,7 +315,8 @@ impl Leader {
     /// Handles a learner's answer to a ping. Answers arrive in the order of the pings.
     pub(super) fn pong(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        if let Some((number, bytes)) = link.pings.pop_front() {
+        if let Some((number, bytes, sent)) = link.pings.pop_front() {
+            link.reported = sent;
             link.confirmed_ping = number;
             link.received_bytes = bytes;
             self.acks_changed = true;

@@ -365,20 +365,19 @@ impl Leader {
         self.phase = LeaderPhase::Established;
         self.established = Some(now);
         self.next_half_tick = Some(now + self.options.settings.half_tick());
-        self.half = false;
+        (self.now, self.half) = (now, false);
         self.activate_newest();
         self.update_keeper_writes();
-        if self.retires_at_tick.is_none() {
+        if !self.is_handing_over() {
             self.act(LeaderAction::Established { epoch: self.epoch });
         }
         for id in self.links_in(Handshake::AwaitStart) {
             self.up_to_date(now, id);
         }
-        if self.retires_at_tick.is_none() {
+        if !self.is_handing_over() {
             // The ACKs of NEWLEADER may be stale. This process may have been suspended after they were sent, and the
             // learners may have left meanwhile. So ping the learners, and answer clients only after a quorum has
             // replied.
-            self.now = now;
             self.ping_all();
         }
     }

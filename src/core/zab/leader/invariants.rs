@@ -77,7 +77,7 @@ impl Leader {
             );
         }
         assert!(
-            self.membership().is_participant(self.options.my_id) || self.retires_at_tick.is_some(),
+            self.membership().is_participant(self.options.my_id) || self.is_handing_over(),
             "a leader without a vote does not hand over"
         );
     }

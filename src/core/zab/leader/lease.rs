@@ -15,9 +15,19 @@
 use std::collections::VecDeque;
 
 use super::link::Handshake;
-use super::{Leader, LeaderPhase};
+use super::{Leader, LeaderPhase, LinkId};
 use crate::ids::SessionId;
 use crate::time::Instant;
+use crate::wire::capabilities::Capabilities;
+
+/// How long a learner may keep its client connections after its last lease (S12).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// When the request for the lease arrived. The learner counts from the earlier time at which it sent the request.
+    pub asked: Instant,
+    /// Until when the learner may extend its lease itself. See [`Leader::can_fail_over`].
+    pub extensible_until: Instant,
+}
 
 /// The send times of the pings. The leader uses them to determine when a quorum last confirmed its leadership.
 #[derive(Debug, Default)]
@@ -46,7 +56,28 @@ impl Leader {
     /// The time until which this leader may answer reads. The result is in the past if the leader has no valid lease. A
     /// quorum must then confirm the leader before it answers reads.
     pub fn serves_until(&self) -> Instant {
-        self.pings.times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
+        self.pings.times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.settings.lease())
+    }
+
+    /// Whether the followers would replace this leader quickly if it fell silent. They do not if that is turned off, or if
+    /// they need Apache's servers for a quorum. A silence then lasts `syncLimit`, and all members serve through it.
+    pub fn can_fail_over(&self) -> bool {
+        let others = || self.membership().participants().map(|member| member.id).filter(|id| *id != self.options.my_id);
+        let is_ours = |id: &_| self.features.reported.get(id) != Some(&Capabilities::NONE);
+        self.options.settings.failover().is_some()
+            && (others().all(|id| is_ours(&id)) || self.membership().contains_quorum(others().filter(is_ours)))
+    }
+
+    /// The learners that have had a lease. Each comes with the time up to which it has reported its clients' activity.
+    pub fn grants(&self) -> impl Iterator<Item = (LinkId, Grant, Instant)> {
+        self.links.iter().filter_map(|(id, link)| Some((*id, link.grant?, link.reported)))
+    }
+
+    /// The time of the next regular ping. Sessions expire at whole ticks of the clock, and need a report from after that
+    /// time. So the pings keep to the half ticks of the clock.
+    pub(super) fn half_tick_after(&self, now: Instant) -> Instant {
+        let period = u64::from(self.options.settings.tick_ms.max(1)) * 500;
+        Instant((now.0 / period + 1) * period)
     }
 
     /// Call this after the process was suspended. Pings the learners at once to check that a quorum still follows.
@@ -72,11 +103,15 @@ impl Leader {
         let covers =
             |number: Option<Instant>, asked: Instant| number.is_some_and(|number| asked <= number + quarter_tick);
         let confirmed_at = self.pings.times.confirmed_at;
+        let can_fail_over = self.can_fail_over();
         for id in self.links_in(Handshake::Serving) {
             while let Some(link) = self.links.get_mut(&id)
-                && link.lease_requests.pop_front_if(|asked| covers(confirmed_at, *asked)).is_some()
+                && let Some(asked) = link.lease_requests.pop_front_if(|asked| covers(confirmed_at, *asked))
             {
-                self.revalidated(id, SessionId::NONE, false);
+                let before = link.grant.map_or(Instant(0), |grant| grant.extensible_until);
+                let extensible_until = if can_fail_over { before } else { asked + self.sync_timeout };
+                link.grant = Some(Grant { asked, extensible_until });
+                self.revalidated(id, SessionId::NONE, can_fail_over);
             }
         }
         let newest_ping = self.pings.times.open.back().map(|(_, began)| *began);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::lease::Grant;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
@@ -48,14 +49,6 @@ pub(super) enum Candidacy {
     Willing,
 }
 
-impl Candidacy {
-    pub(super) fn answer(&mut self, is_willing: bool) {
-        if *self == Self::Asked {
-            *self = if is_willing { Self::Willing } else { Self::Unwilling };
-        }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) stage: Handshake,
@@ -70,6 +63,8 @@ pub(super) struct Link {
     /// [`crate::wire::capabilities`].
     pub(super) reports_saved: bool,
     pub(super) candidacy: Candidacy,
+    /// The number of its client connections, from its last answer to CANVASS.
+    pub(super) connections: i64,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, while the leader defers it because the learner does not support the session password
@@ -99,9 +94,13 @@ pub(super) struct Link {
     /// The learner has durably logged every proposal that was sent on this link, up to this zxid.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
-    /// Unanswered pings, oldest first. Each entry holds the ping's number, and the leader's `proposed_bytes` at
-    /// the time of the ping.
-    pub(super) pings: VecDeque<(u64, u64)>,
+    /// Unanswered pings, oldest first. Each entry holds the ping's number, the leader's `proposed_bytes` at
+    /// the time of the ping, and that time.
+    pub(super) pings: VecDeque<(u64, u64, Instant)>,
+    /// When the last answered ping was sent. Each answer lists the sessions that were active until then.
+    pub(super) reported: Instant,
+    /// The learner's last lease. Apache's learners ask for none.
+    pub(super) grant: Option<Grant>,
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
@@ -128,6 +127,7 @@ impl Link {
             has_acked_up_to_date: false,
             reports_saved: false,
             candidacy: Candidacy::Unsupported,
+            connections: 0,
             key: KeyUse::Unable,
             deferred_greeting: None,
             accepted: Epoch(0),
@@ -142,6 +142,8 @@ impl Link {
             acked: Zxid::ZERO,
             lag: Lag { oldest: None, newest: None },
             pings: VecDeque::new(),
+            reported: Instant(0),
+            grant: None,
             moved: Vec::new(),
             received_bytes: 0,
             confirmed_ping: 0,
@@ -157,11 +159,17 @@ impl Link {
     /// `proposed_bytes` is the total size of all proposals so far. When the learner answers the ping, the leader
     /// assumes that the learner has received these bytes. That is too optimistic while a reconfiguration holds
     /// proposals back.
-    pub(super) fn ping(&mut self, number: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
+    pub(super) fn ping(
+        &mut self,
+        now: Instant,
+        number: u64,
+        proposed_bytes: u64,
+        last_proposed: Zxid,
+    ) -> Option<QuorumPacket> {
         if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;
         }
-        self.pings.push_back((number, proposed_bytes));
+        self.pings.push_back((number, proposed_bytes, now));
         let mut packet = QuorumPacket::new(PacketType::PING, last_proposed);
         if !self.moved.is_empty() {
             packet.data = Some(moved_to_bytes(&std::mem::take(&mut self.moved)));
@@ -179,6 +187,14 @@ impl Link {
     pub(super) fn queue_lease_request(&mut self, now: Instant) {
         if self.lease_requests.len() < LEASE_REQUESTS_MAX {
             self.lease_requests.push_back(now);
+        }
+    }
+
+    /// Handles the answer to CANVASS: 0 to decline, or else 1 plus the number of connections.
+    pub(super) fn note_candidacy(&mut self, answer: i64) {
+        if self.candidacy == Candidacy::Asked {
+            self.candidacy = if answer > 0 { Candidacy::Willing } else { Candidacy::Unwilling };
+            self.connections = answer.saturating_sub(1);
         }
     }
 

@@ -15,6 +15,7 @@ mod broadcast;
 mod capabilities;
 mod catch_up;
 mod discovery;
+mod ending;
 mod invariants;
 mod keys;
 mod lease;
@@ -32,12 +33,14 @@ pub use self::admission::LearnerRank;
 use self::broadcast::{PendingSync, Pings};
 use self::capabilities::Features;
 use self::discovery::Discovery;
+use self::ending::Ending;
+pub use self::ending::{Parting, Unfinished};
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
+pub use self::lease::Grant;
 use self::link::{Handshake, Link};
-use self::reconfig::Unsaved;
 use self::throttle::Throttle;
-pub use self::transfer::Prospect;
+pub use self::transfer::Goal;
 use super::{History, LinkId, Options, next_action};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Lineage;
@@ -151,18 +154,15 @@ pub enum LeaderAction {
     /// record is the reconfiguration. A configuration that was proposed in an earlier term can become active sooner,
     /// even before the `Established` action.
     ///
-    /// If `designated` is another server, this leader commits nothing more. It steps down once all its learners have
-    /// disconnected, or after syncLimit at the latest.
+    /// If the configuration ends this term, [`Leader::parting`] says so from now on.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
         /// The server that is to lead under the new configuration.
         designated: ServerId,
     },
-    /// The client that sent `reconfig` can now be answered. The new configuration is active, and a quorum of its voters
-    /// has saved it as committed. After a restart, these voters no longer need the servers of the previous
-    /// configuration.
-    Saved,
+    /// The leader has given up a transfer, and its term goes on.
+    TransferFailed,
     /// A learner forwarded a client request. Requests from one link keep their order. For a `sync` request, the caller
     /// must first handle all earlier requests, then pass the `sync` to [`Leader::sync_request`].
     Request {
@@ -197,6 +197,15 @@ pub enum LeaderAction {
     /// The oldest pending `sync` request from this server's own clients is complete. Such requests are queued with
     /// [`Leader::sync_request`].
     SyncDone,
+    /// A learner that has had a lease is gone. It may not know that, and still have client connections.
+    Lapsed {
+        /// The learner's closed connection.
+        link: LinkId,
+        /// The learner.
+        server: ServerId,
+        /// Its last lease.
+        grant: Grant,
+    },
     /// A follower asks to become the leader.
     Claimed {
         /// The follower.
@@ -268,13 +277,8 @@ pub struct Leader {
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration, if any. `options.configurations` has what it proposes.
     reconfiguration: Option<Zxid>,
-    /// The tick by which this leader must hand over to its successor. It is set when a reconfiguration designates
-    /// another leader. This leader steps down as soon as all its learners have disconnected, or at the latest when this
-    /// tick has passed.
-    retires_at_tick: Option<u64>,
-    /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
-    /// quorum has saved the new configuration.
-    unsaved: Option<Unsaved>,
+    /// Set while the leader ends its term on purpose.
+    ending: Option<Ending>,
     pings: Pings,
     /// The latest time passed in by the caller.
     now: Instant,
@@ -319,8 +323,7 @@ impl Leader {
             acks_changed: false,
             syncs: VecDeque::new(),
             reconfiguration: None,
-            retires_at_tick: None,
-            unsaved: None,
+            ending: None,
             pings: Pings::default(),
             now,
             tick: 0,
@@ -360,8 +363,9 @@ impl Leader {
         }
     }
 
-    fn forget_link(&mut self, link: LinkId) {
-        if let Some(link) = self.links.remove(&link) {
+    fn forget_link(&mut self, id: LinkId) {
+        if let Some(link) = self.links.remove(&id) {
+            self.actions.extend(link.grant.map(|grant| LeaderAction::Lapsed { link: id, server: link.server, grant }));
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
             self.discovery.new_leader_acks.remove(&link.server);
             if !self.options.configurations.is_member(link.server) {
@@ -369,7 +373,7 @@ impl Leader {
                 self.features.reported.remove(&link.server);
             }
         }
-        self.syncs.retain(|sync| sync.link != Some(link));
+        self.syncs.retain(|sync| sync.link != Some(id));
         self.acks_changed = true;
     }
 
@@ -453,7 +457,7 @@ impl Leader {
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
             PacketType::SYNC => self.handle_saved_report(id),
-            PacketType::CANVASS => link.candidacy.answer(packet.zxid != Zxid::ZERO),
+            PacketType::CANVASS => link.note_candidacy(packet.zxid.0),
             PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
@@ -525,7 +529,7 @@ impl Leader {
         self.step_down_for_higher_epoch(now);
         self.admit_waiting(now);
         if self.phase == LeaderPhase::Established && self.next_half_tick.is_some_and(|at| now >= at) {
-            self.next_half_tick = Some(now + self.options.settings.half_tick());
+            self.next_half_tick = Some(self.half_tick_after(now));
             self.half_tick_passed();
         }
     }
@@ -559,7 +563,7 @@ impl Leader {
         }
         if self.phase == LeaderPhase::Established {
             // The leader wakes every half tick to ping, which is often enough to check all other deadlines.
-            return self.next_half_tick.into_iter().chain(self.commits_resume_at()).min();
+            return self.next_half_tick.into_iter().chain(self.commits_resume_at()).chain(self.ending_timer()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
         let epoch_deadline = self.discovery.started + self.options.epoch_timeout();
@@ -574,8 +578,8 @@ impl Leader {
         self.half = !self.half;
         if !self.half {
             self.tick += 1;
-            if self.retires_at_tick.is_some() {
-                return self.retire_if_overdue();
+            if self.is_handing_over() {
+                return;
             }
             let mut alive = vec![self.options.my_id];
             // An observer acknowledges no proposals, so it normally does not count toward the quorum. But a proposed
@@ -614,8 +618,6 @@ impl Leader {
             self.acks_changed = false;
             self.commit_acked();
         }
-        // Stepping down drops all links, so it must not happen inside a call that only closes one.
-        self.retire_if_alone();
         next_action(&mut self.actions)
     }
 
@@ -633,7 +635,7 @@ impl Leader {
         let others: Vec<_> = others.map(|link| link.server).chain(self.waiting_followers()).collect();
         self.phase == LeaderPhase::Established
             && self.reconfiguration.is_none()
-            && self.retires_at_tick.is_none()
+            && !self.is_handing_over()
             && self.options.configurations.contains_quorum(&others)
     }
 

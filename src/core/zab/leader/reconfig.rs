@@ -1,33 +1,12 @@
 //! Reconfiguration on the leader: proposal, activation and choice of the next leader (Apache's `Leader.propose`,
 //! `getDesignatedLeader`, `processReconfig`, `allowedToCommit`).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::link::Handshake;
 use super::link::Link;
-use super::{Leader, LeaderAction, LeaderPhase, LinkId};
+use super::{Leader, LeaderAction, LeaderPhase};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
-use crate::wire::quorum::{PacketType, QuorumPacket};
-
-/// Tracks a newly activated configuration until a quorum has saved it.
-///
-/// The leader treats a member's ping response as proof that the member has saved the configuration. This works because
-/// a member that learns of the activation saves the configuration before it answers the next ping. If the configuration
-/// ends the term, there are two more proofs: see [`Leader::handle_saved_report`] and
-/// [`Leader::on_learner_disconnected`].
-#[derive(Debug)]
-pub(super) struct Unsaved {
-    /// The first ping after the configuration was activated. Once a quorum has answered this ping, that quorum
-    /// has saved the configuration.
-    number: u64,
-    /// Whether the configuration ends this term, because it names another leader or gives this leader a new address.
-    /// Only then do learners have a reason to disconnect.
-    ends_term: bool,
-    /// If `ends_term` is set: the servers that have proven without a ping that they have saved the configuration.
-    saved: BTreeSet<ServerId>,
-}
 
 impl Leader {
     /// Marks proposal `zxid` as a reconfiguration to `membership`. From now on, a commit needs a quorum of both the old
@@ -52,13 +31,13 @@ impl Leader {
     /// log, so it would refuse to follow the old leader. But the new voter could not win an election either, because
     /// some old voters may not know it yet.
     pub(super) fn must_defer(&self, zxid: Zxid) -> bool {
-        self.reconfiguration.is_some_and(|reconfiguration| reconfiguration < zxid) || self.retires_at_tick.is_some()
+        self.reconfiguration.is_some_and(|reconfiguration| reconfiguration < zxid) || self.is_handing_over()
     }
 
     /// Sends the proposals that waited for the reconfiguration that has just committed. A leader that hands over to
     /// another leader sends nothing.
     pub(super) fn send_deferred(&mut self) {
-        if self.retires_at_tick.is_some() {
+        if self.is_handing_over() {
             return;
         }
         let outstanding = std::mem::take(&mut self.outstanding);
@@ -117,84 +96,32 @@ impl Leader {
     pub(super) fn activate_newest(&mut self) {
         if self.options.reconfig_enabled {
             let designated = self.designated_leader(self.start_of_epoch());
-            self.activate(designated);
+            self.activate(designated, true);
         }
     }
 
-    /// Makes the newest configuration the active one.
-    pub(super) fn activate(&mut self, designated: ServerId) {
-        let membership = self.options.configurations.newest().clone();
+    /// Makes the newest configuration the active one. It `is_inherited` if an earlier leader has proposed it.
+    pub(super) fn activate(&mut self, designated: ServerId, is_inherited: bool) {
+        let (membership, ends_term) = (self.options.configurations.newest().clone(), !self.stays_leader());
         self.options.configurations.commit(membership.clone());
         self.reconfiguration = None;
         self.act(LeaderAction::Activate { membership, designated });
-        if designated != self.options.my_id {
-            self.retires_at_tick = Some(self.tick + u64::from(self.options.settings.sync_limit));
+        if ends_term {
+            self.begin_handover(designated, is_inherited);
         }
     }
 
-    /// Asks the learners whether they have saved the configuration that was just activated.
-    pub(super) fn await_saved(&mut self, ends_term: bool) {
-        let number = self.pings.sent + 1;
-        self.unsaved = Some(Unsaved { number, ends_term, saved: BTreeSet::new() });
-        if self.retires_at_tick.is_none() {
+    /// Asks the learners whether they have saved the configuration that was just activated. If it names another leader,
+    /// they answer by leaving.
+    pub(super) fn await_saved(&mut self, designated: ServerId) {
+        self.pings.after_activation = self.pings.sent + 1;
+        if designated == self.options.my_id {
             self.ping_all();
         }
     }
 
-    /// Emits `Saved` once a quorum has saved the new configuration. See [`Unsaved`] for what counts as proof. Except in
-    /// a handover, the leader counts itself, so the caller must also wait for the local save.
-    pub(super) fn report_saved_if_confirmed(&mut self) {
-        let Some(unsaved) = &self.unsaved else { return };
-        let answered = self.links.values().filter(|link| link.is_following() && link.confirmed_ping >= unsaved.number);
-        let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
-        // In a handover, the leader does not count itself: the confirmation may go out before its own save ends.
-        saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
-        if self.membership().contains_quorum(saved) {
-            self.unsaved = None;
-            // Also tell the learners that are still saving. The operator may stop this server before they ask.
-            self.links_in(Handshake::Serving).into_iter().for_each(|id| self.confirm_handover_to(id));
-            self.act(LeaderAction::Saved);
-        }
-    }
-
-    /// Handles a learner that disconnects after a configuration has ended this term. Apache's servers do not report
-    /// that they have saved that configuration. They save it and then disconnect, so the leader takes the disconnect as
-    /// their report.
-    ///
-    /// This assumption fails if the learner crashed before the save. In the worst case, the new members can then start
-    /// only while a member of the previous configuration is running. So the leader ignores the disconnect of a learner
-    /// that does report its saves.
-    pub(super) fn on_learner_disconnected(&mut self, id: LinkId) {
-        if self.links.get(&id).is_some_and(|link| !link.reports_saved) {
-            self.note_saved_by(id);
-        }
-    }
-
-    /// Notes that the learner on link `id` has saved the configuration that ends this term.
-    fn note_saved_by(&mut self, id: LinkId) {
-        let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
-        let Some(unsaved) = self.unsaved.as_mut().filter(|unsaved| unsaved.ends_term) else { return };
-        unsaved.saved.insert(link.server);
-        self.report_saved_if_confirmed();
-    }
-
-    /// Handles a learner's report that it has saved the configuration of a handover. Confirms the handover to that
-    /// learner once a quorum has saved it. Does nothing outside a handover. See [`crate::wire::capabilities`].
-    pub(super) fn handle_saved_report(&mut self, id: LinkId) {
-        match self.unsaved {
-            Some(_) if self.retires_at_tick.is_some() => self.note_saved_by(id),
-            _ => self.confirm_handover_to(id),
-        }
-    }
-
-    fn confirm_handover_to(&mut self, id: LinkId) {
-        if self.retires_at_tick.is_some() && self.links.get(&id).is_some_and(|link| link.reports_saved) {
-            self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.membership().version)));
-        }
-    }
-
     /// Whether this server is a voter in the newest configuration, at the same address as now.
-    pub(super) fn stays_leader(&self) -> bool {
+    fn stays_leader(&self) -> bool {
         let (present, newest, my_id) = (self.membership(), self.options.configurations.newest(), self.options.my_id);
         // If the current configuration lists no address for this server, there is nothing to compare. The learners
         // reached this server anyway, so assume that its address does not change.
@@ -226,30 +153,6 @@ impl Leader {
             .filter(|link| link.acked >= through || through.counter() == 0);
         let best = candidates.max_by(|one, other| one.acked.cmp(&other.acked).then(other.server.cmp(&one.server)));
         best.map_or(my_id, |link| link.server)
-    }
-
-    /// Completes a handover to a new leader: this leader steps down once all its learners have disconnected. It also
-    /// steps down if too few learners are left to confirm the handover, so that those learners stop waiting.
-    pub(super) fn retire_if_alone(&mut self) {
-        let is_alone = || self.links.values().all(|link| link.stage < Handshake::Serving);
-        let is_hopeless = |unsaved: &Unsaved| {
-            let present = self.links.values().filter(|link| link.has_joined()).map(|link| link.server);
-            let possible: BTreeSet<_> = present.chain(unsaved.saved.iter().copied()).collect();
-            !self.membership().contains_quorum(possible)
-        };
-        let is_over = || is_alone() || self.unsaved.as_ref().is_some_and(is_hopeless);
-        if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_over() {
-            self.step_down("the ensemble was reconfigured: another server leads".to_owned());
-        }
-    }
-
-    pub(super) fn retire_if_overdue(&mut self) {
-        if self.retires_at_tick.is_some_and(|at| self.tick > at) {
-            self.step_down(
-                "the ensemble was reconfigured: another server leads, but some learners have not switched to it"
-                    .to_owned(),
-            );
-        }
     }
 }
 

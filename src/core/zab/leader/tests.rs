@@ -90,7 +90,10 @@ fn ack(zxid: Zxid) -> QuorumPacket {
 
 fn actions(leader: &mut Leader) -> Vec<LeaderAction> {
     leader.check_invariants();
-    std::iter::from_fn(|| leader.poll()).collect()
+    let mut actions: Vec<_> = std::iter::from_fn(|| leader.poll()).collect();
+    leader.advance_ending(leader.now, Unfinished::Nothing);
+    actions.extend(std::iter::from_fn(|| leader.poll()));
+    actions
 }
 
 /// Feeds a packet to the leader and returns the resulting actions.

@@ -1,15 +1,33 @@
-//! The choice of a successor. See "Leadership transfer" in the protocol guide.
+//! The choice of a successor. See "Ending a term" in the protocol guide.
 //!
 //! The choice replaces only the election. The successor still has to pass discovery, so a wrong choice costs only time.
 
+use std::cmp::Reverse;
+
 use super::link::{Candidacy, Handshake, Link};
-use super::{Leader, LeaderAction, LeaderPhase};
+use super::{Leader, LeaderAction};
 use crate::ids::{ServerId, Zxid};
 use crate::wire::quorum::{PacketType, QuorumPacket};
 
+/// What a transfer has to achieve.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Goal {
+    /// The follower that has asked for the leadership. No other will do.
+    pub wanted: Option<ServerId>,
+    /// Whether this server follows its successor, and so counts for that server's quorum.
+    pub stays: bool,
+}
+
+impl Goal {
+    /// Any follower leads, and this server follows it.
+    pub const YIELD: Self = Self { wanted: None, stays: true };
+    /// Any follower leads, and the others go on without this server.
+    pub const LEAVE: Self = Self { wanted: None, stays: false };
+}
+
 /// Who would lead if this leader stepped down now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Prospect {
+pub(super) enum Prospect {
     /// No other server, or not the wanted one.
     Nobody,
     /// That depends on missing answers, or on a reconfiguration.
@@ -23,14 +41,14 @@ pub enum Prospect {
 }
 
 impl Link {
-    fn hears_of_transfers(&self) -> bool {
+    pub(super) fn hears_of_transfers(&self) -> bool {
         self.stage == Handshake::Serving && self.candidacy != Candidacy::Unsupported
     }
 }
 
 impl Leader {
     /// Asks the followers whether they could lead. An answer also shows that the follower is alive.
-    pub fn canvass(&mut self) {
+    pub(super) fn canvass(&mut self) {
         for (id, link) in self.links.iter_mut().filter(|(_, link)| link.hears_of_transfers() && !link.observer) {
             link.candidacy = Candidacy::Asked;
             let packet = QuorumPacket::new(PacketType::CANVASS, Zxid::ZERO);
@@ -38,14 +56,12 @@ impl Leader {
         }
     }
 
-    /// Evaluates the answers to [`Self::canvass`]. If a successor is `wanted`, no other will do. `stays` says whether
-    /// this server would follow the successor.
-    pub fn prospect(&self, wanted: Option<ServerId>, stays: bool) -> Prospect {
+    /// Evaluates the answers to [`Self::canvass`]. The best successor has the fewest clients, because a leader that fails
+    /// or stops takes its connections with it. Unless `is_patient`, the leader waits neither for that follower's answer
+    /// nor for its acknowledgments.
+    pub(super) fn prospect(&self, Goal { wanted, stays }: Goal, is_patient: bool) -> Prospect {
         use Candidacy::{Asked, Unsupported, Willing};
-        if self.phase != LeaderPhase::Established || self.retires_at_tick.is_some() {
-            return Prospect::Nobody;
-        }
-        if self.reconfiguration.is_some() || self.unsaved.is_some() {
+        if self.reconfiguration.is_some() || !self.is_configuration_saved() {
             return Prospect::Undecided;
         }
         let membership = self.membership();
@@ -59,9 +75,11 @@ impl Leader {
         };
         let best = |answers| {
             let candidates = voters(answers).filter(|link| wanted.is_none_or(|wanted| wanted == link.server));
-            candidates.max_by_key(|link| (link.lag.is_zero(), link.server)).filter(|_| is_quorum(answers, stays))
+            let rank = |link: &&Link| (is_patient || link.lag.is_zero(), Reverse(link.connections), link.server);
+            candidates.max_by_key(rank).filter(|_| is_quorum(answers, stays))
         };
         match best(&[Willing]) {
+            Some(_) if is_patient && wanted.is_none() && voters(&[Asked]).next().is_some() => Prospect::Undecided,
             Some(link) if link.lag.is_zero() => Prospect::Successor(link.server),
             Some(_) => Prospect::Lagging,
             None if best(&[Willing, Asked]).is_some() => Prospect::Undecided,
@@ -73,15 +91,10 @@ impl Leader {
     }
 
     /// Tells the learners to join `successor`. They disconnect when they read this.
-    pub fn name_successor(&mut self, successor: ServerId) {
+    pub(super) fn name_successor(&mut self, successor: ServerId) {
         for (id, _) in self.links.iter().filter(|(_, link)| link.hears_of_transfers()) {
             let packet = QuorumPacket::new(PacketType::SUCCESSOR, Zxid(successor.0));
             self.actions.push_back(LeaderAction::Send { link: *id, packet });
         }
-    }
-
-    /// Whether every learner that [`Self::name_successor`] has reached is gone.
-    pub fn is_deserted(&self) -> bool {
-        !self.links.values().any(Link::hears_of_transfers)
     }
 }

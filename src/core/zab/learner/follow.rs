@@ -74,7 +74,7 @@ impl Learner {
                 let (session, valid) = decode_revalidated(data.as_deref().unwrap_or_default())
                     .map_err(|error| AbandonReason::protocol(format!("REVALIDATE: {error}")))?;
                 if session == SessionId::NONE {
-                    self.lease.answered();
+                    self.lease.answered(self.last_received, valid);
                 } else {
                     self.act(LearnerAction::Revalidated { session, valid });
                 }
@@ -208,10 +208,11 @@ impl Learner {
         self.leader_has(Capabilities::TRANSFER)
     }
 
-    /// Answers [`LearnerAction::Canvassed`].
-    pub fn answer_canvass(&mut self, is_willing: bool) {
+    /// Answers [`LearnerAction::Canvassed`] with the number of client connections, or `None` to decline.
+    pub fn answer_canvass(&mut self, connections: Option<u32>) {
         if self.can_send() {
-            self.send(QuorumPacket::new(PacketType::CANVASS, Zxid(is_willing.into())));
+            let answer = connections.map_or(0, |count| i64::from(count) + 1);
+            self.send(QuorumPacket::new(PacketType::CANVASS, Zxid(answer)));
         }
     }
 

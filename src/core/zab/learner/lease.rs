@@ -13,9 +13,12 @@
 //!
 //! On the wire, a lease request is a REVALIDATE packet for session 0. No such session exists, but every leader answers
 //! the packet, including an Apache leader. A SYNC packet would be a worse choice, because its answer might have to wait
-//! for the leader's disk.
+//! for the leader's disk. For the same reason, the request also serves as a probe of a leader that seems silent.
+//!
+//! The answer's flag says whether the followers can replace the leader quickly. An Apache leader never sets it.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::{Learner, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
@@ -31,13 +34,19 @@ pub(super) struct Lease {
     /// When the unanswered lease requests were sent, oldest first.
     lease_requests: VecDeque<Instant>,
     next_request: Instant,
+    /// The last round trips, newest first.
+    round_trips: [Duration; 5],
+    can_fail_over: bool,
 }
 
 impl Lease {
     /// Records that the leader has answered the oldest pending lease request. The lease now starts at the time when
     /// that request was sent.
-    pub(super) fn answered(&mut self) {
-        self.start = self.lease_requests.pop_front().or(self.start);
+    pub(super) fn answered(&mut self, now: Instant, can_fail_over: bool) {
+        let Some(sent) = self.lease_requests.pop_front() else { return };
+        (self.start, self.can_fail_over) = (Some(sent), can_fail_over);
+        self.round_trips.rotate_right(1);
+        self.round_trips[0] = now.since(sent);
     }
 }
 
@@ -45,7 +54,7 @@ impl Learner {
     /// Returns the time until which this learner may answer reads. If that time is in the past, the leader must first
     /// renew the lease.
     pub fn serves_until(&self) -> Instant {
-        self.lease.start.map_or(Instant(0), |start| start + self.options.lease())
+        self.lease.start.map_or(Instant(0), |start| start + self.options.settings.lease())
     }
 
     /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, and when the
@@ -58,6 +67,31 @@ impl Learner {
             let data = revalidate_to_bytes(SessionId::NONE, 0);
             self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
         }
+    }
+
+    /// Sends a lease request at once, unless one is unanswered.
+    pub fn probe(&mut self, now: Instant) {
+        if self.lease.lease_requests.is_empty() {
+            self.lease.next_request = now;
+            self.renew_lease(now);
+        }
+    }
+
+    /// When the oldest unanswered lease request was sent.
+    pub fn probed(&self) -> Option<Instant> {
+        self.lease.lease_requests.front().copied()
+    }
+
+    /// The median time that the last lease requests have taken.
+    pub fn round_trip(&self) -> Duration {
+        let mut sorted = self.lease.round_trips;
+        sorted.sort_unstable();
+        sorted[sorted.len() / 2]
+    }
+
+    /// The leader's last word on [`Leader::can_fail_over`](crate::zab::Leader::can_fail_over).
+    pub const fn can_fail_over(&self) -> bool {
+        self.lease.can_fail_over
     }
 
     /// When the next lease request is due. The learner sends it even if earlier requests are unanswered, so that a slow

@@ -837,7 +837,8 @@ impl Cluster {
             LeaderAction::Request { .. } => self.propose(id),
             LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } => {}
             LeaderAction::SyncDone => self.check_sync(id),
-            LeaderAction::Saved => panic!("unexpected reconfiguration"),
+            LeaderAction::TransferFailed => panic!("unexpected transfer"),
+            LeaderAction::Lapsed { .. } => {}
             LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
             LeaderAction::Claimed { .. } => panic!("this cluster has no transfers"),
             LeaderAction::StepDown { .. } => self.end_term(id),

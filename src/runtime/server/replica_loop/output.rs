@@ -229,7 +229,7 @@ impl Output {
             Action::Notify { to, bytes } => peers.notify(to, bytes),
             Action::Listen(open) => {
                 if open {
-                    self.stopwatch.elected(clock::now());
+                    self.stopwatch.elected(clock::now(), replica.elections());
                 }
                 peers.listen(open);
             }
@@ -248,11 +248,11 @@ impl Output {
             Action::CloseLink(link) => peers.close_link(link),
             Action::LookUpMember(server) => peers.look_up(server),
             Action::Dial(dial, leader) => {
-                self.stopwatch.elected(clock::now());
+                self.stopwatch.elected(clock::now(), replica.elections());
                 peers.dial(dial, leader);
             }
             Action::DialMasters(dial, masters) => {
-                self.stopwatch.elected(clock::now());
+                self.stopwatch.elected(clock::now(), replica.elections());
                 peers.dial_masters(dial, &masters);
             }
             Action::ToLeader(dial, bytes) => peers.to_leader(dial, bytes),

@@ -41,6 +41,7 @@ pub(super) struct Stopwatch {
     /// The durations of elections that have not been added to the metrics yet. They are kept here until the server's
     /// new role is known, because an observer does not report election times.
     elections: Distribution,
+    election_count: u64,
     /// The last transaction that is durable.
     durable: Zxid,
 }
@@ -64,14 +65,16 @@ impl Stopwatch {
             unavailable_since: Some(now),
             elected_at: None,
             elections: Distribution::default(),
+            election_count: 0,
             durable,
         }
     }
 
-    /// Records that an election has chosen a leader.
-    pub(super) fn elected(&mut self, now: Instant) {
+    /// Records that a leader is known. `count` is the number of elections so far, which a transfer does not raise.
+    pub(super) fn elected(&mut self, now: Instant, count: u64) {
         self.elected_at = Some(now);
-        if let Some(since) = self.electing_since.take() {
+        let was_election = std::mem::replace(&mut self.election_count, count) != count;
+        if let Some(since) = self.electing_since.take().filter(|_| was_election) {
             self.elections.record(now.since(since).as_micros() as u64);
         }
     }

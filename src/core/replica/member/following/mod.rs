@@ -1,6 +1,7 @@
 //! The learner role: logs the leader's proposals, applies and publishes its commits, and forwards client writes to it.
 
 mod backlog;
+mod detector;
 mod digests;
 mod divergence;
 mod masters;

@@ -6,7 +6,7 @@ use crate::ids::SessionId;
 use crate::quorum::Membership;
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::reconfig_common::{answer_or_step_down, parse};
+use crate::replica::member::reconfig_common::parse;
 use crate::time::Instant;
 use crate::zab::{Learner, LearnerPhase};
 
@@ -69,7 +69,7 @@ impl Reconfiguration {
         session
     }
 
-    /// Like `begin_quorum_wait`, for a configuration that changes the leader. The old leader answers no more `sync`
+    /// Like `begin_quorum_wait`, for a configuration that ends the leader's term. That leader answers no more `sync`
     /// requests, so this server asks it for a confirmation of the handover. That confirmation also covers the earlier
     /// configurations. Every learner asks, even if none of its clients waits, because the leader counts these requests.
     ///
@@ -117,7 +117,10 @@ impl Reconfiguration {
             return Ok(());
         }
         self.is_answer_open = false;
-        answer_or_step_down(cx, &mut self.pending_step_down)
+        let is_answered = cx.common.release_configuration();
+        cx.publish_ready();
+        // Stepping down may close all connections, and the response would then be lost.
+        self.pending_step_down.take_if(|_| !is_answered).map_or(Ok(()), Err)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The state of a member while it is a follower or an observer. [`Following`] connects the ZAB learner to the pipeline,
 //! the log and the network link to the leader.
 
+mod failover;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
+use super::detector::Detector;
 use super::digests::Digests;
 use super::divergence;
 use super::masters;
@@ -31,6 +34,7 @@ use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
+use crate::wire::quorum::PacketType;
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Learner, LearnerAction, LearnerPhase};
@@ -49,12 +53,18 @@ pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 /// early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
+const TRANSFERRED: &str = "the leadership was transferred";
+
+/// A read of this many bytes is more than pings, even if it completes no packet.
+const PINGS_LEN_MAX: usize = 512;
+
 /// The state of a follower or observer.
 pub(crate) struct Following {
     zab: Learner,
     phase: Phase,
     since: Instant,
     uplink: Uplink,
+    detector: Detector,
     backlog: Backlog,
     /// Uncommitted proposals, not yet applied.
     pending: VecDeque<(Zxid, Bytes)>,
@@ -93,6 +103,7 @@ impl Following {
             phase: Phase::Synchronizing { by: "DIFF" },
             since: now,
             uplink: Uplink::connect(cx.common, dial, (leader, masters), pause, cx.options.packet_bytes_max()),
+            detector: Detector::new(now),
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             offered: None,
@@ -145,13 +156,16 @@ impl Following {
     /// that configuration has been saved.
     ///
     /// Also stops if the leader's history does not fit on the disk. The keepalives would otherwise keep a leader in
-    /// office that has no quorum (L4).
+    /// office that has no quorum (L4). And it stops if a quorum suspects the leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
         }
-        if self.reconfiguration.is_stepping_down() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
+        if self.reconfiguration.is_stepping_down() {
+            self.reconfiguration.finish_if_saved(cx)?;
+        }
+        self.leave_if_silent(cx)
     }
 
     /// Call this when the log asks for a snapshot to replace an overwritten file. The log delays its acknowledgments
@@ -218,12 +232,16 @@ impl Following {
     /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
     pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
-        tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
+        if why == TRANSFERRED {
+            tracing::info!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
+        } else {
+            tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
+        }
         if !self.is_serving() {
             cx.election.avoid(self.zab.leader(), cx.now() + cx.backoff.count_failed_join(cx.options));
         }
         if self.can_keep_connections(cx) {
-            *cx.kept = Some(Kept::begin(cx.common, cx.options, self.zab.epoch(), self.forwarding));
+            *cx.kept = Some(Kept::begin(cx.common, self.zab.epoch(), self.forwarding));
         }
         self.uplink.hang_up(cx.common);
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
@@ -264,7 +282,7 @@ impl Following {
     }
 
     pub(crate) fn timer(&self) -> Option<Instant> {
-        self.zab.timer().into_iter().chain(self.uplink.timer()).min()
+        self.zab.timer().into_iter().chain(self.uplink.timer()).chain(self.detector.timer()).min()
     }
 
     /// Whether this session has requests that wait for the leader.
@@ -307,8 +325,14 @@ impl Following {
             Event::LeaderLost(dial) if self.uplink.is(dial) => self.zab.closed(),
             Event::LeaderBytes(dial, bytes) if self.uplink.is(dial) => {
                 self.uplink.receive(&bytes);
-                while self.uplink.deliver_next(&mut self.zab, cx.now())? {
+                // A ping is no sign of life, because a leader that hears nobody still sends them.
+                let mut is_alive = bytes.len() >= PINGS_LEN_MAX;
+                while let Some(kind) = self.uplink.deliver_next(&mut self.zab, cx.now())? {
+                    is_alive |= kind != PacketType::PING;
                     self.drive(cx)?;
+                }
+                if is_alive {
+                    self.detector.note_sign_of_life(cx.now());
                 }
                 if self.is_serving() {
                     cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
@@ -321,6 +345,7 @@ impl Following {
 
     pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
         let now = common.now().instant;
+        self.detector.note_request(now);
         match request {
             _ if !self.is_serving() => common.disconnect(request.connection()),
             ClientRequest::Connect(connect) => {
@@ -443,10 +468,10 @@ impl Following {
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
-            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx)),
+            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx).then_some(cx.stats.connections)),
             LearnerAction::Successor(successor) => {
-                cx.carryover.designate(Some(successor));
-                return Err(StepDown::because("the leadership was transferred"));
+                cx.carryover.designate(Some(successor).filter(|successor| !cx.election.is_unreachable(*successor)));
+                return Err(StepDown::because(TRANSFERRED));
             }
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.common, &mut self.zab, session, valid);
@@ -552,20 +577,24 @@ impl Following {
         reconfig::log_if_older(cx, &membership);
         let before = cx.configurations.activate(cx.common, cx.election, &membership);
         let leader = self.zab.leader();
-        if designated.is_some_and(|designated| designated != leader) {
+        let has_moved =
+            before.as_ref().is_some_and(|before| !reconfig_common::is_same_leader(leader, before, &membership));
+        // For our leaders, a new address is a handover to themselves.
+        let is_handover =
+            designated.is_some_and(|next| next != leader || has_moved && self.zab.supports_handover_ack());
+        if is_handover {
             self.reconfiguration.begin_handover_wait(&mut self.zab, cx);
         } else if let Some(session) = self.reconfiguration.begin_quorum_wait() {
             self.forwarding.send_own_sync(&mut self.zab, session);
         }
-        let Some(before) = before else { return Ok(()) };
+        if before.is_none() {
+            return Ok(());
+        }
         // A server that is missing from the configuration keeps following as a non-voting follower, not as an observer.
         let observes = membership.members.get(&cx.options.my_id()).is_some_and(|member| !member.is_participant());
-        let is_same_leader = match designated {
-            Some(designated) => designated == leader,
-            None => reconfig_common::is_same_leader(leader, &before, &membership),
-        };
+        let is_same_leader = if designated.is_some() { !is_handover } else { !has_moved };
         if is_same_leader && observes == self.zab.is_observer() {
-            if !reconfig_common::is_same_leader(leader, &before, &membership) {
+            if has_moved {
                 // The leader will disconnect soon, and then lead at its new address without an election.
                 cx.carryover.designate(designated);
             }
@@ -589,7 +618,8 @@ impl Following {
 fn could_lead(cx: &Context<'_>) -> bool {
     let (active, my_id) = (cx.configurations.active(), cx.options.my_id());
     let has_vote = active.is_participant(my_id) && active.weight(my_id) != 0;
-    has_vote && trust::current(cx) == Trust::Complete && !cx.common.space().is_disk_full() && !cx.disk.has_lost_files()
+    let has_disk = !cx.common.space().is_disk_full() && !cx.disk.has_lost_files() && !cx.hanging_disk.is_slow();
+    has_vote && has_disk && trust::current(cx) == Trust::Complete
 }
 
 /// Applies a record while this server does not serve. Only kept connections need responses and watch events.

@@ -10,7 +10,7 @@ use crate::replica::member::buffers::take_filled;
 use crate::replica::member::context::StepDown;
 use crate::storage::apache::{Pushed, SnapReader};
 use crate::time::Instant;
-use crate::wire::quorum::{PacketReader, QuorumPacket};
+use crate::wire::quorum::{PacketReader, PacketType, QuorumPacket};
 use crate::zab::Learner;
 
 /// One attempt to follow a leader.
@@ -94,31 +94,32 @@ impl Uplink {
         self.reader.push(bytes);
     }
 
-    /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns false if more bytes must arrive
-    /// first.
-    pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<bool, StepDown> {
+    /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns the packet's type, or SNAP for a
+    /// snapshot. Returns `None` if more bytes must arrive first.
+    pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<Option<PacketType>, StepDown> {
         let Some(snapshot) = &mut self.receiving else {
             return match self.reader.next_packet() {
                 Ok(Some(packet)) => {
+                    let kind = packet.kind;
                     zab.packet(now, packet);
-                    Ok(true)
+                    Ok(Some(kind))
                 }
-                Ok(None) => Ok(false),
+                Ok(None) => Ok(None),
                 Err(error) => Err(StepDown::because(format!("malformed packet from leader: {error}"))),
             };
         };
         let bytes = self.reader.take_rest();
         if bytes.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         zab.on_snapshot_bytes(now);
         match snapshot.push(&bytes) {
-            Ok(Pushed::More) => Ok(false),
+            Ok(Pushed::More) => Ok(None),
             Ok(Pushed::Complete { used }) => {
                 self.reader.push(&bytes[used..]);
                 self.received = self.receiving.take();
                 zab.snapshot_received(now);
-                Ok(true)
+                Ok(Some(PacketType::SNAP))
             }
             Err(error) => Err(StepDown::because(format!("cannot read snapshot from leader: {error}"))),
         }

@@ -8,6 +8,5 @@ mod links;
 mod proposals;
 mod stalled;
 mod state;
-mod succession;
 
 pub(super) use state::Leading;

@@ -1,6 +1,8 @@
 //! [`Leading`] connects the ZAB leader to the pipeline, the log and the learners' connections.
 
-use std::collections::{BTreeMap, VecDeque};
+mod ending;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,6 @@ use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
 use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
-use super::succession::{Progress, Succession};
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
@@ -19,21 +20,18 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
 use crate::replica::event::{Action, Event, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::forwarding::Forwarding;
-use crate::replica::member::kept::Kept;
 use crate::replica::member::lease::Gap;
 use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
 use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
-use crate::replica::transfer::{Transfer, TransferRefused};
-use crate::session::{Owner, SessionError};
+use crate::session::{Hold, Owner, SessionError};
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
-use crate::zab::{self, History, Leader, LeaderAction};
+use crate::zab::{self, Grant, History, LINKS_MAX, Leader, LeaderAction};
 
 /// The state of a leader.
 pub(crate) struct Leading {
@@ -46,18 +44,15 @@ pub(crate) struct Leading {
     committed_version: Version,
     /// Requests that wait for log space, or for the end of a transfer.
     stalled: StalledQueues,
-    succession: Option<Succession>,
+    /// The leader begins no transfer of its own before this time.
+    next_transfer: Instant,
     close_queue: CloseQueue,
+    /// The learners that have lost a link in this term. Each closes all its connections before it joins again.
+    lapsed: BTreeSet<ServerId>,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
     /// earlier if the session moves back, or if it ends and that connection awaits no close response.
     moved_sessions: BTreeMap<SessionId, (Instant, ConnectionId)>,
-    /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
-    is_configuration_saved: bool,
-    /// Set if the leader has decided to step down, but must first finish saving the ensemble configuration to disk. It
-    /// steps down as soon as that save completes.
-    pending_step_down: Option<StepDown>,
-    address_change: AddressChange,
     /// Timing data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry
     /// holds the batch's last zxid and the times at which its records were created. The batch cannot carry this data
     /// itself, because a quorum may commit the batch before the local write finishes.
@@ -68,25 +63,9 @@ pub(crate) struct Leading {
 enum Phase {
     /// Waits for a quorum to accept the new epoch and this server's history.
     Establishing,
-    /// Serves clients and creates transactions.
+    /// Serves clients. It also creates transactions, unless it is handing over.
     Established,
-    /// A reconfiguration designated another leader. This server creates no more transactions and waits for its learners
-    /// to leave. If `was_established` is true, the server was already serving clients and keeps their connections.
-    /// Otherwise it inherited the reconfiguration from an earlier leader and never started serving.
-    Retiring { was_established: bool },
 }
-
-/// The progress of this leader's move to a new address. The leader steps down, and then leads again at that address.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum AddressChange {
-    None,
-    /// The leader keeps its learners until a quorum has saved the configuration.
-    WhenSaved,
-    /// A quorum has saved the configuration. Holds the time at which the leader learned this.
-    Saved(Instant),
-}
-
-const HAS_NEW_ADDRESS: &str = "the ensemble was reconfigured: this leader has a new address";
 
 /// Methods that start and end the leader role.
 impl Leading {
@@ -104,21 +83,23 @@ impl Leading {
             proposals: Proposals::default(),
             committed_version: cx.common.pipeline_mut().create_version(),
             stalled: StalledQueues::default(),
-            succession: None,
+            next_transfer: cx.now(),
             close_queue: CloseQueue::default(),
+            lapsed: BTreeSet::new(),
             moved_sessions: BTreeMap::new(),
-            is_configuration_saved: false,
-            pending_step_down: None,
-            address_change: AddressChange::None,
             unlogged: VecDeque::new(),
         }
     }
 
     fn establish(&mut self, cx: &mut Context<'_>, epoch: Epoch) -> Step {
-        assert!(self.phase == Phase::Establishing, "a term is established once, and before the leader retires");
+        assert!(self.phase == Phase::Establishing, "a term is established once");
         self.phase = Phase::Established;
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
+        // The clients of a silent leader notice late. They get the time that they would have had with `syncLimit`.
+        let since = now.max(cx.carryover.sync_limit_ends());
+        let absent = Hold { owner: None, reported: Instant(0), since, at_least_until: now };
+        cx.common.pipeline_mut().sessions_mut().hold(absent, true);
         reconfig_common::write_config_znode(cx);
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
@@ -132,24 +113,25 @@ impl Leading {
         self.update_key(cx.common)
     }
 
-    /// Steps down if a reconfiguration requires it. Also steps down if the disk has been full for too long and the
-    /// other members can elect a new leader.
+    /// Steps down if the disk has been full for too long and the other members can elect a new leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.followers_form_quorum() {
             cx.full_disk.count_step_down();
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
         }
-        if self.is_address_change_due(cx) {
-            return Err(StepDown::because(HAS_NEW_ADDRESS));
-        }
-        if self.pending_step_down.is_some() { self.finish_reconfiguration_if_saved(cx) } else { Ok(()) }
+        self.transfer_if_due(cx);
+        Ok(())
     }
 
     /// Ends the role. `why` and `next` are for the log message.
     pub(crate) fn stop(mut self, cx: &mut Context<'_>, why: &str, next: &str) {
         let led_ms = cx.now().since(self.since).as_millis() as u64;
-        tracing::warn!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
+        if self.zab.parting().is_some() {
+            tracing::info!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
+        } else {
+            tracing::warn!(target: "ensemble", why, led_ms, "stepped down as leader, {next}");
+        }
         if !self.has_clients() {
             cx.backoff.count_failed_term();
         }
@@ -165,69 +147,6 @@ impl Leading {
     }
 }
 
-/// The methods that transfer the leadership.
-impl Leading {
-    pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
-        match (&mut self.succession, transfer) {
-            (Some(succession), Transfer::Leave) => succession.leave(),
-            (Some(_), _) => return Err(TransferRefused::InProgress),
-            (None, Transfer::Claim) => {}
-            (None, _) => {
-                self.succession = Some(Succession::begin(&mut self.zab, cx, None, transfer == Transfer::Yield)?)
-            }
-        }
-        Ok(())
-    }
-
-    fn handle_claim(&mut self, cx: &Context<'_>, by: ServerId) {
-        let begun = match self.succession {
-            Some(_) => Err(TransferRefused::InProgress),
-            None => Succession::begin(&mut self.zab, cx, Some(by), true),
-        };
-        match begun {
-            Ok(succession) => self.succession = Some(succession),
-            Err(why) => {
-                tracing::warn!(target: "ensemble", server = by.0, %why, "ignoring a request for the leadership")
-            }
-        }
-    }
-
-    pub(crate) const fn is_transferring(&self) -> bool {
-        self.succession.is_some()
-    }
-
-    fn holds_requests(&self) -> bool {
-        self.succession.as_ref().is_some_and(Succession::holds_requests)
-    }
-
-    pub(crate) fn advance_transfer(&mut self, cx: &mut Context<'_>) -> Step {
-        let Some(succession) = &mut self.succession else { return Ok(()) };
-        let is_busy = self.address_change != AddressChange::None
-            || cx.configurations.is_saving()
-            || !self.close_queue.is_drained(cx.common.pipeline().sessions());
-        if succession.advance(&mut self.zab, cx, is_busy)? == Progress::Failed {
-            self.succession = None;
-            self.resume_stalled(cx)?;
-        }
-        Ok(())
-    }
-
-    /// Keeps the connections after a transfer. Every request is then either answered, or was never processed.
-    fn keep_connections_if_drained(&mut self, cx: &mut Context<'_>) {
-        let is_drained = cx.common.queue().is_empty() && cx.common.open().last().is_none();
-        if !is_drained || !self.succession.as_ref().is_some_and(Succession::rejoins) {
-            return;
-        }
-        self.moved_sessions.values().for_each(|(_, connection)| cx.common.disconnect(*connection));
-        let kept = cx.kept.insert(Kept::begin(cx.common, cx.options, self.zab.epoch(), Forwarding::default()));
-        while let Some(stalled) = self.stalled.pop_if(|_| true) {
-            if let Stalled::Local(bodies, request) = stalled {
-                kept.handle_request(cx.common, &bodies, request);
-            }
-        }
-    }
-}
-
 /// Read-only access to the leader's state.
 impl Leading {
     pub(crate) const fn zab(&self) -> &Leader {
@@ -236,11 +155,11 @@ impl Leading {
 
     /// Whether this leader is established and can therefore create transactions.
     pub(crate) fn is_established(&self) -> bool {
-        self.phase == Phase::Established
+        self.has_clients() && !self.zab.is_handing_over()
     }
 
     const fn has_clients(&self) -> bool {
-        matches!(self.phase, Phase::Established | Phase::Retiring { was_established: true })
+        matches!(self.phase, Phase::Established)
     }
 
     pub(crate) const fn serving_state(&self) -> ServingState {
@@ -259,7 +178,7 @@ impl Leading {
     }
 
     pub(crate) fn timer(&self) -> Option<Instant> {
-        self.zab.timer().into_iter().chain(self.succession.as_ref().map(Succession::deadline)).min()
+        self.zab.timer()
     }
 
     /// Whether this connection waits for the response to its `closeSession`.
@@ -270,6 +189,11 @@ impl Leading {
     /// Whether any request waits for log space.
     pub(crate) fn has_stalled(&self) -> bool {
         !self.stalled.is_empty()
+    }
+
+    /// Whether requests wait for nothing but the log's next segment.
+    pub(crate) fn waits_for_log_space(&self) -> bool {
+        self.has_stalled() && !self.zab.holds_requests()
     }
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
@@ -320,7 +244,8 @@ impl Leading {
             Gap::Open => cx.common.schedule_mut().forbid_expiry_at(now),
             Gap::Closed(length) => cx.common.pipeline_mut().sessions_mut().postpone(length, now),
         }
-        if self.holds_requests() { Ok(()) } else { primary::maintain(self, cx.common) }
+        self.close_queue.set_holds(self.zab.grants().map(|(link, grant, reported)| hold_of(cx, link, grant, reported)));
+        if self.zab.holds_requests() { Ok(()) } else { primary::maintain(self, cx.common) }
     }
 
     pub(crate) fn process_close_queue(&mut self, cx: &mut Context<'_>) -> Step {
@@ -538,14 +463,8 @@ impl Leading {
             LeaderAction::Unthrottled => tracing::info!(target: "ensemble", "writes run at full speed again"),
             LeaderAction::Established { epoch } => self.establish(cx, epoch)?,
             LeaderAction::Commit { through } => self.commit(cx, through),
-            LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated)?,
-            LeaderAction::Saved => {
-                self.is_configuration_saved = true;
-                if self.address_change == AddressChange::WhenSaved {
-                    self.address_change = AddressChange::Saved(cx.now());
-                }
-                self.finish_reconfiguration_if_saved(cx)?;
-            }
+            LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated),
+            LeaderAction::TransferFailed => self.handle_failed_transfer(cx)?,
             LeaderAction::Request { link, request, identities } => {
                 self.handle_forwarded(cx, link, LearnerRequest::new(request, identities, link))?;
             }
@@ -558,15 +477,13 @@ impl Leading {
                 self.revalidate(cx, link, session, timeout_ms)?;
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
+            LeaderAction::Lapsed { link, server, grant } => self.hold_sessions(cx, link, server, grant),
             LeaderAction::Claimed { by } => self.handle_claim(cx, by),
             LeaderAction::SyncDone => {
                 cx.common.confirm_sync();
                 cx.publish_ready();
             }
-            LeaderAction::StepDown { why } => match self.phase {
-                Phase::Retiring { .. } => self.step_down_when_saved(cx, StepDown::because(why))?,
-                Phase::Establishing | Phase::Established => return Err(StepDown::because(why)),
-            },
+            LeaderAction::StepDown { why } => return Err(self.part(cx, why)),
         }
         Ok(())
     }
@@ -624,6 +541,15 @@ impl Leading {
         }
     }
 
+    /// Keeps the sessions of a lost learner until it has closed their connections (S12).
+    fn hold_sessions(&mut self, cx: &mut Context<'_>, link: LinkId, server: ServerId, grant: Grant) {
+        // Only a member's first link can have sessions without an owner. Otherwise a member that keeps reconnecting would
+        // keep dead sessions alive.
+        let is_first = self.lapsed.len() < LINKS_MAX && self.lapsed.insert(server);
+        let hold = hold_of(cx, link, grant, Instant(0));
+        cx.common.pipeline_mut().sessions_mut().hold(hold, is_first);
+    }
+
     /// Closes the old connection of a session that has moved from this server to a learner. That connection normally
     /// stays open for one tick after the move. Call this to close it earlier, when the session ends or moves back to
     /// this server. Otherwise the client on the old connection could believe that it still holds its locks.
@@ -644,7 +570,7 @@ impl Leading {
         request: ClientRequest,
     ) -> Step {
         let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
-        if !self.holds_requests() && !self.stalled.has_origin(Origin::Shards) && is_ready() {
+        if !self.zab.holds_requests() && !self.stalled.has_origin(Origin::Shards) && is_ready() {
             return self.process_local(cx, bodies, &request);
         }
         self.stalled.push(Stalled::Local(bodies.clone(), request));
@@ -658,7 +584,7 @@ impl Leading {
     /// would need log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_established() || primary::has_space_for_write(cx.common, &learner.as_request());
-        if !self.holds_requests() && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
+        if !self.zab.holds_requests() && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
         // Check now whether the session has moved to another server, because the request must then fail. Checking only
@@ -684,7 +610,7 @@ impl Leading {
     /// Resumes the stalled requests after the log core has reported how much space it has.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
         self.close_queue.retry();
-        if self.holds_requests() {
+        if self.zab.holds_requests() {
             return Ok(());
         }
         let is_established = self.is_established();
@@ -807,63 +733,26 @@ impl Leading {
     }
 
     /// Activates a configuration that this leader or its predecessor proposed.
-    fn activate(&mut self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) -> Step {
+    fn activate(&self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) {
         // Count only reconfigurations proposed in this term, not one inherited from an earlier leader.
-        if Zxid(membership.version) > self.epoch_start() {
+        if Zxid(membership.version).epoch() == self.zab.epoch() && Zxid(membership.version).counter() > 0 {
             cx.common.meter_mut().count_reconfiguration();
         }
-        let before = cx.configurations.activate(cx.common, cx.election, membership);
-        let my_id = cx.options.my_id();
-        self.is_configuration_saved = false;
-        if designated != my_id {
+        cx.configurations.activate(cx.common, cx.election, membership);
+        if self.zab.is_handing_over() {
             tracing::info!(
                 target: "ensemble",
                 new_leader = designated.0, "handing over leadership after reconfiguration"
             );
             cx.carryover.designate(Some(designated));
-            self.phase = Phase::Retiring { was_established: self.has_clients() };
-        } else if before.is_some_and(|before| !reconfig_common::is_same_leader(my_id, &before, membership)) {
-            // This server is still the designated leader, but its address has changed. It steps down, and then leads
-            // again at the new address.
-            cx.carryover.designate(Some(my_id));
-            if self.is_established() {
-                self.address_change = AddressChange::WhenSaved;
-            } else {
-                return self.step_down_when_saved(cx, StepDown::because(HAS_NEW_ADDRESS));
-            }
         }
-        Ok(())
     }
+}
 
-    /// Whether this leader should now step down to move to its new address. A learner may still wait for the answer to
-    /// a `sync` before it responds to the `reconfig`, so the leader gives pending `sync` requests one tick.
-    fn is_address_change_due(&self, cx: &Context<'_>) -> bool {
-        let AddressChange::Saved(at) = self.address_change else { return false };
-        let has_waited = cx.now().since(at) >= cx.options.ticks(1);
-        self.is_established() && !cx.configurations.is_saving() && (self.zab.pending_syncs() == 0 || has_waited)
-    }
-
-    /// Schedules this leader to step down once it has saved the new configuration. If the response to the `reconfig`
-    /// request is ready by then, the leader sends that response first.
-    fn step_down_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
-        self.pending_step_down = Some(step_down);
-        self.finish_reconfiguration_if_saved(cx)
-    }
-
-    /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved that configuration.
-    ///
-    /// A leader that has decided to step down waits only for its own disk. In a handover to another leader,
-    /// it has already waited for its learners, until they left or a timeout expired.
-    pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
-        if cx.configurations.is_saving() {
-            return Ok(());
-        }
-        if self.is_configuration_saved {
-            return reconfig_common::answer_or_step_down(cx, &mut self.pending_step_down);
-        }
-        self.pending_step_down.take().map_or(Ok(()), Err)
-    }
+/// The hold of the learner on `link`. It includes some time for the clients to reconnect to another member.
+fn hold_of(cx: &Context<'_>, link: LinkId, grant: Grant, reported: Instant) -> Hold {
+    let (since, at_least_until) = (grant.asked + cx.options.ticks(1) / 2, grant.extensible_until + cx.options.ticks(1));
+    Hold { owner: Some(Owner::learner(link.0)), reported, since, at_least_until }
 }
 
 /// Whether a session with this owner may have a connection on another member.

@@ -278,8 +278,9 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     assert_eq!(kinds(&caused, A), [PacketType::COMMITANDACTIVATE, PacketType::PING]);
     assert_eq!(pong(&mut leader, A), []);
     assert_eq!(pong(&mut leader, C), [], "an observer");
-    assert_eq!(pong(&mut leader, A), [LeaderAction::Saved]);
-    assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
+    assert!(!leader.is_configuration_saved());
+    pong(&mut leader, A);
+    assert!(leader.is_configuration_saved());
 }
 
 #[test]
@@ -299,9 +300,11 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(A);
     assert_eq!(actions(&mut leader), []);
+    assert!(!leader.is_configuration_saved());
     // Each learner saves the configuration before it disconnects, so a closed link counts as a confirmation.
     leader.link_closed(B);
-    assert_eq!(actions(&mut leader), [LeaderAction::Saved]);
+    assert_eq!(actions(&mut leader), []);
+    assert!(leader.is_configuration_saved());
     leader.link_closed(C);
     assert!(steps_down(&actions(&mut leader), "another server leads"));
 }
@@ -325,7 +328,8 @@ fn a_removed_leader_steps_down_when_a_new_link_displaces_its_last_learner() {
         all_acknowledge(&mut leader, &[A, B], 1);
         leader.link_closed(A);
         leader.link_closed(B);
-        assert_eq!(actions(&mut leader), [LeaderAction::Saved]);
+        assert_eq!(actions(&mut leader), []);
+        assert!(leader.is_configuration_saved());
         displace(&mut leader);
         assert!(steps_down(&actions(&mut leader), "another server leads"));
     }
@@ -344,7 +348,8 @@ fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
     assert_eq!(feed(&mut leader, A, report.clone()), [], "only server 2 has saved the configuration");
     leader.link_closed(B);
     // The observer gets the confirmation although it has not asked yet.
-    assert_eq!(actions(&mut leader), [sent(A, report.clone()), sent(C, report.clone()), LeaderAction::Saved]);
+    assert_eq!(actions(&mut leader), [sent(A, report.clone()), sent(C, report.clone())]);
+    assert!(leader.is_configuration_saved());
     assert_eq!(feed(&mut leader, C, report.clone()), [sent(C, report)]);
 }
 
@@ -356,7 +361,8 @@ fn a_disconnect_counts_as_saved_only_if_the_configuration_ends_the_term() {
         reconfigure(&mut leader, &format!("server.1={host}:1:2\nserver.2=b:1:2"), 1);
         all_acknowledge(&mut leader, &[A, B], 1);
         leader.link_closed(A);
-        assert_eq!(actions(&mut leader).contains(&LeaderAction::Saved), ends_term);
+        actions(&mut leader);
+        assert_eq!(leader.is_configuration_saved(), ends_term);
     }
 }
 
@@ -370,7 +376,7 @@ fn the_disconnect_of_a_learner_that_reports_its_saves_proves_nothing() {
     feed(&mut leader, A, packet(PacketType::SYNC, zxid(5, 1)));
     leader.link_closed(B);
     let caused = actions(&mut leader);
-    assert!(steps_down(&caused, "another server leads") && !caused.contains(&LeaderAction::Saved), "{caused:?}");
+    assert!(steps_down(&caused, "another server leads") && !leader.is_configuration_saved(), "{caused:?}");
     assert_eq!(kinds(&caused, A), []);
 }
 

@@ -1,0 +1,150 @@
+//! Decides when a follower gives up a silent leader before `syncLimit`. See "A silent leader" in the protocol guide.
+//!
+//! A needless election is safe, but it closes the connections of the old leader's clients. So the follower asks three
+//! questions first. Is an answer overdue? Is the leader's host gone, or only its process slow? Do enough others agree?
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::ids::ServerId;
+use crate::time::Instant;
+use crate::wire::election::Suspicion;
+
+/// Another voter's suspicion lapses after this time, unless it is repeated.
+const LAPSE: Duration = Duration::from_secs(1);
+const REPEAT: Duration = Duration::from_millis(250);
+
+/// The limit is at least this many usual round trips.
+const ROUND_TRIPS: u32 = 4;
+
+/// What the leader's kernel has done with the bytes that were sent since the leader fell silent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Host {
+    Unknown,
+    Silent,
+    Acknowledges,
+}
+
+/// The facts on which [`Detector::judge`] decides.
+pub(super) struct Facts {
+    pub(super) now: Instant,
+    /// The time before this does not count, because this process was paused.
+    pub(super) running_since: Instant,
+    /// When the oldest unanswered lease request was sent.
+    pub(super) probed: Option<Instant>,
+    /// Whether a forwarded request is unanswered.
+    pub(super) has_requests: bool,
+    /// `zoo.failover`, or more after a false alarm.
+    pub(super) limit: Duration,
+    pub(super) round_trip: Duration,
+}
+
+/// What the follower must do after [`Detector::judge`].
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct Duties {
+    /// Send a lease request at once.
+    pub(super) probe: bool,
+    /// Send its vote, which carries its suspicion, to the other voters.
+    pub(super) notify: bool,
+}
+
+/// One follower's view of its leader.
+pub(super) struct Detector {
+    /// The leader's last sign of life.
+    heard: Instant,
+    /// Since when some forwarded request has been unanswered.
+    requested: Option<Instant>,
+    host: Host,
+    suspicion: Suspicion,
+    notified: Instant,
+    /// The other voters that would not miss this leader, each with the time at which that lapses.
+    agreeing: BTreeMap<ServerId, Instant>,
+    timer: Option<Instant>,
+}
+
+impl Detector {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self {
+            heard: now,
+            requested: None,
+            host: Host::Unknown,
+            suspicion: Suspicion::None,
+            notified: now,
+            agreeing: BTreeMap::new(),
+            timer: None,
+        }
+    }
+
+    pub(super) const fn heard(&self) -> Instant {
+        self.heard
+    }
+
+    pub(super) const fn suspicion(&self) -> Suspicion {
+        self.suspicion
+    }
+
+    /// When the verdict may change without any event.
+    pub(super) const fn timer(&self) -> Option<Instant> {
+        self.timer
+    }
+
+    pub(super) const fn note_sign_of_life(&mut self, now: Instant) {
+        (self.heard, self.host) = (now, Host::Unknown);
+    }
+
+    pub(super) fn note_request(&mut self, now: Instant) {
+        self.requested.get_or_insert(now);
+    }
+
+    /// Notes whether the leader's kernel leaves bytes unacknowledged. One acknowledgment shows that the host is there.
+    pub(super) fn note_socket(&mut self, is_stalled: bool) {
+        self.host = if is_stalled && self.host != Host::Acknowledges { Host::Silent } else { Host::Acknowledges };
+    }
+
+    /// Notes whether `voter` suspects the leader too, or has left it.
+    pub(super) fn note_voter(&mut self, now: Instant, voter: ServerId, agrees: bool) {
+        self.agreeing.insert(voter, if agrees { now + LAPSE } else { now });
+    }
+
+    /// Notes that `voter` serves in a later epoch. It never returns to this leader, and does not repeat its vote.
+    pub(super) fn note_successor_of(&mut self, voter: ServerId) {
+        self.agreeing.insert(voter, Instant(u64::MAX));
+    }
+
+    /// The other voters that agree now.
+    pub(super) fn agreeing(&self, now: Instant) -> impl Iterator<Item = ServerId> {
+        self.agreeing.iter().filter(move |(_, until)| now < **until).map(|(voter, _)| *voter)
+    }
+
+    /// Updates the suspicion.
+    pub(super) fn judge(&mut self, facts: &Facts) -> Duties {
+        let (now, limit) = (facts.now, facts.limit.max(facts.round_trip * ROUND_TRIPS));
+        self.requested = self.requested.filter(|_| facts.has_requests);
+        let asked = self.requested.into_iter().chain(facts.probed).min();
+        let Some(since) = asked.map(|asked| asked.max(self.heard).max(facts.running_since)) else {
+            self.timer = None;
+            return Duties { probe: false, notify: self.change_to(now, Suspicion::None) };
+        };
+        // A request may just wait for a disk. The answer to a probe does not, so the probe gets a moment of its own.
+        let (overdue, probed) = (since + limit / 4, facts.probed.unwrap_or(now));
+        let doubted = overdue.max(probed + limit / 16);
+        let suspected = doubted.max(since + if self.host == Host::Silent { limit } else { limit * 15 / 4 });
+        let suspicion = match now {
+            _ if now >= suspected => Suspicion::Firm,
+            _ if now >= doubted => Suspicion::Overdue,
+            _ => Suspicion::None,
+        };
+        self.timer = [overdue, doubted, since + limit, suspected].into_iter().filter(|at| *at > now).min();
+        Duties { probe: now >= overdue && facts.probed.is_none(), notify: self.change_to(now, suspicion) }
+    }
+
+    /// Returns whether the other voters must be told.
+    fn change_to(&mut self, now: Instant, suspicion: Suspicion) -> bool {
+        let is_repeated = suspicion == Suspicion::Firm && now >= self.notified + REPEAT;
+        let is_due = std::mem::replace(&mut self.suspicion, suspicion) != suspicion || is_repeated;
+        if is_due {
+            self.notified = now;
+        }
+        is_due
+    }
+}

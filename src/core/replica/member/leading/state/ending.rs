@@ -1,0 +1,123 @@
+//! When a leader passes its leadership on, and what the rest of the member does meanwhile. The steps themselves are in
+//! `zab::leader::ending`.
+
+use super::Leading;
+use crate::ids::ServerId;
+use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::forwarding::Forwarding;
+use crate::replica::member::kept::Kept;
+use crate::replica::member::leading::stalled::Stalled;
+use crate::replica::transfer::{Transfer, TransferRefused};
+use crate::zab::{Goal, Parting, Unfinished};
+
+impl Leading {
+    pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
+        match transfer {
+            Transfer::Leave if self.zab.is_ending() => self.zab.leave_after_transfer(),
+            Transfer::Claim if !self.zab.is_ending() => {}
+            Transfer::Leave => self.begin_transfer(cx, Goal::LEAVE)?,
+            Transfer::Yield | Transfer::Claim => self.begin_transfer(cx, Goal::YIELD)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn handle_claim(&mut self, cx: &Context<'_>, by: ServerId) {
+        if let Err(why) = self.begin_transfer(cx, Goal { wanted: Some(by), stays: true }) {
+            tracing::warn!(target: "ensemble", server = by.0, %why, "ignoring a request for the leadership");
+        }
+    }
+
+    /// Passes the leadership on if this server's disk hangs, or if the epoch is nearly full.
+    pub(super) fn transfer_if_due(&mut self, cx: &Context<'_>) {
+        let is_hanging = cx.hanging_disk.is_hanging();
+        if self.zab.is_ending() {
+            if is_hanging {
+                self.zab.leave_after_transfer();
+            }
+        } else if cx.now() >= self.next_transfer && (is_hanging || cx.common.pipeline().is_epoch_nearly_full()) {
+            match self.begin_transfer(cx, if is_hanging { Goal::LEAVE } else { Goal::YIELD }) {
+                Ok(()) if is_hanging => tracing::warn!(
+                    target: "ensemble",
+                    "the log makes no progress, passing the leadership on; check for a hung or overloaded disk"
+                ),
+                Ok(()) => tracing::info!(target: "ensemble", "the epoch has few zxids left, passing the leadership on"),
+                Err(_) => self.next_transfer = cx.now() + cx.options.ticks(1),
+            }
+        }
+    }
+
+    fn begin_transfer(&mut self, cx: &Context<'_>, goal: Goal) -> Result<(), TransferRefused> {
+        if self.zab.is_ending() {
+            return Err(TransferRefused::InProgress);
+        }
+        self.zab.begin_transfer(cx.now(), goal).then_some(()).ok_or(TransferRefused::NoSuccessor)
+    }
+
+    pub(crate) const fn is_transferring(&self) -> bool {
+        self.zab.is_ending() && !self.zab.is_handing_over()
+    }
+
+    pub(super) fn handle_failed_transfer(&mut self, cx: &mut Context<'_>) -> Step {
+        tracing::warn!(
+            target: "ensemble",
+            "cannot transfer the leadership, so this server keeps it; check that the followers run, keep up and have \
+             disk space"
+        );
+        self.next_transfer = cx.now() + cx.options.ticks(1);
+        self.resume_stalled(cx)
+    }
+
+    /// Takes the next step of a transfer or a handover. Also answers a `reconfig`, once this server and a quorum have
+    /// saved the configuration (S7).
+    pub(crate) fn advance_ending(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.zab.is_ending() {
+            self.zab.advance_ending(cx.now(), self.unfinished(cx));
+            self.drive(cx)?;
+        }
+        if !cx.configurations.is_saving() && self.zab.is_configuration_saved() {
+            cx.common.release_configuration();
+        }
+        Ok(())
+    }
+
+    fn unfinished(&self, cx: &Context<'_>) -> Unfinished {
+        if cx.configurations.is_saving() {
+            Unfinished::Save
+        } else if !cx.hanging_disk.is_hanging() && !self.close_queue.is_drained(cx.common.pipeline().sessions()) {
+            // The next step of a close needs log space, which a hanging disk never provides.
+            Unfinished::Closes
+        } else if cx.common.is_drained() {
+            Unfinished::Nothing
+        } else {
+            Unfinished::Requests
+        }
+    }
+
+    /// Prepares the member for what follows the term.
+    pub(super) fn part(&self, cx: &mut Context<'_>, why: String) -> StepDown {
+        match self.zab.parting() {
+            Some(Parting::Transfer { next, stays }) => {
+                tracing::info!(target: "ensemble", new_leader = next.0, "transferring the leadership");
+                if stays { cx.carryover.designate(Some(next)) } else { cx.abstain() }
+            }
+            Some(Parting::Election) => cx.abstain(),
+            Some(Parting::Handover(_)) | None => {}
+        }
+        StepDown::because(why)
+    }
+
+    /// Keeps the connections after a transfer. Every request is then either answered, or was never processed.
+    pub(super) fn keep_connections_if_drained(&mut self, cx: &mut Context<'_>) {
+        let is_drained = cx.common.queue().is_empty() && cx.common.open().last().is_none();
+        if !is_drained || !matches!(self.zab.parting(), Some(Parting::Transfer { stays: true, .. })) {
+            return;
+        }
+        self.moved_sessions.values().for_each(|(_, connection)| cx.common.disconnect(*connection));
+        let kept = cx.kept.insert(Kept::begin(cx.common, self.zab.epoch(), Forwarding::default()));
+        while let Some(stalled) = self.stalled.pop_if(|_| true) {
+            if let Stalled::Local(bodies, request) = stalled {
+                kept.handle_request(cx.common, &bodies, request);
+            }
+        }
+    }
+}
