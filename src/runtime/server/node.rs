@@ -561,20 +561,31 @@ impl Server {
     }
 
     /// Shuts down cleanly and waits until the server has stopped.
+    ///
+    /// # Panics
+    /// If a thread of the server has panicked.
     pub fn stop(self) {
         self.stopper()();
-        if let Err(error) = self.wait() {
-            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
-        }
+        self.finish();
     }
 
     /// Simulates a power failure: pending work is abandoned, and nothing more is made durable.
+    ///
+    /// # Panics
+    /// If a thread of the server has panicked.
     pub fn crash(mut self) {
         self.archiver = None;
         self.shared.is_stopping.store(true, Ordering::Relaxed);
         let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);
-        if let Err(error) = self.wait() {
-            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
+        self.finish();
+    }
+
+    /// Waits for the end, and passes the panic of a server thread on. A test would otherwise miss it.
+    fn finish(self) {
+        match self.wait() {
+            Err(error @ ServerFailed::Panicked(_)) if !std::thread::panicking() => panic!("{error}"),
+            Err(error) => tracing::error!(target: "server", %error, "the server did not shut down cleanly"),
+            Ok(()) => {}
         }
     }
 }

@@ -32,5 +32,6 @@ pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
         has_ipv6: has_ipv6(),
     });
     options.fault = fault::selected();
+    options.pipeline.epoch_txns_max = fault::epoch_txns_max().unwrap_or(options.pipeline.epoch_txns_max);
     Ok(options)
 }

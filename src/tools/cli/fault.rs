@@ -12,10 +12,12 @@ use super::failure::Failure;
 
 /// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
 /// `sync:N`, `full:N`, `panic:N` or `hang:N`. For example, `write:3` makes the third write and all later writes fail.
-/// The value `http` leaves the disk alone, and makes HTTP requests for `/panic/...` panic.
+/// The value `http` leaves the disk alone, and makes HTTP requests for `/panic/...` panic. `epoch:N` ends each
+/// epoch after N transactions.
 const VARIABLE: &str = "ZOO_FAULT";
 
 static FAULT: OnceLock<Fault> = OnceLock::new();
+static EPOCH_TXNS_MAX: OnceLock<u32> = OnceLock::new();
 static HAS_PANIC_PATHS: OnceLock<()> = OnceLock::new();
 
 /// Whether the binary was built with the feature `fault-injection`.
@@ -40,6 +42,10 @@ impl FaultInjection {
             HAS_PANIC_PATHS.get_or_init(|| ());
             return Ok(());
         }
+        if let Some(count) = text.strip_prefix("epoch:").and_then(|count| count.parse().ok()) {
+            EPOCH_TXNS_MAX.get_or_init(|| count);
+            return Ok(());
+        }
         let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, Some(&VARIABLE), Some("unset it"));
         FAULT.set(text.parse().map_err(invalid)?).expect("the variable is read once");
         tracing::warn!(target: "server", fault = &*text, "disk fault injection is enabled");
@@ -50,6 +56,11 @@ impl FaultInjection {
 /// The fault that this process injects into its disk.
 pub(super) fn selected() -> Option<Fault> {
     FAULT.get().copied()
+}
+
+/// The number of transactions after which an epoch is full, if a test has lowered it.
+pub(super) fn epoch_txns_max() -> Option<u32> {
+    EPOCH_TXNS_MAX.get().copied()
 }
 
 /// Whether an HTTP request can cause a panic.

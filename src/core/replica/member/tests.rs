@@ -52,6 +52,10 @@ struct World {
     up: BTreeSet<i64>,
     /// The servers in `up` that are paused. Their events stay queued until they resume.
     paused: BTreeSet<i64>,
+    /// The learners whose link to the leader silently drops everything.
+    cut: BTreeSet<i64>,
+    /// Whether the links drop everything on the way to the leader.
+    is_leader_deaf: bool,
     /// For each server: the total bytes sent to its log, and the total log space granted to it.
     logs: BTreeMap<i64, (u64, u64)>,
     /// Connection attempts that have not succeeded yet. Each is retried until the leader that it targets is listening.
@@ -167,6 +171,14 @@ impl World {
         Self::with("participant", pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() })
     }
 
+    fn with_failover(failover_ms: u32) -> Self {
+        let mut world = Self::new();
+        for server in world.servers.values_mut() {
+            server.member_mut().unwrap().0.options_mut().zab.failover_ms = failover_ms;
+        }
+        world
+    }
+
     /// Creates an ensemble whose epochs are limited to `epoch_txns_max` transactions. `role` is the role of server 1:
     /// `participant` or `observer`.
     fn with_epochs_of(role: &str, epoch_txns_max: u32) -> Self {
@@ -183,6 +195,8 @@ impl World {
             next_link: 0,
             up: (1..=3).collect(),
             paused: BTreeSet::new(),
+            cut: BTreeSet::new(),
+            is_leader_deaf: false,
             logs: (1..=3).map(|id| (id, (0, u64::MAX / 2))).collect(),
             dialling: BTreeMap::new(),
             listening: BTreeSet::new(),
@@ -217,10 +231,15 @@ impl World {
             self.now += Duration::from_millis(50);
             let now = self.now();
             for id in self.up.difference(&self.paused).copied().collect::<Vec<_>>() {
+                let is_gone = self.links.get(&id).is_some_and(|(_, leader, _)| !self.up.contains(leader));
                 let replica = self.servers.get_mut(&id).unwrap();
+                if replica.awaits_leader() {
+                    replica.report_leader_socket(is_gone || self.cut.contains(&id));
+                }
                 replica.handle(now, Event::Tick);
-                assert!(replica.next_timer().is_none_or(|at| at > now.instant), "server {id} would be ticked for ever");
                 self.perform(id);
+                let timer = self.servers[&id].next_timer();
+                assert!(timer.is_none_or(|at| at > now.instant), "server {id} would be ticked for ever");
             }
             let listening = &self.listening;
             for (id, (dial, leader)) in self.dialling.extract_if(.., |_, (_, leader)| listening.contains(leader)) {
@@ -289,6 +308,7 @@ impl World {
                 Action::DialMasters(..) => panic!("no server has observer masters here"),
                 // Drop the packet if the leader has already closed the connection.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
+                Action::ToLeader(..) if self.cut.contains(&id) || self.is_leader_deaf => {}
                 Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),
                 Action::ToLink(link, bytes) => self.send_to_link(link, bytes),
                 Action::CloseLink(link) => {
@@ -381,6 +401,9 @@ impl World {
         let Some((learner, (dial, ..))) = self.links.iter().find(|(_, (.., other))| *other == link) else {
             return;
         };
+        if self.cut.contains(learner) {
+            return;
+        }
         let (head, tail) = bytes.split_at(bytes.len() / 3);
         self.events.push_back((*learner, Event::LeaderBytes(*dial, head.to_vec())));
         self.events.push_back((*learner, Event::LeaderBytes(*dial, tail.to_vec())));
@@ -601,7 +624,7 @@ fn a_snapshot_abandoned_on_step_down_does_not_block_the_next_snapshot() {
 #[test]
 fn a_snapshot_waits_until_its_records_are_durable_in_the_local_log() {
     for id in [1, 3] {
-        let mut world = World::new();
+        let mut world = World::with_failover(60_000);
         world.run(2_000);
         let session = world.open_session(3);
         // The log accepts records, but no longer reports them as durable.
@@ -811,7 +834,7 @@ fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
 #[test]
 fn a_leader_pause_does_not_expire_sessions_that_are_active_on_a_follower() {
     for pause in [3_000, 6_000, 8_000] {
-        let mut world = World::new();
+        let mut world = World::with_failover(60_000);
         world.run(2_000);
         let session = world.open_session_for(1, 4_000);
         let heartbeat = |world: &mut World, ms: u64| {
@@ -1020,6 +1043,7 @@ fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
 
 mod admission;
 mod divergence;
+mod failover;
 mod full_disk;
 mod keys;
 mod lost_files;

@@ -240,7 +240,8 @@ impl Leader {
         matches!(parting, Parting::Handover(next) if next != self.options.my_id)
     }
 
-    /// Apache's learners leave only if a reconfiguration names another leader.
+    /// Apache's learners leave only if a reconfiguration names another leader. For a new address, ours stay too, or they
+    /// could join this term again. They use the wait to answer their client.
     fn expects_to_leave(&self, link: &Link, parting: Parting) -> bool {
         link.hears_of_transfers() || link.stage == Handshake::Serving && self.is_replaced_by_reconfig(parting)
     }

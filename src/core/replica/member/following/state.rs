@@ -592,7 +592,7 @@ impl Following {
         }
         // A server that is missing from the configuration keeps following as a non-voting follower, not as an observer.
         let observes = membership.members.get(&cx.options.my_id()).is_some_and(|member| !member.is_participant());
-        let is_same_leader = if designated.is_some() { !is_handover } else { !has_moved };
+        let is_same_leader = designated.map_or(!has_moved, |next| next == leader);
         if is_same_leader && observes == self.zab.is_observer() {
             if has_moved {
                 // The leader will disconnect soon, and then lead at its new address without an election.

@@ -179,7 +179,7 @@ fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     world.run(1_500);
     assert_eq!(world.leader(), 1, "the first of two equally current servers leads");
     assert_eq!(world.serving_states(), [ServingState::Leading, ServingState::Following, ServingState::Following]);
-    assert_eq!(elections(&world), before + 1);
+    assert_eq!(elections(&world), before);
     for id in 1..=3 {
         assert_eq!(world.membership(id).to_text(), text, "server {id}");
     }
