@@ -7,6 +7,7 @@ mod responder;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -181,7 +182,7 @@ fn invalid_arguments_are_rejected() {
     }
 }
 
-/// A `zoo-server` child process. It is killed when this value is dropped.
+/// A `zoo-server` child process. It is killed when this value is dropped. If it has died before, the test fails.
 struct Server {
     child: Child,
     port: u16,
@@ -217,7 +218,8 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.child.kill();
-        let _ = self.child.wait();
+        let status = self.child.wait().expect("ended");
+        assert!(std::thread::panicking() || status.signal() == Some(libc::SIGKILL), "the server died: {status}");
     }
 }
 

@@ -231,7 +231,7 @@ fn logs_are_json_when_asked() {
 #[test]
 fn damaged_data_is_not_served() {
     let dir = tempfile::tempdir().expect("a folder");
-    Running::start(dir.path(), &[]).terminate();
+    assert_eq!(Running::start(dir.path(), &[]).terminate().0, Some(0));
     let entries = fs::read_dir(dir.path().join("data/zoo-1")).expect("listed");
     let log = entries
         .map(|entry| entry.expect("listed").path())

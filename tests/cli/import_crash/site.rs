@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -236,6 +237,8 @@ impl Site {
             child.kill().expect("killed");
         }
         let output = child.wait_with_output().expect("ended");
+        // A crash is neither a start nor a refusal.
+        assert_eq!(output.status.signal(), has_banner.then_some(libc::SIGKILL), "{output:?}");
         if has_banner || output.status.success() {
             return Ok(());
         }
