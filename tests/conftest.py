@@ -128,6 +128,7 @@ def require(name):
 
 def pytest_addoption(parser):
     parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/ensemble/test_walk.py")
+    parser.addoption("--share", metavar="N/M", help="runs only the Nth of M shares of the selected tests")
 
 
 def pytest_configure(config):
@@ -147,11 +148,45 @@ def pytest_sessionstart(session):
                                 "run `cargo build --release --features fault-injection`, or set ZOO_SERVER")
 
 
+def unit_of(item):
+    """The tests of one unit are in the same share. In these folders, the tests of a file share costly fixtures."""
+    return item.nodeid.partition("::")[0] if item.path.parent.name in ("deploy", "sim") else item.nodeid
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """Deals out the tests in turn, because the long ones are often neighbors."""
+    if share := config.getoption("share"):
+        number, count = map(int, share.split("/"))
+        if not 1 <= number <= count:
+            raise pytest.UsageError(f"there is no share {share}")
+        own = set(sorted(set(map(unit_of, items)))[number - 1::count])
+        config.hook.pytest_deselected(items=[item for item in items if unit_of(item) not in own])
+        items[:] = [item for item in items if unit_of(item) in own]
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
     for marker in item.iter_markers():
         if marker.name in NEEDS:
             require(marker.name)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    """A server that has died fails the test, whatever the test itself has concluded."""
+    try:
+        return (yield)
+    finally:
+        servers.check_no_deaths()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown():
+    try:
+        return (yield)
+    finally:
+        servers.check_no_deaths()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -169,6 +204,12 @@ def pytest_terminal_summary(terminalreporter):
     for reason, names in sorted(skipped.items()):
         listed = ", ".join(names if terminalreporter.verbosity > 0 or len(names) <= 3 else [*names[:3], "..."])
         terminalreporter.write_line(f"SKIPPED {len(names)} ({reason}): {listed}", yellow=True)
+    # tests/run counts these lines.
+    calls = [report for reports in terminalreporter.stats.values() for report in reports if getattr(report, "when", "") == "call"]
+    for report in calls:
+        for key, reason in report.user_properties:
+            if key == "repeat":
+                terminalreporter.write_line(f"REPEATED {report.head_line}: {reason}", yellow=True)
 
 
 # --- fixtures ------------------------------------------------------------------------------------------
@@ -250,6 +291,12 @@ def cgroup(cleanup):
         cleanup.callback(wait_for, "the processes of the group end", lambda: not (inner / "cgroup.procs").read_text())
         return ["--group", str(inner)]
     return new
+
+
+@pytest.fixture
+def note_repeat(request):
+    """A test that repeats anything calls this with the reason, so that the summary shows it."""
+    return lambda reason: request.node.user_properties.append(("repeat", " ".join(str(reason).split())[:200]))
 
 
 @pytest.fixture

@@ -154,7 +154,7 @@ def test_standalone(start_server):
         first_run = logged(server)
         with socket.create_server((server.host, server.port)):
             server.spawn()
-            assert server.process.wait(60) != 0
+            assert server.wait_ended() > 0
         return first_run + logged(server)[len(first_run):]
 
     compare(*on_both(run), least=32)

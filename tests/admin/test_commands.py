@@ -236,6 +236,7 @@ def test_cross_site(start_admin):
 @pytest.mark.fault_injection
 def test_a_panic_fails_only_its_request(start_admin):
     server = start_admin(environment={"ZOO_FAULT": "http"})
+    server.may_panic = True
     client = Client(server)
     # More panics than there are worker threads.
     for path in ["/panic/handler"] + ["/panic/worker"] * 5:

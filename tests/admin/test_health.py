@@ -1,6 +1,7 @@
 """`/health/live`, `/health/ready` and `zoo-server status`, in the states that a server can be in."""
 
 import contextlib
+import signal
 import socket
 import subprocess
 
@@ -93,7 +94,7 @@ def test_start_and_stop(start_admin):
         expect(server, "starting")
     expect(server, "serving")
     with frozen(server, "zoo-log"):
-        server.process.terminate()
+        server.send_signal(signal.SIGTERM)
         expect(server, "stopping")
     assert server.wait_ended() == 0
 

@@ -271,7 +271,7 @@ def proposed_alone(ensemble, marker):
     # A session expiry would also be a transaction, so this session has a long timeout.
     client = connect(ensemble[3], answer_seconds=1.0, timeout_ms=60_000)
     for identity in (1, 2):
-        os.kill(ensemble[identity].pid, signal.SIGKILL)
+        ensemble[identity].send_signal(signal.SIGKILL)
     time.sleep(0.01)  # until the signal has reached their other threads
     try:
         for _ in range(20):

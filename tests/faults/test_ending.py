@@ -1,7 +1,6 @@
 """Shutdown under load is quick and clean, and loses no acknowledged write."""
 
 import contextlib
-import os
 import random
 import signal
 import threading
@@ -79,7 +78,7 @@ def test_signal_under_load(start_server, sign):
         wait_for("the load", lambda: sum(writer.acknowledged for writer in writers) > goal, every=0.001)
         process = server.process
         begin = time.monotonic()
-        os.kill(process.pid, sign)
+        server.send_signal(sign)
         code = process.wait(30)
         seconds.append(time.monotonic() - begin)
         assert code == 0

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import signal
 
 import pytest
 
@@ -48,20 +47,20 @@ def test_failed_writes_and_syncs(new_server, fault):
     """An injected EIO stops the server with a message and an exit code. A restart recovers all acknowledged writes."""
     config = {"preAllocSize": 16 << 10, "snapCount": 400}
     server = new_server(config, environment={"ZOO_FAULT": fault})
+    server.may_panic = fault.startswith("panic")
     server.spawn()
     wait_for("the server serves or exits", lambda: not server.alive() or server.serves())
     acknowledged, refused = load(server) if server.alive() else ([], [])
     code = server.wait_ended()
     said = server.log()
-    # A panic aborts.
-    assert code > 0 or (code == -signal.SIGABRT and fault.startswith("panic"))
+    assert code > 0
     assert "injected by a test" in said and "zoo-server: " in said
     if fault.startswith("panic"):
         assert "please report this bug" in said
     else:
         server.check_no_panic()
     assert not refused, f"{len(refused)} requests were rejected by a server that is exiting"
-    server.environment = {}
+    server.environment, server.may_panic = {}, False
     os.remove(server.log_file)
     server.start()
     with Client(server) as client:

@@ -13,7 +13,10 @@ EXIT_CODES = {"healthy": 0, "degraded": 1, "unavailable": 3}
 def zoo_server(*arguments, launch=(), **options):
     """Runs the binary to its end. `launch` has options for launch.py, and `options` go to `subprocess.run`."""
     defaults = {"capture_output": True, "text": True, "timeout": 120}
-    return subprocess.run(launched(launch, [zoo_binary(), *arguments]), **defaults | options)
+    done = subprocess.run(launched(launch, [zoo_binary(), *arguments]), **defaults | options)
+    # Many callers expect a failure, and a crash would pass for one.
+    assert done.returncode >= 0 and "panicked" not in str(done.stderr), done
+    return done
 
 
 def status(*addresses, options=(), timeout_ms=30_000):

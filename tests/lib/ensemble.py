@@ -496,10 +496,13 @@ class Ensemble:
     def allow_end(self, identity):
         """Allows this server to exit. Returns a function that reports whether it has exited."""
         self.may_end.add(identity)
+        self.members[identity].may_exit = True
         return lambda: not self.members[identity].alive()
 
     def forbid_end(self, identity):
         self.may_end.discard(identity)
+        if self.members[identity].alive():
+            self.members[identity].may_exit = False
 
     def sequence(self):
         """Returns a new unique number."""
@@ -522,9 +525,7 @@ class Ensemble:
             self.note(f"kill -9 {self.members[identity].name}")
         # Signal all before waiting for any, so that they die at the same time.
         for identity in ids:
-            process = self.members[identity].process
-            if process is not None and process.poll() is None:
-                os.kill(process.pid, signal.SIGKILL)
+            self.members[identity].send_signal(signal.SIGKILL)
         for identity in ids:
             self.members[identity].kill()
 

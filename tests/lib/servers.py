@@ -9,6 +9,9 @@
 Both kinds start from the same zoo.cfg. Apache reads some keys only as Java system properties (jute.maxbuffer,
 znode.container.checkIntervalMs). It gets those with -D, and our server gets them in zoo.cfg.
 
+A test fails if our server panics, or ends in a way that the test did not cause. So signal it with `send_signal`, `stop`
+or `kill`, and wait for an expected exit with `wait_ended`. No test expects a crash, such as SIGSEGV or SIGABRT.
+
 Environment:
     ZOO_SERVER        the binary of "zoo" (default: target/release/zoo-server of this clone)
     ZOO_APACHE_CP     the class path of "apache" (default: Debian's zookeeper.jar), to compare another release
@@ -58,6 +61,8 @@ CLAIMS_MAX = 256
 
 # The servers that were started and not yet closed. A failed test shows their logs.
 unclosed = []
+# How our servers have died since the last `check_no_deaths`.
+_deaths = []
 _claims = []
 # One long-lived thread starts all children. The kernel sends the parent-death signal when the forking thread exits, and
 # a test's own threads may exit early.
@@ -146,6 +151,9 @@ class Server:
         self.jvm_flags = list(jvm_flags if jvm_flags is not None else JVM_FLAGS)
         self.launch, self.environment, self.binary = list(launch), dict(environment or {}), binary
         self.process = None
+        self.signals = set()            # what the test has sent to the running process
+        self.may_exit = False           # the running process may exit by itself, with any exit code
+        self.may_panic = False          # for tests that inject a panic
         self.log_start = 0              # where the output of the running process begins in the log file
         keys = {
             "tickTime": 2000,
@@ -199,6 +207,7 @@ class Server:
         os.makedirs(self.data_folder, exist_ok=True)
         if not self.keeps_config or not os.path.exists(self.config_file):
             self.write_config()
+        self.signals, self.may_exit = set(), False
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
             self.process = spawn_child(launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
@@ -223,12 +232,11 @@ class Server:
     def fails_to_start(self):
         """Starts the server and expects it to exit. Returns its exit code and output."""
         self.spawn()
-        code, output = self.wait_ended(), self.log(self.log_start)
-        assert "panicked" not in output
-        return code, output
+        return self.wait_ended(), self.log(self.log_start)
 
     def wait_ended(self):
         """Waits until the process exits on its own, and returns its exit code."""
+        self.may_exit = True
         wait_for(f"{self.name} exits", lambda: not self.alive())
         return self.stop()[0]
 
@@ -260,6 +268,12 @@ class Server:
     def alive(self):
         return self.process is not None and self.process.poll() is None
 
+    def send_signal(self, sign):
+        """Does not wait, and does nothing if the process has ended."""
+        if self.alive():
+            self.signals.add(sign)
+            os.kill(self.pid, sign)
+
     def kill(self):
         """Sends SIGKILL, so nothing is flushed. The data stays, and `start` can be called again."""
         self._end(signal.SIGKILL)
@@ -269,18 +283,32 @@ class Server:
         return self._end(signal.SIGTERM)
 
     def _end(self, sign):
-        process, self.process = self.process, None
+        process = self.process
         if process is None:
             return None, 0.0
         begin = time.monotonic()
-        if process.poll() is None:
-            os.kill(process.pid, sign)
-            try:
-                process.wait(STOP_SECONDS_MAX)
-            except subprocess.TimeoutExpired:
-                os.kill(process.pid, signal.SIGKILL)
-                process.wait(STOP_SECONDS_MAX)
-        return process.returncode, time.monotonic() - begin
+        self.send_signal(sign)
+        # Other threads must not take the end for a death.
+        self.process = None
+        try:
+            process.wait(STOP_SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            self.signals.add(signal.SIGKILL)
+            process.kill()
+            process.wait(STOP_SECONDS_MAX)
+        seconds = time.monotonic() - begin
+        self._judge_end(process.returncode)
+        return process.returncode, seconds
+
+    def _judge_end(self, code):
+        """Records a death instead of raising an error. So no handler in a test can swallow it, and cleanup goes on."""
+        if self.kind != "zoo":
+            return
+        if not is_caused_by(code, self.signals) and not (self.may_exit and code >= 0):
+            _deaths.append(f"{self.name} died with {describe_end(code)}:\n{self.log_tail()}")
+        elif not self.may_panic and (at := (log := self.log(self.log_start)).find("panicked")) >= 0:
+            # The archiver and the HTTP handlers survive their panics.
+            _deaths.append(f"{self.name} panicked:\n{log[max(at - 2000, 0):at + 2000]}")
 
     def close(self):
         """Stops the process, and removes the folder if this object created it."""
@@ -345,6 +373,26 @@ class Server:
 
     def check_no_panic(self):
         assert "panicked" not in self.log()
+
+
+def is_caused_by(code, signals):
+    """Whether these signals explain how our server has ended. `code` is a `Popen.returncode`."""
+    return -code in signals or (code == 0 and not {signal.SIGTERM, signal.SIGINT}.isdisjoint(signals))
+
+
+def describe_end(code):
+    return f"exit code {code}" if code >= 0 else f"signal {-code} ({signal.strsignal(-code)})"
+
+
+def check_no_deaths():
+    """Fails if one of our servers has died since the last call. tests/conftest.py calls it for every test."""
+    __tracebackhide__ = True
+    for server in unclosed:
+        if server.kind == "zoo" and not server.alive():
+            server.kill()  # judges an end that nobody has seen yet
+    found, _deaths[:] = list(_deaths), []
+    if found:
+        raise AssertionError("\n".join(found))
 
 
 def die_with_parent():

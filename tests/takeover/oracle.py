@@ -61,6 +61,7 @@ def outcome(kind, folder, config=None, *, user=None):
         try:
             host.wait_serving(START_SECONDS_MAX)
         except RuntimeError:  # it has exited
+            host.wait_ended()  # an exit is a refusal, but a crash fails the test
             log = host.log_tail(200_000)
             return Refusal(last_error(log), log[-4000:])
         try:
