@@ -2,6 +2,7 @@
 
 kazoo's harness starts `java ... QuorumPeerMain zoo.cfg`. Our own `java` script, first in PATH, starts the server under
 test instead. Many tests race with their own timers, so a failed test is retried alone and passes if the retry does.
+A server that dies in any run fails the test at once (see kazoo_deaths.py).
 
 With ZOO_KAZOO_RECORD=1, the suite runs against Apache and updates kazoo_baseline_*.txt. Do not combine this with `-n`.
 """
@@ -11,7 +12,6 @@ import os
 import signal
 import subprocess
 import sys
-import warnings
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -76,6 +76,7 @@ def port_offset(servers):
 
 def run(folder, servers, arguments):
     """Runs another pytest. Maps each of its tests to its outcome and its message."""
+    deaths = folder / "deaths.txt"
     # With CI, the suite adds delays.
     environment = {key: value for key, value in os.environ.items() if key != "CI" and not key.startswith("PYTEST_")} | {
         "ZOO_SERVER": zoo_binary(), "ZOOKEEPER_CLASSPATH": NETTY_CLASS_PATH, "ZOOKEEPER_VERSION": "3.8.0",
@@ -85,6 +86,7 @@ def run(folder, servers, arguments):
         (folder / "java").write_text(SHIM)
         (folder / "java").chmod(0o755)
         environment["PATH"] = f"{folder}:{environment['PATH']}"
+        environment |= {"PYTEST_PLUGINS": "tests.clients.kazoo_deaths", "ZOO_KAZOO_DEATHS": str(deaths)}
     report = folder / "report.xml"
     report.unlink(missing_ok=True)
     command = [sys.executable, "-W", "ignore", "-m", "pytest", "-p", "no:cacheprovider", "-o", "log_cli=false", "--color=no",
@@ -96,6 +98,7 @@ def run(folder, servers, arguments):
         # Also kill any servers that it left running.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
+    assert not deaths.exists(), deaths.read_text()
     results = {}
     for case in ElementTree.parse(report).iter("testcase"):
         test = f"{case.get('classname').removeprefix('kazoo.tests.')}::{case.get('name')}"
@@ -125,7 +128,7 @@ def test_kazoo_baseline_has_all_files():
 @pytest.mark.parametrize("servers, file", [
     pytest.param(servers, file, id=f"{name}-{file.removeprefix('test_')}", marks=() if (servers, file) in DEFAULT else pytest.mark.full)
     for servers, name in ((1, "standalone"), (3, "cluster")) for file in sorted(set(map(file_of, passing(servers))))])
-def test_kazoo_suite(tmp_path, servers, file):
+def test_kazoo_suite(tmp_path, servers, file, note_repeat):
     target = f"kazoo/tests/{file}.py"
     if IS_RECORDING:
         record(servers, file, run(tmp_path, servers, [target]))
@@ -141,6 +144,7 @@ def test_kazoo_suite(tmp_path, servers, file):
 
     for _ in range(1, TRIES_MAX):
         if 0 < len(worse()) <= RETRIED_MAX:
-            warnings.warn(f"retrying {worse()}")
+            for test, (outcome, message) in worse().items():
+                note_repeat(f"{test} {outcome}: {message}")
             results |= run(tmp_path, servers, map(node_id, worse()))
     assert not worse()

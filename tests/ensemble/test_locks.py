@@ -390,13 +390,13 @@ def worlds(request, new_ensemble, cleanup, seed):
     return worlds
 
 
-def compare(worlds, case, allowance):
+def compare(worlds, case, allowance, note_repeat):
     """Runs the case in both worlds at once. Our median may exceed Apache's by `allowance` seconds and the noise."""
     overlaps = {}                           # role to Apache's overlaps and ours, one for each round
 
-    def play():
+    def play(rounds):
         with ThreadPoolExecutor(len(worlds)) as pool:
-            for _ in range(ROUNDS):
+            for _ in range(rounds):
                 for at, by_role in enumerate(pool.map(case, worlds)):
                     print(worlds[at].ensemble[1].kind, by_role)
                     for role, by_recipe in by_role.items():
@@ -410,17 +410,18 @@ def compare(worlds, case, allowance):
                 if median(ours) > median(apache) + allowance + noise
                 or sum(overlap > max(apache) + TICK_SECONDS + noise for overlap in ours) > outliers_max}
 
-    play()
-    # A failure may be noise, so run more rounds.
-    if too_long(outliers_max=0):
-        play()
+    play(ROUNDS)
+    # A failure may be noise, so run more rounds. The first ones still count, and the total stays odd.
+    if roles := too_long(outliers_max=0):
+        note_repeat(f"long overlaps: {roles}")
+        play(ROUNDS + 1)
         assert not too_long(outliers_max=1)
 
 
 @pytest.mark.parametrize("case", [closed_elsewhere, closed_beside, closed_by_older, moved, taken_over, client_paused,
                                   pytest.param(client_cut_off, marks=pytest.mark.namespaces)])
-def test_session_ends(worlds, case):
-    compare(worlds, case, 2 * READ_SECONDS)
+def test_session_ends(worlds, case, note_repeat):
+    compare(worlds, case, 2 * READ_SECONDS, note_repeat)
 
 
 def fault(case, whom):
@@ -435,8 +436,8 @@ def fault(case, whom):
     *(fault(case, whom) for case in (member_paused, member_cut_off, member_killed, machine_paused, member_mute)
       for whom in ("leader", "learners")),
     fault(member_paused_long, "learners"), fault(member_deaf, "learners")])
-def test_member_fails(worlds, case, whom, allowance):
+def test_member_fails(worlds, case, whom, allowance, note_repeat):
     """The fault hits the leader, or a follower and the observer together."""
     def hit(world):
         return case(world, {role: member for role, member in world.roles().items() if (role == "leader") == (whom == "leader")})
-    compare(worlds, hit, allowance)
+    compare(worlds, hit, allowance, note_repeat)

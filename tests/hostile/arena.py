@@ -34,6 +34,15 @@ MEMORY_MB = 48
 CONFIG = {"maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096, "multiRead.maxOps": 0}
 
 
+class TooSlow(AssertionError):
+    """A missed latency bound. It is the only failure that the machine's noise explains, so only it is repeated."""
+
+
+def check_time(seconds, seconds_max, figures):
+    if seconds > seconds_max:
+        raise TooSlow(figures)
+
+
 # --- victims -------------------------------------------------------------------------------------------
 
 class Victim:
@@ -127,6 +136,7 @@ class Arena:
     def check_latency(self, strike, rounds=3, prepare=lambda: None):
         """Others wait at most `DELAY_MAX` longer while `strike()` runs, in most of the rounds. `prepare()` runs before
         each round, and is not measured."""
+        assert rounds % 2 == 1, "only an odd number of rounds has a majority"
         quiet, attacked, seconds = [], [], 0.0
         for _ in range(rounds):
             self.worst_during(prepare)  # discard earlier samples
@@ -135,10 +145,10 @@ class Arena:
             worst, seconds = self.worst_during(strike)
             attacked.append(worst)
         for kind, before, during in zip(KINDS, zip(*quiet), zip(*attacked)):
-            before, during = max(before), statistics.median_low(during)
+            before, during = max(before), statistics.median(during)
             figures = f"a {kind} of others took {during * 1000:.1f} ms, without the attack {before * 1000:.1f} ms"
             print(figures)
-            assert during <= before + DELAY_MAX, figures
+            check_time(during, before + DELAY_MAX, figures)
 
     def check_memory(self, strike, sent_mb=0.0, server=None, kept_mb=None):
         """Checks that `strike()` costs the server at most four times the bytes that it sends, plus `MEMORY_MB`. If
@@ -146,21 +156,24 @@ class Arena:
         server = server or self.servers[0]
         before = server.memory()
         Path(f"/proc/{server.pid}/clear_refs").write_text("5")  # resets the peak, VmHWM
-        strike()
+        miss = None
+        try:
+            strike()
+        except TooSlow as error:
+            miss = error  # it must not hide the memory, because the attack would be repeated
         grown, allowed = server.memory("VmHWM") - before, MEMORY_MB + 4 * sent_mb
         assert grown <= allowed, f"it cost {grown:.0f} MB of memory, allowed are {allowed:.0f} MB"
         if kept_mb is not None:
             wait_for(lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB",
                      lambda: server.memory() - before <= kept_mb, 5.0)
-
-    def check_no_panic(self):
-        for server in self.servers:
-            server.check_no_panic()
+        if miss:
+            raise miss
 
     def check_unharmed(self):
         """Checks that all servers run, none has panicked, and the victims are served."""
-        self.check_no_panic()
-        assert all(server.alive() for server in self.servers)
+        for server in self.servers:
+            server.check_no_panic()
+            assert server.alive(), f"{server.name} has ended"
         self.worst_during(lambda: None)
 
 

@@ -2,14 +2,19 @@
 
 import inspect
 import os
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.hostile.arena import Arena, Members, Standalone
+from tests.hostile.arena import Arena, Members, Standalone, TooSlow
+from tests.lib.servers import check_no_deaths
 
 ATTEMPTS = 3
+
+
+@pytest.fixture(autouse=True)
+def may_repeat(note_repeat):
+    """Makes `note_repeat` available to the hook below."""
 
 
 @pytest.fixture
@@ -24,8 +29,8 @@ def members(cleanup):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
-    """Runs an attack, and checks its arena afterwards. Other work on the machine can spoil a measurement, so a failed
-    attack is repeated on new servers. A panic fails at once."""
+    """Runs an attack, and checks its arena afterwards. Other work on the machine can spoil a measurement, so an attack
+    that misses a latency bound is repeated on new servers. Any other harm fails at once, in any attempt."""
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
     arena = next(value for value in arguments.values() if isinstance(value, Arena))
     for attempt in range(1, ATTEMPTS + 1):
@@ -35,9 +40,11 @@ def pytest_pyfunc_call(pyfuncitem):
                 attacker.submit(pyfuncitem.obj, **arguments).result()
             arena.check_unharmed()
             return True
-        except Exception as harm:
-            arena.check_no_panic()
+        except TooSlow as miss:
+            # The delay may be only the first sign of worse harm.
+            arena.check_unharmed()
+            check_no_deaths()
             if attempt == ATTEMPTS:
                 raise
-            warnings.warn(f"attempt {attempt} failed: {repr(harm)[:200]}", stacklevel=1)
+            pyfuncitem.funcargs["note_repeat"](miss)
             arena.reset()

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.hostile.arena import Standalone, client_hello, fill, stay, tls
+from tests.hostile.arena import Standalone, check_time, client_hello, fill, stay, tls
 from tests.lib.client import Client
 from tests.lib.frames import Op, set_watches_body
 from tests.lib.tls import PASSWORD, store
@@ -88,8 +88,8 @@ class AdminPort(Standalone):
                 first = self.probe()
                 meanwhile(sockets)
                 took = max(first, self.probe())
-            assert took <= quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms"
-        self.check_memory(lambda: self.check_latency(strike, rounds=2), sent_mb)
+            check_time(took, quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms")
+        self.check_memory(lambda: self.check_latency(strike), sent_mb)
 
 
 @pytest.fixture
@@ -153,7 +153,7 @@ def test_http_malformed_requests(arena):
             assert code_of(response := arena.exchange(request)) in (400, 403, 404, 405), f"{request} got {response[:60]}"
         response = arena.exchange(get("/commands/../../zoo.cfg"))
         assert b"Unknown command" in response, f"a path below /commands got {response[:200]}"
-    arena.check_memory(lambda: arena.check_latency(strike, rounds=2))
+    arena.check_memory(lambda: arena.check_latency(strike))
 
 
 @pytest.mark.full

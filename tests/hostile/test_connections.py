@@ -52,7 +52,7 @@ def test_announced_and_not_sent(arena):
                 one.send(i32(MAX) + i32(1) + i32(Op.CREATE) + i32(MAX - 20))
             stay()
     arena.check_memory(strike, kept_mb=48)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
 
 
 @pytest.mark.quiet
@@ -99,7 +99,7 @@ def test_four_letters_that_nobody_reads(arena):
     """With 1,000 connections, 200 unread responses each to `cons`, `dump`, `mntr`, `stat` and `srvr` delay no one."""
     others = [arena.client() for _ in range(1000)]
     strike = ask_unread(arena, (b"cons", b"dump", b"mntr", b"stat", b"srvr"), 200)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
     arena.check_memory(strike, kept_mb=48)
     for other in others:
         other.drop()
@@ -111,7 +111,7 @@ def test_cve_2017_5637_watch_lists_that_nobody_reads(arena):
     client = arena.client()
     for start in range(0, 50_000, 1000):
         client.ask_all(Op.ADD_WATCH, [string(f"/watched/{n:030}") + i32(0) for n in range(start, start + 1000)], window=1000)
-    arena.check_latency(ask_unread(arena, (b"wchp", b"wchc"), 20), rounds=2)
+    arena.check_latency(ask_unread(arena, (b"wchp", b"wchc"), 20))
     client.drop()
 
 
@@ -128,7 +128,7 @@ def test_garbage_at_the_client_port(arena):
                 with sockets(arena.server, 10) as some:
                     for one in some:
                         one.send(said)
-    arena.check_memory(lambda: arena.check_latency(strike, rounds=2), 5)
+    arena.check_memory(lambda: arena.check_latency(strike), 5)
 
 
 # --- with TLS ------------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ def test_handshakes_in_pieces(arena):
                     one.send(hello[number:number + 1])
             for number, one in enumerate(slow):
                 one.send(hello[40:40 + number] + b"\xff" * number)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
 
 
 @pytest.mark.full
@@ -184,5 +184,5 @@ def test_broken_records_while_answers_wait(arena):
                 secure.sendall(frame(request(1, Op.GET_DATA, path_watch("/mega", False))) * 50)
                 with contextlib.suppress(OSError), socket.socket(fileno=socket.dup(secure.fileno())) as raw:
                     raw.sendall(record)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
     arena.check_memory(strike, 15)

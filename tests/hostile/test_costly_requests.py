@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from tests.hostile.arena import fill
+from tests.hostile.arena import check_time, fill
 from tests.lib.client import OK, Client, Gone
 from tests.lib.frames import (ALL, OPEN, READ, WRITE, Op, acl, auth_body, create_body, frame, i32, i64, multi_body, path_version,
                               path_watch, request, set_acl_body, set_data_body, set_watches_body, string, vector)
@@ -92,7 +92,7 @@ def test_quota_text_at_restart(arena):
             server.kill()
             seconds.append(server.start())
             client = arena.client()
-    assert seconds[1] <= 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s"
+    check_time(seconds[1], 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s")
 
 
 @pytest.mark.full
@@ -113,7 +113,7 @@ def test_quota_above_many_znodes(arena):
     client.create(f"{quota}/zookeeper_limits", b"count=5,bytes=5")
     statistics = f"{quota}/zookeeper_stats"
     again = multi_body([(Op.CREATE, create_body(statistics, b"", OPEN, 0)), (Op.DELETE, path_version(statistics, -1))] * 200)
-    arena.check_latency(lambda: client.ask(Op.MULTI, again), rounds=2)
+    arena.check_latency(lambda: client.ask(Op.MULTI, again))
 
 
 @pytest.mark.full
@@ -177,7 +177,7 @@ def auth_expansion(arena, users, entries):
         client.drop()
     sent = (sum(map(len, users)) + 3 * len(auth_entries(entries))) / 1e6
     arena.check_memory(strike, sent)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
 
 
 @pytest.mark.quiet
@@ -205,7 +205,7 @@ def test_long_list_in_each_operation(arena):
     writes = multi_body([(Op.SET_DATA, set_data_body("/list", b"", -1))] * 10_000)
     deletes = multi_body([(Op.CREATE, create_body("/list/x", b"", OPEN, 0)), (Op.DELETE, path_version("/list/x", -1))] * 5_000)
     for op, body in ((Op.MULTI_READ, reads), (Op.MULTI, writes), (Op.MULTI, deletes)):
-        arena.check_latency(lambda: client.ask(op, body), rounds=2)
+        arena.check_latency(lambda: client.ask(op, body))
 
 
 def use_a_thousand_credentials(server):
@@ -237,7 +237,7 @@ def test_credentials_without_end(arena):
         assert arena.server.memory() - before < 100, "160 identities of 900 KB are kept"
         for client in greedy:
             client.drop()
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
 
 
 @pytest.mark.full
@@ -374,7 +374,7 @@ def test_watchers_that_write_in_the_same_batch(arena):
 
 def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
     """One multi changes 10,000 znodes, alternately below `top`/0 and `top`/1. Each path of `watched` gets a recursive watcher.
-    Returns how many events the last watcher has before its next response."""
+    Returns how many events of the three rounds the last watcher has before its next response."""
     client = arena.client()
     paths = [f"{top}/{number % 2}/{number}" for number in range(10_000)]
     client.ask_all(Op.CREATE, [create_body(top + below, b"", OPEN, 0) for below in ("", "/0", "/1")])
@@ -384,7 +384,7 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
     for watcher, path in zip(watchers, watched):
         watcher.ask(Op.ADD_WATCH, string(path) + i32(1))
     body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
-    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=2)
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body))
     watchers[-1].get(top)
     for watcher in watchers:
         watcher.socket.close(reset=True)
@@ -396,7 +396,7 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
 def test_different_events_for_different_watchers(arena):
     """One multi changes 10,000 znodes in two subtrees in turn, each with 150 recursive watchers: nobody waits, no event is late."""
     events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 150)
-    assert events == 10_000, f"{events} of 10,000 events came before the response"
+    assert events == 15_000, f"{events} of 15,000 events came before the response"
 
 
 @pytest.mark.full
@@ -406,7 +406,7 @@ def test_events_that_watchers_may_not_see(arena):
     def acls(number):
         return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
     events = change_below_watchers(arena, "/hidden", ["/hidden"] * 200, acls)
-    assert events == 200, f"a watcher got {events} events instead of 200"
+    assert events == 300, f"a watcher got {events} events instead of 300"
 
 
 def change_watched_znodes(arena, top, watched_by):
@@ -428,7 +428,7 @@ def change_watched_znodes(arena, top, watched_by):
         for selection in selections:
             watchers.append(arena.client())
             watchers[-1].ask(Op.SET_WATCHES, i64(zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0))
-    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=2, prepare=set_watches)
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), prepare=set_watches)
     watchers[-1].get(top)
     events, expected = len(watchers[-1].events), len(selections[-1])
     assert events == expected, f"{events} of {expected} events came before the response"
@@ -462,7 +462,7 @@ def test_multi_that_fails_at_its_end(arena):
     creates = multi_body([(Op.CREATE, create_body(f"/m/{n}", b"", OPEN, 0)) for n in range(15_000)] + [bad])
     for body in (changes, creates):
         assert len(body) < MAX - 8, len(body)
-        arena.check_latency(lambda: client.ask(Op.MULTI, body), rounds=2)
+        arena.check_latency(lambda: client.ask(Op.MULTI, body))
 
 
 @pytest.mark.full
@@ -495,7 +495,7 @@ def test_multi_of_checks(arena):
     reads = multi_body([(Op.GET_CHILDREN, path_watch("/", False))] * 60_000)
     for op, body in ((Op.MULTI, checks), (Op.MULTI_READ, reads)):
         assert len(body) < MAX - 8, len(body)
-        arena.check_latency(lambda: may_refuse(lambda: client.ask(op, body)), rounds=2)
+        arena.check_latency(lambda: may_refuse(lambda: client.ask(op, body)))
 
 
 @pytest.mark.full
@@ -528,7 +528,7 @@ def test_deep_paths(arena):
                 other = arena.client()
                 may_refuse(lambda: other.ask(op, string(path) + tail))
                 other.drop()
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
     levels = ["/b" * depth for depth in range(1, 2001)]
     client.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in levels])
     client.ask(Op.ADD_WATCH, string("/b") + i32(1))
@@ -567,7 +567,7 @@ def test_children_that_nobody_reads(arena):
             other.socket.close(reset=True)
     # Allow one response of 5 MB per client, and no more.
     arena.check_memory(strike, 40 * 5 / 4, kept_mb=100)
-    arena.check_latency(strike, rounds=2)
+    arena.check_latency(strike)
 
 
 @pytest.mark.full
@@ -583,7 +583,7 @@ def test_questions_about_everything(arena):
                  (Op.RECONFIG, string(members) + string(None) + string(None) + i64(-1)),
                  (Op.RECONFIG, string(None) + string("1," * 400_000) + string(None) + i64(-1))]
     for op, body in questions:
-        arena.check_latency(lambda: client.ask_all(op, [body] * 20, window=20), rounds=2)
+        arena.check_latency(lambda: client.ask_all(op, [body] * 20, window=20))
     client.end()
 
 

@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+from tests.hostile.arena import check_time
 from tests.lib.client import OK, Client
 from tests.lib.frames import SILENT, Op, Reader, Short, Socket, buffer, i32, i64, set_data_body, string, vector
 
@@ -243,7 +244,7 @@ def test_silence_at_the_ports_of_members(members):
     ensemble.kill(follower)
     with held(places, 600):
         during = start()
-    assert during < 2 * without + 1.0, f"the follower was back after {during:.1f} s, without the attack after {without:.1f} s"
+    check_time(during, 2 * without + 1.0, f"the follower was back after {during:.1f} s, without the attack after {without:.1f} s")
 
 
 @pytest.mark.quiet

@@ -65,7 +65,7 @@ def test_sessions_come_and_go(arena):
                 assert socket.receive(20.0) not in (CLOSED, SILENT), "a session was not opened"
             for socket in sockets:
                 socket.close()
-    arena.check_memory(lambda: arena.check_latency(strike, rounds=2), kept_mb=50)
+    arena.check_memory(lambda: arena.check_latency(strike), kept_mb=50)
 
 
 def take_over(owner, attacker, connect_anywhere):
@@ -123,4 +123,4 @@ def test_pings_without_end(arena):
             pass
         client.socket.close(reset=True)
     arena.check_latency(strike, rounds=1)
-    arena.check_memory(lambda: arena.check_latency(strike_unread, rounds=2), 12)
+    arena.check_memory(lambda: arena.check_latency(strike_unread), 12)

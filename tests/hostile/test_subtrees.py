@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hostile.arena import fill
+from tests.hostile.arena import TooSlow, fill
 from tests.lib.client import OK
 from tests.lib.frames import Op, auth_body, multi_body, path_watch, set_watches_body
 from tests.lib.keeper import (BAD_ARGUMENTS, NOT_EMPTY, check_not_exists, create_if_not_exists, filtered_list, flags, list_recursive,
@@ -32,12 +32,12 @@ def test_recursive_deletes(arena):
     """The largest possible deletes that fail at the last moment delay no one, and neither does one that succeeds."""
     client = arena.client()
     fill(client, "/wide", 9_000)
-    arena.check_latency(flood(arena, remove_recursive("/wide", 9_000), 20, NOT_EMPTY), rounds=2)
-    arena.check_latency(flood(arena, undone(remove_recursive("/wide")), 5, OK), rounds=2)
+    arena.check_latency(flood(arena, remove_recursive("/wide", 9_000), 20, NOT_EMPTY))
+    arena.check_latency(flood(arena, undone(remove_recursive("/wide")), 5, OK))
     fill(client, "/wider", 30_000)
-    arena.check_latency(flood(arena, remove_recursive("/wider"), 20, NOT_EMPTY), rounds=2)
+    arena.check_latency(flood(arena, remove_recursive("/wider"), 20, NOT_EMPTY))
     again = [remove_recursive("/wide"), create_if_not_exists("/wide"), create_if_not_exists("/wide/a")]
-    arena.check_latency(flood(arena, undone(*again * 500), 1, OK), rounds=2)
+    arena.check_latency(flood(arena, undone(*again * 500), 1, OK))
     assert client.exists("/wide")["numChildren"] == 9_000
     arena.check_latency(flood(arena, remove_recursive("/wide"), 1, OK), rounds=1)
     assert client.exists("/wide") is None
@@ -47,10 +47,10 @@ def test_long_and_deep_paths(arena):
     """A small limit does not make a name of 900 KB cheap, and a depth of 3,000 does not overflow the stack."""
     client = arena.client()
     fill(client, "/long", 1, name="x" * 900_000)
-    arena.check_latency(flood(arena, undone(remove_recursive("/long", 2)), 1000, OK), rounds=2)
+    arena.check_latency(flood(arena, undone(remove_recursive("/long", 2)), 1000, OK))
     client.ask_all(Op.CREATE, [create_if_not_exists("/d" * depth)[1] for depth in range(1, 3001)])
-    arena.check_latency(flood(arena, remove_recursive("/d"), 20, NOT_EMPTY), rounds=2)
-    arena.check_latency(flood(arena, list_recursive("/d"), 1, OK), rounds=2)
+    arena.check_latency(flood(arena, remove_recursive("/d"), 20, NOT_EMPTY))
+    arena.check_latency(flood(arena, list_recursive("/d"), 1, OK))
 
 
 def test_many_checks_of_few_long_identities(arena):
@@ -61,16 +61,16 @@ def test_many_checks_of_few_long_identities(arena):
     assert client.create("/a", acls=[(31, "digest", f"{user}{n}:x") for n in range(100)]).err == OK
     reads = multi_body([(Op.GET_DATA, path_watch("/a", False))] * 20_000)
     for request in ((Op.MULTI_READ, reads), (Op.SET_WATCHES, set_watches_body(0, ["/a"] * 20_000))):
-        arena.check_latency(lambda: client.ask(*request), rounds=2)
+        arena.check_latency(lambda: client.ask(*request))
 
 
 @pytest.mark.full
 def test_the_largest_lists_of_names(arena):
     """Lists that look at 90,000 znodes each delay no one."""
     fill(arena.client(), "/wide", 90_000)
-    arena.check_latency(flood(arena, filtered_list("/wide", 2), 10, OK), rounds=2)
+    arena.check_latency(flood(arena, filtered_list("/wide", 2), 10, OK))
     for request in (filtered_list("/wide"), filtered_list("/wide", 2), list_recursive("/")):
-        arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body([request] * 10_000)), 2, BAD_ARGUMENTS), rounds=2)
+        arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body([request] * 10_000)), 2, BAD_ARGUMENTS))
 
 
 @pytest.mark.full
@@ -85,8 +85,8 @@ def test_the_largest_reads_of_data(arena, request, kind):
         strike = flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK)
     strike()
     arena.check_unharmed()
-    request.applymarker(pytest.mark.xfail(reason="such a read takes about 100 ms; see the compatibility guide", raises=AssertionError))
-    arena.check_latency(strike, rounds=2)
+    request.applymarker(pytest.mark.xfail(reason="such a read takes about 100 ms; see the compatibility guide", raises=TooSlow))
+    arena.check_latency(strike)
 
 
 def test_lists(arena):
@@ -94,7 +94,7 @@ def test_lists(arena):
     client = arena.client()
     fill(client, "/wide", 10_000)
     for request in (filtered_list("/wide", 2), list_with("/wide"), list_recursive("/")):
-        arena.check_latency(flood(arena, request, 10, OK), rounds=2)
+        arena.check_latency(flood(arena, request, 10, OK))
     client.create("/fat")
     for number in range(100):
         client.create(f"/fat/{number}", bytes(1_000_000))
