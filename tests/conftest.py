@@ -20,10 +20,10 @@ from tests import IS_EPOLL, ROOT, TEST_ENV
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
-from tests.lib import kdc, servers
+from tests.lib import curator, kdc, servers
 from tests.lib.commands import zoo_server
 from tests.lib.disks import mounted, temporary_folder
-from tests.lib.ensemble import Ensemble, namespaces_permitted
+from tests.lib.ensemble import Ensemble, namespaces_permitted, resets_permitted
 from tests.lib.servers import Server, zoo_binary
 from tests.lib.wait import wait_for
 
@@ -71,6 +71,7 @@ NEEDS = {
     "apache": Need(files(servers.APACHE_CLASS_PATH, "/usr/share/zookeeper/bin/zkCli.sh", "/usr/share/java/slf4j-simple.jar"),
                    "install zookeeper and libslf4j-java", after=("java",)),
     "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
+    "curator": Need(files(*curator.JARS), "install libcurator-recipes-java", after=("apache", "javac")),
     "kazoo": Need(python("import kazoo, puresasl"), "run tests/lib/setup"),
     "kdc": Need(kdc.is_installed, "install krb5-kdc, krb5-admin-server, krb5-user and python3-kerberos"),
     "moto": Need(python("import importlib.util as it; assert it.find_spec('moto')"), "run tests/lib/setup"),
@@ -98,6 +99,7 @@ NEEDS = {
     "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
     "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
+    "resets": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
     "cgroups": Need(has_cgroups, "make /sys/fs/cgroup writable", False, ("root",)),
     "io_uring": Need(lambda: not IS_EPOLL and python("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0")(),
                      "allow io_uring", False),

@@ -12,6 +12,8 @@
         ensemble.cut({1}, {2, 3})                         # nothing goes from 1 to 2 and 3, and back; clients reach all
         ensemble.cut({1}, {2, 3}, one_way=True)           # only what 1 sends is lost
         ensemble.heal()
+        ensemble.reset(1)                                 # its connections to the others are reset, and it gets no new ones
+        ensemble.vanish(1)                                # all its packets are lost, also those of clients
 
 All servers get the same ordinary zoo.cfg, except for dataDir and address. This module kills only the processes that it
 started, by pid. The names of its namespaces, bridges and mounts contain the pid of this process.
@@ -190,6 +192,24 @@ class Namespaces:
             self._ip("-n", self.name(target), "rule", "del", "pref", "10", "from", self.host(source), "blackhole")
             self._ip("-n", self.name(target), "route", "flush", "cache")
 
+    def _inside(self, identity, commands):
+        self._ip("netns", "exec", self.name(identity), "sh", "-ec", "; ".join(commands))
+
+    def unplug(self, identity):
+        """Drops all that `identity` receives, and addresses all that it sends to a network card that does not exist. The
+        link stays up, so no sender gets an error."""
+        hosts = [self.host(other) for other in self.rules if other != identity] + [f"{self.subnet}.254"]
+        self._inside(identity, ["ip rule add pref 10 iif eth0 blackhole",
+                                *(f"ip neigh replace {host} lladdr 02:00:00:00:00:ff dev eth0 nud permanent" for host in hosts)])
+
+    def reset(self, identity, peers):
+        """Resets the connections between `identity` and `peers`. Its new attempts fail at once, and theirs get no answer."""
+        hosts = [self.host(peer) for peer in peers]
+        kill = "ss --kill --tcp " + " or ".join(f"dst {host}" for host in hosts)
+        # The resets need a way out, so the way in closes first. Otherwise a quick server would connect again in between.
+        self._inside(identity, [*(f"ip rule add pref 10 from {host} blackhole" for host in hosts), kill,
+                                *(f"ip route add unreachable {host}" for host in hosts), kill])
+
     def close(self):
         atexit.unregister(self.close)
         for kind, name in reversed(self.made):
@@ -269,6 +289,13 @@ def namespaces_permitted():
         return str(why)
 
 
+def resets_permitted():
+    """Whether `ss --kill` works. It needs a kernel with CONFIG_INET_DIAG_DESTROY, and fails silently without."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as near:
+        subprocess.run(["ss", "--kill", "--tcp", "dst", "%s:%d" % listener.getsockname()], capture_output=True, timeout=20)
+        return near.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
+
+
 # --- members -------------------------------------------------------------------------------------------
 
 def copy_folder(source, target):
@@ -290,7 +317,7 @@ class Member(Server):
         if kind == "apache":
             self.class_path = APACHE_CLASS_PATH
         self.data_folder = data_folder or os.path.join(folder, "data")
-        self.paused = False
+        self.paused = self.vanished = False
         self.keys.update({"dataDir": self.data_folder, "clientPort": self.port, "clientPortAddress": self.host})
         self.keys.update(CONFIG)
         self.keys.update(ensemble.config)
@@ -310,9 +337,12 @@ class Member(Server):
         self.paused = False
         super().spawn()
 
+    def is_reachable(self):
+        return self.alive() and not self.paused and not self.vanished
+
     def ask(self, word, seconds_max=2.0):
         """Returns the response to a four-letter command, or "" if none arrives."""
-        if self.paused or not self.alive():
+        if not self.is_reachable():
             return ""
         try:
             return four_letters(self.host, self.port, word.encode(), timeout=seconds_max).decode(errors="replace")
@@ -421,7 +451,7 @@ class Ensemble:
         return [identity for identity in self.ids if identity not in self.observers]
 
     def running(self):
-        return [identity for identity, member in self.members.items() if member.alive() and not member.paused]
+        return [identity for identity, member in self.members.items() if member.is_reachable()]
 
     def modes(self):
         return {identity: self.members[identity].mode() for identity in self.running()}
@@ -633,6 +663,17 @@ class Ensemble:
                 self.network.drop(source, target)
                 if not one_way:
                     self.network.drop(target, source)
+
+    def reset(self, identity):
+        """Resets a member's connections to the other members, and allows no new ones. `heal` does not undo this."""
+        self.note(f"reset the links of {self.members[identity].name}")
+        self.network.reset(identity, set(self.ids) - {identity})
+
+    def vanish(self, identity):
+        """Drops all packets from and to a member, as if its machine had lost power. `heal` does not undo this."""
+        self.note(f"{self.members[identity].name} vanishes")
+        self.network.unplug(identity)
+        self.members[identity].vanished = True
 
     def heal(self):
         self.note("heal")

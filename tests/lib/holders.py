@@ -23,10 +23,12 @@ import sys
 import threading
 import time
 import uuid
+from contextlib import suppress
 
 HELD_SECONDS_MAX = 30.0
 READ_SECONDS = 0.05
 GAUGE_SECONDS = 0.02
+BUSY_SECONDS = 0.5          # between the writes of a busy holder
 EPHEMERAL_SEQUENTIAL = 3
 # The pause between two attempts of a client. It is short, so that it does not distort the measurement.
 PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.2, "max_delay": 0.1}
@@ -98,8 +100,9 @@ class Host:
         self.lock = threading.Lock()        # protects the following fields and the input
         self.holders = {}
         self.lateness = []                  # one for each second
+        # Linux may schedule each session as one group. In the test's session, the holders would be late on a busy machine.
         self.process = subprocess.Popen(wrap([sys.executable, "-c", f"import {__name__}; {__name__}.main()"]), stdin=subprocess.PIPE,
-                                        stdout=subprocess.PIPE, text=True, bufsize=1)
+                                        stdout=subprocess.PIPE, text=True, bufsize=1, start_new_session=True)
         threading.Thread(target=self._listen, daemon=True).start()
 
     def __enter__(self):
@@ -119,8 +122,10 @@ class Host:
     def _tell(self, **command):
         self.process.stdin.write(json.dumps(command) + "\n")
 
-    def hold(self, recipe, address, path, timeout_ms):
-        return self._add(recipe=recipe, address=address, path=path, timeout_ms=timeout_ms)
+    def hold(self, recipe, address, path, timeout_ms, **options):
+        """Except for a raw holder, `address` may list servers, which it tries in turn. With `is_busy=True`, it keeps
+        writing while it has the lock."""
+        return self._add(recipe=recipe, address=address, path=path, timeout_ms=timeout_ms, **options)
 
     def share(self, holder, address):
         """Moves the holder's session to a new raw client, which also reads and pings."""
@@ -182,11 +187,11 @@ class Reporter:
 
 
 class KazooHolder:
-    def __init__(self, say, recipe, address, path, timeout_ms):
+    def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False):
         from kazoo.client import KazooClient
-        self.say, self.recipe, self.path = say, recipe, path
+        self.say, self.recipe, self.path, self.is_busy = say, recipe, path, is_busy
         self.leads, self.dropped = False, threading.Event()
-        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT)
+        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False)
         self.client.add_listener(self.changed)
 
     def run(self):
@@ -202,9 +207,12 @@ class KazooHolder:
                 raise
 
     def lead(self):
+        from kazoo.exceptions import KazooException
         self.leads = True
         self.say(believes=True)
-        self.dropped.wait()
+        while not self.dropped.wait(BUSY_SECONDS if self.is_busy else None):
+            with suppress(KazooException):
+                self.client.set(self.path, b"busy")
         self.leads = False
         self.client.stop()
 
