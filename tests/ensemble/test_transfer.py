@@ -1,4 +1,4 @@
-"""Leader changes that clients do not notice. See "Kept connections" and "Leadership transfer" in the protocol guide."""
+"""Leader changes that clients do not notice. See "Kept connections" and "Ending a term" in the protocol guide."""
 
 import statistics
 

@@ -583,7 +583,7 @@ impl Server {
     /// Waits for the end, and passes the panic of a server thread on. A test would otherwise miss it.
     fn finish(self) {
         match self.wait() {
-            Err(error @ ServerFailed::Panicked(_)) if !std::thread::panicking() => panic!("{error}"),
+            Err(error @ ServerFailed::Panicked(_)) if !thread::panicking() => panic!("{error}"),
             Err(error) => tracing::error!(target: "server", %error, "the server did not shut down cleanly"),
             Ok(()) => {}
         }

@@ -26,6 +26,7 @@ enum Verdict {
     Working,
     Slow,
     Hanging,
+    Lost,
 }
 
 impl HangingDisk {
@@ -42,6 +43,7 @@ impl HangingDisk {
         let waited = self.stuck.map_or(Duration::ZERO, |(_, since)| now.since(since.max(running_since)));
         let limit = LIMIT_MIN.max(options.zab().failover().unwrap_or_default() * 5 / 2);
         self.verdict = match waited {
+            _ if waited >= limit * 2 => Verdict::Lost,
             _ if waited >= limit => Verdict::Hanging,
             _ if waited >= limit / 2 => Verdict::Slow,
             _ => Verdict::Working,
@@ -50,7 +52,12 @@ impl HangingDisk {
 
     /// Whether a leader should pass its leadership on.
     pub(super) fn is_hanging(&self) -> bool {
-        self.verdict == Verdict::Hanging
+        self.verdict >= Verdict::Hanging
+    }
+
+    /// Whether a learner should send its clients to the others. That can wait, because it serves them without its disk.
+    pub(super) fn is_lost(&self) -> bool {
+        self.verdict == Verdict::Lost
     }
 
     /// Whether a follower should decline the leadership. That begins sooner, so the leader stays if all share one volume.

@@ -69,6 +69,14 @@ impl Role {
         }
     }
 
+    pub(super) fn waits_for_log_space(&self) -> bool {
+        match self {
+            Self::Settling | Self::Looking(_) => false,
+            Self::Leading(leading) => leading.waits_for_log_space(),
+            Self::Following(following) => following.waits_for_log_space(),
+        }
+    }
+
     /// The role as clients see it.
     pub(super) fn serving_state(&self) -> ServingState {
         match self {

@@ -235,7 +235,7 @@ impl Member {
 
     fn watch_disk(&mut self, common: &Common) {
         let (now, durable) = (common.now().instant, common.log_durable());
-        let has_work = durable < common.log_end() || self.leading().is_some_and(Leading::waits_for_log_space);
+        let has_work = durable < common.log_end() || self.role.waits_for_log_space();
         let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || self.disk.is_rebuilding();
         let waits_at = (has_work && !has_excuse).then_some(durable);
         self.hanging_disk.tick(now, self.lease.running_since(now), waits_at, &self.options);

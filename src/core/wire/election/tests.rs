@@ -252,3 +252,22 @@ fn decoders_never_panic() {
     }
     assert!(good > 1000, "only {good} mutated inputs were decoded");
 }
+
+#[test]
+fn a_suspicion_follows_a_vote_without_changing_it() {
+    let vote = Notification {
+        state: ServerState::Following,
+        leader: ServerId(3),
+        zxid: Zxid(7),
+        election_epoch: 1,
+        peer_epoch: 2,
+        version: NOTIFICATION_VERSION,
+        config: Some("server.3=zoos:1:2\nversion=2".to_owned()),
+    };
+    for suspicion in [Suspicion::None, Suspicion::Overdue, Suspicion::Firm] {
+        let mut bytes = Vec::new();
+        vote.encode(&mut bytes);
+        suspicion.encode(&mut bytes);
+        assert_eq!((Notification::decode(&bytes), Suspicion::decode(&bytes)), (Ok(vote.clone()), suspicion));
+    }
+}

@@ -404,6 +404,13 @@ fn exposed_quorum_and_election_ports_are_detected() {
 }
 
 #[test]
+fn the_failover_limit_is_off_or_long_enough_for_a_delayed_ack() {
+    let limit = |lines| member("1", lines).load().ok().map(|config| config.quorum.unwrap().zab.failover_ms);
+    assert_eq!(["", "zoo.failover=0", "zoo.failover=250", "zoo.failover=2s"].map(limit), [400, 0, 250, 2000].map(Some));
+    assert_eq!(["zoo.failover=20", "zoo.failover=2m", "zoo.failover=on"].map(limit), [None; 3]);
+}
+
+#[test]
 fn ensemble_keys_take_effect() {
     let lines = "cnxTimeout=7\nquorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nfastleader.minNotificationInterval=9\n\
                  zookeeper.fastleader.maxNotificationInterval=10\nleaderServes=no\nquorumListenOnAllIPs=true\n\

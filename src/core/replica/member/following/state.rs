@@ -156,11 +156,16 @@ impl Following {
     /// that configuration has been saved.
     ///
     /// Also stops if the leader's history does not fit on the disk. The keepalives would otherwise keep a leader in
-    /// office that has no quorum (L4). And it stops if a quorum suspects the leader.
+    /// office that has no quorum (L4). And it stops if its own disk hangs, or if a quorum suspects the leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
+        }
+        // If nothing has been committed without this member, the others may be no better off.
+        let shown = cx.common.published().zxid();
+        if cx.hanging_disk.is_lost() && self.is_serving() && shown.counter() > 0 && shown > cx.common.log_durable() {
+            return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
         }
         if self.reconfiguration.is_stepping_down() {
             self.reconfiguration.finish_if_saved(cx)?;
@@ -288,6 +293,11 @@ impl Following {
     /// Whether this session has requests that wait for the leader.
     pub(crate) fn has_pending_requests(&self, session: SessionId) -> bool {
         self.forwarding.has_pending_requests(session)
+    }
+
+    /// Whether records wait for the log's next segment.
+    pub(crate) fn waits_for_log_space(&self) -> bool {
+        self.backlog.queued_len() > 0
     }
 
     /// How long to pause between reads from the leader's connection, to apply back-pressure.

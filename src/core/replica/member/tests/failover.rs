@@ -254,13 +254,14 @@ fn a_leader_whose_disk_hangs_stays_if_the_others_are_no_better() {
 }
 
 #[test]
-fn a_follower_whose_disk_hangs_sends_its_clients_away_when_the_leader_drops_it() {
+fn a_follower_whose_disk_hangs_sends_its_clients_away() {
     let mut world = World::started();
     let session = world.open_session(1);
     world.hang_disk(1);
     world.create(1, session, 1, "/a");
-    world.time_until(Some((1, session)), |world| world.serving_states()[0] == Looking);
-    assert!(world.time_until(None, |world| world.has_sent_away(1)) <= 50);
+    let took = world.time_until(Some((1, session)), |world| world.has_sent_away(1));
+    assert!((1_700..2_200).contains(&took), "{took} ms");
+    assert_eq!(world.serving_states(), [Looking, Following, Leading]);
 }
 
 #[test]
