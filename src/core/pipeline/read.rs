@@ -5,9 +5,13 @@
 //! its read and its watch, because both use the same tree version. The caller triggers watches for later changes only
 //! after `answer` returns.
 //!
+//! [`begin`] does the same, but leaves the end of each long list to [`Unfinished`], which adds it in slices.
+//!
 //! Answering getData, exists or getChildren allocates memory only when the output buffer must grow.
 
 mod keeper;
+mod list;
+mod unfinished;
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -15,6 +19,9 @@ use std::sync::Arc;
 
 pub use self::keeper::{Dialect, KeeperOffer};
 use self::keeper::{LOOKUPS_MAX, requested_watch};
+use self::list::{List, Source};
+pub use self::unfinished::Unfinished;
+use self::unfinished::{Gap, Gaps};
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
@@ -22,7 +29,7 @@ use crate::tree::{AclEntry, View, Znode};
 use crate::watch::{OneShot, UncheckedWatch, WatchKind, WatchTable, Watcher, WatcherType};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::{ReplyHeader, Xid};
+use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
 use crate::wire::keeper::KeeperRead;
 use crate::wire::multi::{MultiHeader, MultiOp, MultiResult, decode_multi, operations};
@@ -150,12 +157,38 @@ pub fn answer(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    let mut answer = Answer { view, options, watches, requester, check_cache: CheckCache::default() };
+    match begin(view, options, watches, requester, usize::MAX, RequestHeader { xid, op }, body, out) {
+        Begun::Answered(err) => err,
+        Begun::Unfinished(_) => unreachable!("no list has `usize::MAX` bytes"),
+    }
+}
+
+/// How far [`begin`] has got.
+pub enum Begun {
+    /// The output has the whole reply, with this error code.
+    Answered(ErrorCode),
+    /// The watches are set, but the output is unchanged. The caller must send the reply before any later event.
+    Unfinished(Box<Unfinished>),
+}
+
+/// Like [`answer`], but stops each list of children or ephemerals after about `slice_bytes`.
+#[expect(clippy::too_many_arguments, reason = "the arguments are unrelated, and callers hold them separately")]
+pub fn begin(
+    view: &View,
+    options: &auth::Options,
+    watches: &mut WatchTable,
+    requester: &Requester<'_>,
+    slice_bytes: usize,
+    RequestHeader { xid, op }: RequestHeader,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Begun {
+    let mut answer = Answer::new(view, options, watches, requester, slice_bytes);
     if matches!(op, OpCode::SET_WATCHES | OpCode::SET_WATCHES2) {
         // `set_watches` appends the events that the client missed, so they are sent before the reply.
         let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, ReadError::code);
         put_frame(out, |out| ReplyHeader { xid, zxid: view.zxid(), err }.encode(out));
-        return err;
+        return Begun::Answered(err);
     }
     let start = out.len();
     let mut err = ErrorCode::OK;
@@ -165,6 +198,7 @@ pub fn answer(
         if let Err(refused) = answer.body(op, &mut Reader::new(body), out) {
             if !matches!(refused, ReadError::Midway) {
                 out.truncate(body_start);
+                answer.gaps = None;
                 if out.capacity() - out.len() > SPARE_BYTES_MAX {
                     // A huge reply was just discarded. Shrink the buffer, because memory accounting does not count
                     // unused capacity.
@@ -178,7 +212,13 @@ pub fn answer(
         let at = start + 4 + ReplyHeader::LEN - 4;
         out[at..at + 4].copy_from_slice(&err.0.to_be_bytes());
     }
-    err
+    match answer.gaps {
+        None => Begun::Answered(err),
+        Some(gaps) => {
+            let header = ReplyHeader { xid, zxid: view.zxid(), err };
+            Begun::Unfinished(Unfinished::new(header, requester.watcher, *gaps, out, start))
+        }
+    }
 }
 
 /// Appends the missed events that `setWatches` could not check, as far as the client may now read their znodes. Call
@@ -191,7 +231,7 @@ pub fn send_missed_events(
     out: &mut Vec<u8>,
 ) {
     let unchecked = watches.unchecked().take(requester.watcher);
-    let mut answer = Answer { view, options, watches, requester, check_cache: CheckCache::default() };
+    let mut answer = Answer::new(view, options, watches, requester, usize::MAX);
     for UncheckedWatch { path, list, seen } in unchecked {
         if let Some(event) = answer.restore(&path, list, seen) {
             answer.watches.remove(&path, list.watcher_type(), requester.watcher);
@@ -277,9 +317,24 @@ struct Answer<'a> {
     watches: &'a mut WatchTable,
     requester: &'a Requester<'a>,
     check_cache: CheckCache,
+    /// See [`begin`].
+    slice_bytes: usize,
+    /// What the reply lacks so far.
+    gaps: Option<Box<Gaps>>,
 }
 
 impl<'a> Answer<'a> {
+    #[inline]
+    fn new(
+        view: &'a View,
+        options: &'a auth::Options,
+        watches: &'a mut WatchTable,
+        requester: &'a Requester<'a>,
+        slice_bytes: usize,
+    ) -> Self {
+        Self { view, options, watches, requester, check_cache: CheckCache::default(), slice_bytes, gaps: None }
+    }
+
     fn body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         match op {
             OpCode::GET_DATA => {
@@ -325,9 +380,7 @@ impl<'a> Answer<'a> {
                 let prefix = decode_path(body)?.unwrap_or_default();
                 let trimmed = prefix.trim_matches(|c| c <= ' ');
                 let all = matches!(trimmed, "" | "/");
-                let paths =
-                    self.view.ephemerals(self.requester.session).filter(|path| all || path.starts_with(&*prefix));
-                self.put_list(out, |list| paths.for_each(|path| list.push(path)))?;
+                self.begin_list(Source::Ephemerals(self.requester.session, if all { "" } else { &prefix }), out)?;
             }
             OpCode::MULTI_READ => self.multi_read(body, out)?,
             OpCode::ADD_WATCH => {
@@ -414,20 +467,34 @@ impl<'a> Answer<'a> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(znode, Perms::READ)?;
         work.children += znode.num_children();
-        self.put_list(out, |list| znode.visit_children(|name| list.push(name)))?;
+        self.begin_list(Source::Children(znode), out)?;
+        if let Some(gaps) = &mut self.gaps
+            && request.watch
+            && !self.watches.contains(&request.path, WatcherType::Children, self.requester.watcher)
+        {
+            gaps.new_watches.push((request.path.as_ref().into(), WatcherType::Children));
+        }
         self.add_watch_if_requested(request, WatchKind::Child)?;
         Ok(znode)
+    }
+
+    /// Appends the first slice of a list, and notes a gap if there is more.
+    fn begin_list(&mut self, source: Source<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+        let (count_at, mut cursor) = (out.len(), None);
+        self.put_list(out, |list| cursor = source.fill(self.view, None, self.slice_bytes, list))?;
+        if let Some(cursor) = cursor {
+            let gaps = self.gaps.get_or_insert_with(Gaps::new);
+            gaps.list.push_back(Gap::new(source, cursor, count_at, out.len()));
+            gaps.limit(self.requester.list_bytes_max - (out.len() - count_at), List::TOO_LONG);
+        }
+        Ok(())
     }
 
     /// Appends the strings that `fill` provides, as a vector. After an error, the caller must discard the output.
     fn put_list(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut List<'_>)) -> Result<(), ErrorCode> {
         let at = out.len();
         out.put_i32(0);
-        let mut list = List { out, count: 0, end: at.saturating_add(self.requester.list_bytes_max) };
-        fill(&mut list);
-        let List { count, end, .. } = list;
-        out[at..at + 4].copy_from_slice(&count.to_be_bytes());
-        if out.len() <= end { Ok(()) } else { Err(ErrorCode::SYSTEM_ERROR) }
+        List::extend(out, at, at.saturating_add(self.requester.list_bytes_max), fill)
     }
 
     /// Answers a `multiRead`. Each read gets its own result or error. Apache's dialect ignores watch flags.
@@ -459,6 +526,8 @@ impl<'a> Answer<'a> {
         let result = self.read_each(&ops, Work { children: 0, lookups }, out);
         if result.is_err() {
             new.into_iter().for_each(|(path, kind)| _ = self.watches.undo_add(path, kind, watcher));
+        } else if let Some(gaps) = &mut self.gaps {
+            gaps.new_watches = new.into_iter().map(|(path, kind)| (path.into(), kind)).collect();
         }
         result
     }
@@ -488,8 +557,11 @@ impl<'a> Answer<'a> {
                     return Err(ReadError::Midway);
                 }
             };
-            if out.len() - whole + discarded > bytes_max || work.lookups > LOOKUPS_MAX {
-                return Err(ErrorCode::BAD_ARGUMENTS.into());
+            let space = bytes_max.checked_sub(out.len() - whole + discarded).filter(|_| work.lookups <= LOOKUPS_MAX);
+            let space = space.ok_or(ErrorCode::BAD_ARGUMENTS)?;
+            if let Some(gaps) = &mut self.gaps {
+                gaps.limit(space, ErrorCode::BAD_ARGUMENTS);
+                gaps.list.pop_back_if(|gap| result.is_err() && gap.follows(start));
             }
             if let Err(err) = result {
                 // A list may fail after it was written, if its watch is rejected. That must not repeat without end.
@@ -605,21 +677,4 @@ impl<'a> Answer<'a> {
 /// replaces null with a path that no znode can have.
 fn decode_path_kind<'b>(body: &mut Reader<'b>) -> Result<PathKindRequest<'b>, DecodeError> {
     Ok(PathKindRequest { path: body.ustring_opt()?.unwrap_or(Cow::Borrowed("\0")), kind: body.i32()? })
-}
-
-/// A vector of strings in a reply. It stops growing once the output is longer than `end`.
-struct List<'o> {
-    out: &'o mut Vec<u8>,
-    count: i32,
-    end: usize,
-}
-
-impl List<'_> {
-    #[inline]
-    fn push(&mut self, string: &str) {
-        if self.out.len() <= self.end {
-            self.out.put_ustring(string);
-            self.count += 1;
-        }
-    }
 }

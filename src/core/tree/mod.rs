@@ -48,7 +48,7 @@ mod znode;
 pub use acl_table::{AclEntry, AclId};
 pub use ip_range::IpRange;
 pub use load::{Both, LoadError, Loader, Part};
-pub use map::{AHEAD_MAX, SharedBytes, SharedStr};
+pub use map::{AHEAD_MAX, Cursor, SharedBytes, SharedStr};
 pub use stat::StatPersisted;
 pub use subtrees::LARGE;
 pub use view::{Descent, Version, View, Walk};

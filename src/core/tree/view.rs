@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::acl_table::{AclEntry, AclId, AclTable};
 use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
 use super::quota::way_to;
-use super::znode::{Descendants, Listed, Owner, Znode};
+use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
@@ -169,6 +169,26 @@ impl View {
     /// The paths of a session's ephemerals, in no particular order.
     pub fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
         self.owners.get(self.seed, &session).into_iter().flat_map(|owner| owner.paths.iter()).map(|path| &*path.0)
+    }
+
+    /// Like [`Znode::visit_children`], for the paths of a session's ephemerals.
+    pub fn visit_ephemerals(
+        &self,
+        session: SessionId,
+        from: Option<&Cursor>,
+        mut bytes: usize,
+        mut visit: impl FnMut(&str),
+    ) -> Option<Cursor> {
+        let paths = &self.owners.get(self.seed, &session)?.paths;
+        let mut paths = from.map_or_else(|| paths.iter(), |cursor| paths.iter_from(cursor));
+        loop {
+            let path = &*paths.next()?.0;
+            visit(path);
+            bytes = bytes.saturating_sub(LISTED_BYTES + path.len());
+            if bytes == 0 {
+                return Some(paths.cursor());
+            }
+        }
     }
 
     /// How many ephemerals a session has.

@@ -12,10 +12,13 @@ use memchr::memrchr;
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
-use super::map::{AHEAD_MAX, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
+use super::map::{AHEAD_MAX, Cursor, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
 use crate::wire::stat::Stat;
+
+/// What a name or path costs in a list, besides its text.
+pub(super) const LISTED_BYTES: usize = 4;
 
 /// A znode as it exists in one version of the tree.
 #[derive(Debug)]
@@ -160,25 +163,36 @@ impl Znode {
         self.children.iter().map(|child| &*child.0)
     }
 
-    /// Passes all child names to `visit`, in no particular order.
+    /// Passes child names to `visit`, in no particular order, until they would fill about `bytes` of a list. Returns
+    /// where to go on, or `None` at the end. A cursor is valid only for this znode in this version.
     ///
     /// Reading a name follows two pointers: first to the entry in this znode's child map, then to the child's path.
     /// With very many children, both reads are cache misses. Each of the two steps is therefore done for a batch of
     /// children at once, so that the misses overlap.
-    pub fn visit_children(&self, mut visit: impl FnMut(&str)) {
+    pub fn visit_children(
+        &self,
+        from: Option<&Cursor>,
+        mut bytes: usize,
+        mut visit: impl FnMut(&str),
+    ) -> Option<Cursor> {
         const TOGETHER: usize = 32;
-        let mut children = self.children.iter();
+        let mut children = from.map_or_else(|| self.children.iter(), |cursor| self.children.iter_from(cursor));
         loop {
+            // A cursor cannot point into a batch, so the last batches are smaller.
+            let wanted = (bytes / LISTED_BYTES).clamp(1, TOGETHER);
             let mut entries: [Option<&ChildName>; TOGETHER] = [None; TOGETHER];
-            entries.iter_mut().zip(&mut children).for_each(|(entry, child)| *entry = Some(child));
+            entries[..wanted].iter_mut().zip(&mut children).for_each(|(entry, child)| *entry = Some(child));
             let entries = entries.iter().map_while(|entry| *entry);
             let mut paths: [&str; TOGETHER] = [""; TOGETHER];
             let count = paths.iter_mut().zip(entries).map(|(path, entry)| *path = &entry.0).count();
             let paths = &paths[..count];
             black_box(paths.iter().fold(0, |sum, path| sum ^ path.as_bytes().last().expect("a path is not empty")));
-            paths.iter().for_each(|path| visit(name_in(path)));
-            if count < TOGETHER {
-                return;
+            for name in paths.iter().map(|path| name_in(path)) {
+                bytes = bytes.saturating_sub(LISTED_BYTES + name.len());
+                visit(name);
+            }
+            if count < wanted || bytes == 0 {
+                return (count == wanted).then(|| children.cursor());
             }
         }
     }

@@ -582,7 +582,18 @@ fn visit_children_yields_all_children_in_iterator_order() {
             have += 1;
         }
         let mut together = Vec::new();
-        world.znode("/a").visit_children(|name| together.push(name.to_owned()));
+        assert_eq!(world.znode("/a").visit_children(None, usize::MAX, |name| together.push(name.to_owned())), None);
+        for bytes in [0, 20, 300] {
+            let mut sliced = Vec::new();
+            let mut visit =
+                |from: Option<&_>| world.znode("/a").visit_children(from, bytes, |name| sliced.push(name.to_owned()));
+            let mut cursor = visit(None);
+            assert!(cursor.is_some() || count < 64);
+            while let Some(from) = cursor {
+                cursor = visit(Some(&from));
+            }
+            assert_eq!(sliced, together, "{count} children in slices of {bytes} bytes");
+        }
         assert!(together.iter().eq(world.znode("/a").children()), "order of {count} children");
         together.sort();
         let mut wanted: Vec<String> = (0..count).map(|at| format!("n{at}")).collect();
