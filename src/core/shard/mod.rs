@@ -54,6 +54,7 @@ use lease::LeaseCopy;
 pub use limits::connection_throttle;
 use limits::memory::MemoryUsage;
 pub use options::{FRAME_BYTES_MAX, Options};
+use requests::LongRead;
 use schedule::Schedule;
 pub use shared::{Lease, Shared};
 use stats::Turn;
@@ -79,6 +80,8 @@ pub struct Shard {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<PostponedChanges>>,
+    /// The one read whose response is being built in slices.
+    long_read: Option<LongRead>,
     connections: Slots<Connection>,
     /// The slots of the connections that the next flush must visit.
     dirty: Vec<u32>,
@@ -111,6 +114,7 @@ impl Shard {
             version,
             watches: WatchTable::new(options.hash_seed),
             postponed: None,
+            long_read: None,
             connections: Slots::default(),
             dirty: Vec::new(),
             closed: Vec::new(),

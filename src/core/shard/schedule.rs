@@ -35,12 +35,14 @@ pub(crate) enum Job {
     Release(u32),
     /// Fire the watches of the postponed changes.
     Fire,
+    /// Build the response of the long read.
+    LongRead,
     /// Work of the host. It returns whether it has another step.
     Host(Box<dyn FnMut(&mut Shard) -> bool>),
 }
 
 impl Job {
-    const KINDS: usize = 5;
+    const KINDS: usize = 6;
 
     const fn kind(&self) -> usize {
         match self {
@@ -48,7 +50,8 @@ impl Job {
             Self::Send(_) => 1,
             Self::Release(_) => 2,
             Self::Fire => 3,
-            Self::Host(_) => 4,
+            Self::LongRead => 4,
+            Self::Host(_) => 5,
         }
     }
 }
@@ -67,8 +70,8 @@ pub(crate) struct Schedule {
 impl Schedule {
     pub(crate) fn push(&mut self, job: Job) {
         let jobs = &mut self.jobs[job.kind()];
-        // One job fires all postponed changes.
-        if jobs.is_empty() || !matches!(job, Job::Fire) {
+        // One job fires all postponed changes, and one builds whichever long read the shard has.
+        if jobs.is_empty() || !matches!(job, Job::Fire | Job::LongRead) {
             jobs.push_back(job);
         }
     }
@@ -119,6 +122,7 @@ impl Shard {
         match wait {
             Wait::For(resource) => self.schedule.waiting[resource as usize].push_back(connection.id),
             Wait::Slice => self.schedule.push(Job::Requests(connection.id)),
+            Wait::LongRead => self.schedule.push(Job::LongRead),
             Wait::Input | Wait::Session | Wait::Responses | Wait::Client | Wait::Login => {}
         }
     }
@@ -133,6 +137,7 @@ impl Shard {
                 let own = self.version.zxid();
                 own >= self.connections[slot].required || own >= self.shared.newest()
             }
+            Resource::LongRead => self.long_read.is_none(),
             Resource::Watches => self.postponed.is_none(),
             Resource::Multi => self.memory.multi_bytes.get() < self.options.multi_bytes_max,
             Resource::Space => {
@@ -244,6 +249,7 @@ impl Shard {
             Job::Send(id) => self.send_deferred(*id),
             Job::Release(slot) => !self.release_some(*slot),
             Job::Fire => self.fire_some_postponed(),
+            Job::LongRead => self.continue_long_read(),
             Job::Host(step) => step(self),
         }
     }

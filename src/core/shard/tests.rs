@@ -1,5 +1,7 @@
 //! Tests the shard's schedule, limits and lease with a scripted replica. The simulator tests the order of its output.
 
+mod long_reads;
+
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 

@@ -203,7 +203,7 @@ impl Shard {
                 if self.options.is_monitored {
                     self.stats.reads.waited(now.since(received));
                 }
-                self.answer_read(id.slot, RequestHeader { xid, op }, &body, received, now);
+                self.answer_queued_read(id.slot, RequestHeader { xid, op }, &body, received, now);
             }
             Some(Queued::Response(frame)) => {
                 connection.output.tail.extend_from_slice(&frame);

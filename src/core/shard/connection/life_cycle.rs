@@ -134,6 +134,7 @@ impl Shard {
             connection.stop(Phase::Closed);
             connection.socket.abort();
             self.closed.push(id.slot);
+            self.long_read.take_if(|read| read.connection == id);
         }
     }
 

@@ -99,7 +99,7 @@ impl Connection {
             // Some clients do not ping while they wait for a response, so silence is excused for one session timeout.
             // If it were excused for longer, a dead client would keep its session and its locks.
             Wait::For(Resource::Lease) => self.poll_new_data() || now.since(self.arrived) <= self.timeout(),
-            Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::For(_) => true,
+            Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::LongRead | Wait::For(_) => true,
         }
     }
 

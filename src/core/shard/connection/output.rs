@@ -9,6 +9,8 @@
 //! connection's output.
 //!
 //! Connections share the long output of a four-letter command in the same way.
+//!
+//! A long read reserves the place of its response. Later events wait behind that place until it is filled.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -36,6 +38,9 @@ const OUT_REUSE_BYTES: usize = 64 << 10;
 
 /// Roughly how many bytes of shared events one slice copies, or skips because an ACL hides them from the client.
 const SLICE_BYTES: usize = 16 << 10;
+
+/// Longer responses are sent from their own buffer, and nothing is appended to them.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 
 /// A slice ends after about this many ACL lookups. Checking one ACL costs one lookup for each identity
 /// that the client has.
@@ -102,6 +107,8 @@ enum Piece {
     Shared(Rc<Block>, Events),
     /// The unsent rest of a listing. Its memory counts towards the limit for listings.
     Listing(Bytes),
+    /// The place of a response that is being built. There is at most one.
+    Reserved,
 }
 
 /// Counts the watch events that one slice has copied. `bytes` is their
@@ -161,6 +168,8 @@ pub(crate) struct Output {
     pieces: VecDeque<Piece>,
     /// The memory of `head` and `pieces`, without the blocks.
     own: usize,
+    /// The part of `own` that the response for [`Piece::Reserved`] takes so far.
+    reserved: usize,
     /// The size of the shared blocks that `pieces` keeps in memory.
     pinned: usize,
     /// New frames are appended here.
@@ -171,6 +180,12 @@ impl Output {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.own_bytes() == 0
+    }
+
+    /// Whether there is output that does not wait for an unfinished response.
+    #[inline]
+    pub(crate) fn is_sendable(&self) -> bool {
+        !(self.is_empty() || self.head.is_empty() && matches!(self.pieces.front(), Some(Piece::Reserved)))
     }
 
     /// Whether anything precedes `tail`.
@@ -204,6 +219,25 @@ impl Output {
 
     pub(crate) fn push_listing(&mut self, text: Bytes) {
         self.push(Piece::Listing(text));
+    }
+
+    /// Reserves the next place for a response that is not complete yet.
+    pub(crate) fn reserve(&mut self) {
+        self.push(Piece::Reserved);
+    }
+
+    /// Counts `bytes` as the memory of that response.
+    pub(crate) const fn set_reserved_bytes(&mut self, bytes: usize) {
+        self.own = self.own - self.reserved + bytes;
+        self.reserved = bytes;
+    }
+
+    /// Puts the complete response in its place.
+    pub(crate) fn fill_reserved(&mut self, frame: Vec<u8>) {
+        self.set_reserved_bytes(0);
+        self.own += frame.len();
+        let place = self.pieces.iter_mut().find(|piece| matches!(piece, Piece::Reserved));
+        *place.expect("the response has a place") = Piece::Own(frame);
     }
 
     fn push(&mut self, piece: Piece) {
@@ -250,6 +284,16 @@ impl Output {
             && let Some(piece) = self.pieces.front_mut()
         {
             match piece {
+                Piece::Reserved => break,
+                // Copying a long list would take too long, so it becomes a slice of its own.
+                Piece::Own(bytes) if bytes.len() > COPIED_BYTES_MAX => {
+                    if !self.head.is_empty() {
+                        break;
+                    }
+                    self.own -= bytes.len();
+                    slice.bytes += bytes.len();
+                    self.head = mem::take(bytes);
+                }
                 Piece::Own(bytes) => {
                     self.own -= bytes.len();
                     slice.bytes += bytes.len();
@@ -275,7 +319,7 @@ impl Output {
         if self.pieces.is_empty() {
             self.pieces = VecDeque::new();
             // This saves a second write.
-            if self.tail.len() <= SLICE_BYTES {
+            if self.tail.len() <= SLICE_BYTES && self.head.len() <= COPIED_BYTES_MAX {
                 self.head.append(&mut self.tail);
             }
         }

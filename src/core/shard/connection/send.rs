@@ -116,14 +116,14 @@ impl Shard {
         self.on_sent(slot)
     }
 
-    /// Resumes or closes a connection whose output has shrunk. Returns whether output remains.
+    /// Resumes or closes a connection whose output has shrunk. Returns whether more can be sent.
     fn on_sent(&mut self, slot: u32) -> bool {
         let connection = &mut self.connections[slot];
         connection.account_buffers();
-        let has_more = !connection.output.is_empty();
+        let has_more = connection.output.is_sendable();
         if !has_more {
             connection.sending = Sending::Ready;
-            if matches!(connection.phase, Phase::Closing(_)) {
+            if matches!(connection.phase, Phase::Closing(_)) && connection.output.is_empty() {
                 connection.phase = Phase::Closed;
                 self.closed.push(slot);
             }

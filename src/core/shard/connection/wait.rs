@@ -15,6 +15,8 @@ pub(crate) enum Wait {
     Login,
     /// Its time slice in the queue of deferred work.
     Slice,
+    /// The last slice of its own long read.
+    LongRead,
     /// Something that all connections of the shard share.
     For(Resource),
 }
@@ -22,6 +24,8 @@ pub(crate) enum Wait {
 /// What connections wait for in a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Resource {
+    /// The turn to build a long read. A shard builds one at a time.
+    LongRead,
     /// Space among the `multi` requests that the replica has not answered.
     Multi,
     /// Space among all requests that wait for the replica.
@@ -38,6 +42,6 @@ pub(crate) enum Resource {
 
 impl Resource {
     /// In the order in which their queues are served. Those that a request uses up come first.
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Multi, Self::Space, Self::Lease, Self::Version, Self::Watches, Self::TurnEnd];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::LongRead, Self::Multi, Self::Space, Self::Lease, Self::Version, Self::Watches, Self::TurnEnd];
 }

@@ -39,7 +39,7 @@ impl Shard {
                         Ok(self.reject_oversized(slot, header.xid, frame.len()))
                     }
                     OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
-                    _ => Ok(self.execute(slot, header, body)),
+                    _ => self.execute(slot, header, body),
                 };
             }
             (_, Err(_)) => {
@@ -51,7 +51,7 @@ impl Shard {
     }
 
     #[inline]
-    fn execute(&mut self, slot: u32, header: RequestHeader, body: &[u8]) -> Cost {
+    fn execute(&mut self, slot: u32, header: RequestHeader, body: &[u8]) -> Result<Cost, Wait> {
         let connection = &mut self.connections[slot];
         let (RequestHeader { xid, op }, received) = (header, connection.arrived);
         connection.stats.received += 1;
@@ -75,9 +75,10 @@ impl Shard {
             self.turn.answered(slot, op, received, received);
             self.count_sent(slot);
         } else {
-            return self.answer_read(slot, header, body, received, received);
+            let answered = self.answer_read(slot, header, body, self.options.list_bytes_at_once, received, received);
+            return answered.or_else(|unfinished| self.begin_long_read(slot, header, body, unfinished));
         }
-        Cost::Short
+        Ok(Cost::Short)
     }
 
     /// Answers a request that exceeds `jute.maxbuffer`. Only a connection with Keeper's dialect gets this far.
@@ -97,16 +98,30 @@ impl Shard {
         Cost::Short
     }
 
-    /// Answers a read from the shard's current version of the tree.
-    pub(crate) fn answer_read(
+    /// Answers a read that has waited for a write. It was short when it was admitted, so it needs no slices.
+    pub(crate) fn answer_queued_read(
         &mut self,
         slot: u32,
         header: RequestHeader,
         body: &[u8],
         received: Instant,
         now: Instant,
-    ) -> Cost {
-        let (connection, RequestHeader { xid, op }) = (&mut self.connections[slot], header);
+    ) {
+        let answered = self.answer_read(slot, header, body, usize::MAX, received, now);
+        assert!(answered.is_ok(), "no list has `usize::MAX` bytes");
+    }
+
+    /// Answers a read from the shard's current version of the tree, unless it has a list of more than `slice_bytes`.
+    fn answer_read(
+        &mut self,
+        slot: u32,
+        header: RequestHeader,
+        body: &[u8],
+        slice_bytes: usize,
+        received: Instant,
+        now: Instant,
+    ) -> Result<Cost, Box<read::Unfinished>> {
+        let connection = &mut self.connections[slot];
         let requester = requester(
             &self.options,
             slot,
@@ -115,19 +130,37 @@ impl Shard {
             self.keeper,
             &connection.dialect,
         );
-        let out = &mut connection.output.tail;
+        let (auth, out) = (&self.options.auth, &mut connection.output.tail);
         let start = out.len();
-        let err = read::answer(&self.version, &self.options.auth, &mut self.watches, &requester, xid, op, body, out);
+        let err = match read::begin(&self.version, auth, &mut self.watches, &requester, slice_bytes, header, body, out)
+        {
+            read::Begun::Answered(err) => err,
+            read::Begun::Unfinished(unfinished) => return Err(unfinished),
+        };
         if self.options.is_monitored && err == ErrorCode::OK {
-            self.stats.reads.answered(op, body, &out[start..]);
+            self.stats.reads.answered(header.op, body, &out[start..]);
         }
         let len = out.len() - start;
+        self.count_read(slot, header, self.version.zxid(), len, received, now);
+        Ok(cost_of_read(header.op, len, err))
+    }
+
+    /// Counts a read's response of `len` bytes, and schedules a flush.
+    #[inline]
+    pub(super) fn count_read(
+        &mut self,
+        slot: u32,
+        header: RequestHeader,
+        zxid: Zxid,
+        len: usize,
+        received: Instant,
+        now: Instant,
+    ) {
         self.turn.bytes += len;
         self.stats.answered(len);
-        connection.stats.answered(op, xid, self.version.zxid(), now);
-        self.turn.answered(slot, op, received, now);
+        self.connections[slot].stats.answered(header.op, header.xid, zxid, now);
+        self.turn.answered(slot, header.op, received, now);
         self.count_sent(slot);
-        cost_of_read(op, len, err)
     }
 
     /// Adds a write, or another request that needs the replica, to the outgoing batch.

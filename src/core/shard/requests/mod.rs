@@ -4,10 +4,12 @@ mod admission;
 mod connect;
 mod dispatch;
 mod login;
+mod long_read;
 mod prefetch;
 
 use std::mem;
 
+pub(crate) use long_read::LongRead;
 use prefetch::prefetch;
 
 use super::connection::{Phase, Resource, Wait};
@@ -26,6 +28,8 @@ pub(crate) enum Cost {
     Short,
     /// The time counts towards the budget for long work.
     Long,
+    /// Like `Long`, and the request has become the shard's [`LongRead`].
+    Unfinished,
 }
 
 /// One time slice of a connection.
@@ -77,7 +81,7 @@ impl Shard {
         let wait = input.consume_with(new, |bytes| (self.run_frames(slot, bytes, &mut slice), slice.consumed));
         if slice.requests > 0 {
             let now = self.record_dispatch(first_item, slice.requests, self.connections[slot].arrived);
-            if matches!(wait, Some(Wait::Client | Wait::Responses | Wait::Slice | Wait::For(_))) {
+            if matches!(wait, Some(Wait::Client | Wait::Responses | Wait::Slice | Wait::LongRead | Wait::For(_))) {
                 // The client's pings may come after the requests that are still in the buffer.
                 self.connections[slot].last_active = now;
             }
@@ -149,7 +153,17 @@ impl Shard {
             match self.dispatch(slot, frame, slice.defers_large) {
                 Ok(Cost::Short) => {}
                 Ok(Cost::Long) => (slice.has_long, timed_at) = (true, 0),
-                Err(wait) => return Some(wait),
+                Ok(Cost::Unfinished) => {
+                    slice.consumed += LENGTH_FIELD_LEN + len;
+                    slice.requests += 1;
+                    slice.has_long = true;
+                    return Some(Wait::LongRead);
+                }
+                Err(wait) => {
+                    // A read turns out to be long only after its first slice.
+                    slice.has_long |= wait == Wait::For(Resource::LongRead);
+                    return Some(wait);
+                }
             }
             slice.consumed += LENGTH_FIELD_LEN + len;
             slice.requests += 1;
