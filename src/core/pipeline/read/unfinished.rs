@@ -18,6 +18,9 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::header::ReplyHeader;
 use crate::wire::response::put_header_reply;
 
+/// Copying less of the draft is not worth a step.
+const COPY_BYTES_MIN: usize = 256;
+
 /// A [`Source`] that borrows nothing.
 enum SavedSource {
     Children(Box<str>),
@@ -117,7 +120,7 @@ impl Unfinished {
         assert_eq!(view.zxid(), self.header.zxid, "a read shows one version");
         let until = self.gaps.list.front().map_or(self.draft.len(), |gap| gap.at);
         if self.copied < until {
-            let len = bytes.clamp(1, until - self.copied);
+            let len = bytes.max(COPY_BYTES_MIN).min(until - self.copied);
             self.frame.extend_from_slice(&self.draft[self.copied..][..len]);
             self.copied += len;
             return None;
