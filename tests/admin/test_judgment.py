@@ -135,7 +135,9 @@ def test_full_memory(start_admin, cgroup):
 @pytest.mark.ext4
 def test_hanging_disks_in_an_ensemble(mount, new_ensemble):
     """One follower's disk degrades the ensemble. Those of both followers stop it, and so does the leader's."""
-    ensemble = new_ensemble(config=KEYS | SMALL_SEGMENTS | {"initLimit": 600, "syncLimit": 600, "maxSessionTimeout": 600_000})
+    # The members must stay in their roles, so that their health shows the disks alone.
+    patient = {"initLimit": 600, "syncLimit": 600, "maxSessionTimeout": 600_000, "zoo.failover": "60s"}
+    ensemble = new_ensemble(config=KEYS | SMALL_SEGMENTS | patient)
     members = list(ensemble.members.values())
     disks = {member: mount("ext4", megabytes=160) for member in members}
     for member in members:

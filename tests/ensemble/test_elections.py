@@ -47,7 +47,7 @@ def test_old_votes_do_not_clear_a_loss(new_ensemble):
     """The leader's machine dies without closing its connections, and returns with an older log. The followers still name
     it in their votes. It must not then lead a follower that lags, while the only member with all writes is down"""
     # The path is relative to each member's own folder. The followers must not notice the leader's end too soon.
-    ensemble = new_ensemble(config=QUICK | {"dataLogDir": "log", "snapCount": 100, "syncLimit": 40})
+    ensemble = new_ensemble(config=QUICK | {"dataLogDir": "log", "snapCount": 100, "syncLimit": 40, "zoo.failover": 0})
     relays = {identity: ensemble.relay(identity, 3) for identity in (1, 2)}
     log = os.path.join(ensemble[3].folder, "log")
 
