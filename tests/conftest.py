@@ -99,7 +99,7 @@ NEEDS = {
     "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
     "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
-    "resets": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
+    "socket_kill": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
     "cgroups": Need(has_cgroups, "make /sys/fs/cgroup writable", False, ("root",)),
     "io_uring": Need(lambda: not IS_EPOLL and python("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0")(),
                      "allow io_uring", False),

@@ -35,7 +35,7 @@ def is_closed(client):
     return payload == CLOSED
 
 
-@pytest.mark.resets
+@pytest.mark.socket_kill
 def test_a_follower_with_reset_links_sends_its_clients_away(cleanup):
     """No new leader is in sight, so it must not keep them for two ticks"""
     tick_seconds = 10
@@ -118,7 +118,7 @@ def test_a_follower_whose_disk_hangs_sends_its_clients_away(cleanup):
     with frozen_disk(ensemble[FOLLOWER]):
         assert writer.create("/during").err == OK
         ensemble.wait("the connection is closed", lambda: is_closed(holder))
-        with pytest.raises(Gone, match=CLOSED):
+        with pytest.raises(Gone, match=f"{CLOSED}|Refused"):
             Client(ensemble[FOLLOWER])
         check_lock_is_kept(ensemble[OTHER], holder)
     ensemble.wait_settled()

@@ -239,5 +239,6 @@ def test_the_leader_and_its_successor_stop_together(new_ensemble):
         rounds.append(change_under_load(ensemble, others(ensemble, *both), lambda: stop_both(*both)))
         ensemble.start(both)
     pauses, closed = [each.pause for each in rounds], sum(each.closed for each in rounds)
-    print(f"FIGURE SIGTERM to the leader and its successor, {len(rounds)} rounds: a pause of {describe(pauses)}; {closed} connections closed")
+    print(f"FIGURE SIGTERM to the leader and its successor, {len(rounds)} rounds: a pause of {describe(pauses)}; "
+          f"{closed} connections closed")
     assert max(pauses) <= 0.6 and closed == 0

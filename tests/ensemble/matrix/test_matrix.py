@@ -4,6 +4,7 @@ Each test is one fault in one ensemble. The selected tests all begin at once, an
 
     ZOO_TEST_APACHE_SCORES    a JSON file that keeps Apache's scores for later runs, since they do not depend on our build
     ZOO_TEST_PARALLEL         the number of ensembles that run at once (default: 6)
+    ZOO_TEST_TRACE            prints the story of each lock that was lost, in seconds since the fault
     ZOO_TEST_TRIALS           the number of trials for each test (default: one, and five if that one is worse than Apache's)
 """
 
@@ -19,7 +20,7 @@ from tests.ensemble.matrix.trials import APACHE, Trials
 from tests.ensemble.sickness import FAULTS
 from tests.lib import curator
 
-pytestmark = [pytest.mark.full, pytest.mark.quiet, pytest.mark.curator, pytest.mark.kazoo, pytest.mark.resets, pytest.mark.ext4,
+pytestmark = [pytest.mark.full, pytest.mark.quiet, pytest.mark.curator, pytest.mark.kazoo, pytest.mark.socket_kill, pytest.mark.ext4,
               pytest.mark.timeout(7200)]
 
 OURS = "ZZZ"

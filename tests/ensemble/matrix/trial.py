@@ -1,6 +1,7 @@
 """One trial of the matrix: a new ensemble, lock holders of every kind on every member, and one fault."""
 
 import itertools
+import os
 import random
 import threading
 import time
@@ -77,6 +78,13 @@ class Contest:
     def twice(self):
         return round(self.holder.believed(since=self.taken_at()), 2) if self.taken_at() else 0.0
 
+    def story(self, since):
+        events = [(when, "connected" if believes else "not connected") for when, believes in self.holder.changes[1:]]
+        if self.holder.over.is_set():
+            events[-1] = events[-1][0], "learns that its session is lost"
+        events += [(self.taken_at(), "the rival has the lock")] if self.taken_at() else []
+        return f"{self.cell}, route {self.route}: " + ", ".join(f"{when - since:.2f} s {what}" for when, what in sorted(events))
+
 
 def place(ensemble, hosts, sick):
     """Returns the contests, once every holder is on its member and every rival waits."""
@@ -118,10 +126,12 @@ def run(word, fault, new_curator_host):
         # The outcome depends on where the fault falls between two ticks, and between two pings.
         time.sleep(random.uniform(2, 6))
         assert ensemble.leader() == sickness.LEADER and not any(map(Contest.is_lost, contests)), "the machine is too busy"
-        end = time.monotonic() + WATCH_SECONDS
+        began = time.monotonic()
         sickness.FAULTS[fault.name](ensemble, sick, stack)
-        time.sleep(max(0.0, end - time.monotonic()))
+        time.sleep(max(0.0, began + WATCH_SECONDS - time.monotonic()))
         scores = [score(ensemble, [each for each in contests if each.cell == cell]) for cell in CELLS]
+        if "ZOO_TEST_TRACE" in os.environ:
+            print(f"\n{word}, {fault}:", *(each.story(began) for each in contests if each.is_lost()), sep="\n  ")
         assert all(host.process.poll() is None for host in hosts.values()), "the clients' process has ended"
         assert not any(each.rival.error or each.rival.over.is_set() for each in contests), "a rival has given up"
         for member in ensemble.members.values():
