@@ -238,9 +238,11 @@ impl Sessions {
         }
     }
 
-    /// Takes the session from its owner, and returns that owner.
+    /// Takes the session from its owner, and returns that owner. The timeout of that owner's connection no longer counts.
     pub fn disown(&mut self, id: SessionId) -> Option<Owner> {
-        self.by_id.get_mut(&id)?.owner.take()
+        let session = self.by_id.get_mut(&id)?;
+        session.granted_ms = session.timeout_ms;
+        session.owner.take()
     }
 
     /// Takes all sessions from their owners. Call this when the server closes all its connections.

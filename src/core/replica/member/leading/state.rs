@@ -96,13 +96,14 @@ impl Leading {
         self.phase = Phase::Established;
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
-        // The clients of a silent leader notice late. They get the time that they would have had with `syncLimit`.
-        let since = now.max(cx.carryover.sync_limit_ends());
-        let absent = Hold { owner: None, reported: Instant(0), since, at_least_until: now };
-        cx.common.pipeline_mut().sessions_mut().hold(absent, true);
         reconfig_common::write_config_znode(cx);
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
+        // The clients of a silent leader notice late. They get the time that they would have had with `syncLimit`.
+        let since = now.max(cx.carryover.sync_limit_ends());
+        let absent = Hold { owner: None, reported: Instant(0), since, at_least_until: now };
+        // Only now have the sessions that moved away from this member lost their owner.
+        cx.common.pipeline_mut().sessions_mut().hold(absent, true);
         self.committed_version = cx.common.published().clone();
         cx.history.epoch_started(epoch);
         cx.common.meter_mut().begin_term();

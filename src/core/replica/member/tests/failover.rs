@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::replica::Transfer;
+use crate::session::password;
 use ServingState::{Following, Leading, Looking};
 
 impl World {
@@ -138,6 +139,20 @@ fn the_sessions_of_a_silent_leader_get_the_time_of_sync_limit() {
     let took = world.time_until(None, World::has_other_leader);
     let took = took + world.time_until(None, |world| world.has_expired(2, session));
     assert!((13_000..=16_500).contains(&took), "{took} ms");
+}
+
+/// Found by the simulator. The next leader took itself for the owner, and went by the timeout of its old connection.
+#[test]
+fn a_session_that_has_left_the_next_leader_gets_that_time_too() {
+    let mut world = World::started();
+    let session = world.open_session_for(3, 20_000);
+    let brief = Connect { session, password: Some(password(session)), ..Connect::new_session(CONNECTION, 4_000) };
+    world.ask(2, ShardItem::Connect(brief), Vec::new());
+    world.come(3, session);
+    world.up.remove(&3);
+    let took = world.time_until(None, World::has_other_leader);
+    let took = took + world.time_until(None, |world| world.has_expired(2, session));
+    assert!((29_000..=32_500).contains(&took), "{took} ms");
 }
 
 #[test]
