@@ -11,6 +11,9 @@
 //! - the first response of a resumed session shows each write of its earlier connections, or that write never succeeds;
 //! - a watch event, one-shot or persistent, arrives before any response that could show its change. A persistent watch
 //!   reports every change.
+//!
+//! A *holder* is a client that takes a lock in each session, and then only pings. Such a client learns nothing from its
+//! server but that the connection is open ([`crate::expiry`]).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -39,6 +42,9 @@ use crate::random::Random;
 const REGISTERS: u64 = 4;
 /// The number of paths that clients compete for with ephemerals.
 const LOCKS: u64 = 3;
+
+/// The session timeouts of holders. The shortest one leaves the servers the least time.
+const HOLDER_TICKS: [i32; 6] = [2, 2, 3, 5, 8, 15];
 
 const DIRECTORIES: [&str; 3] = ["/r", "/e", "/s"];
 /// The path of the persistent watch, which reports all changes below it.
@@ -78,11 +84,16 @@ struct Persistent {
 
 pub struct Client {
     pub number: usize,
+    pub is_holder: bool,
+    /// Whether a holder has asked for the lock of its present session.
+    has_asked_for_lock: bool,
+    /// A scenario sets this to choose the server of the next connections.
+    pub only_server: Option<usize>,
     pub link: Link,
     pub session: SessionId,
     password: Vec<u8>,
     pub timeout_ms: i32,
-    asked_ms: i32,
+    pub asked_ms: i32,
     last_zxid: Zxid,
     /// The newest zxid in any reply header, exactly as the server sent it. The client sends it when it reconnects. It
     /// differs from `last_zxid` at the start of an epoch, when `last_zxid` still names the last transaction before that
@@ -130,6 +141,8 @@ pub struct Client {
 /// A request that a scenario needs.
 pub enum Order {
     Create,
+    /// List what `Create` has created.
+    List,
     /// Replace the member list.
     Members(String),
 }
@@ -150,6 +163,7 @@ pub struct ClientContext<'a> {
     pub ledger: &'a mut Ledger,
     pub history: &'a mut Vec<Call>,
     pub pipelined: usize,
+    pub tick_ms: i32,
     pub is_alone: bool,
     /// The number of servers that can become members. `None` if clients do not reconfigure the ensemble in this run.
     pub reconfigures: Option<u64>,
@@ -160,9 +174,12 @@ pub struct ClientContext<'a> {
 }
 
 impl Client {
-    pub fn new(number: usize, random: &mut Random) -> Self {
+    pub fn new(number: usize, is_holder: bool, random: &mut Random) -> Self {
         Self {
             number,
+            is_holder,
+            has_asked_for_lock: false,
+            only_server: None,
             link: Link::None,
             session: SessionId::NONE,
             password: vec![0; 16],
@@ -199,7 +216,7 @@ impl Client {
     /// A client that replaces this one, and knows nothing of its session. It keeps only the statistics.
     pub fn successor(&self, random: &mut Random) -> Self {
         let Self { writes_done, requests_done, sessions_lost, next_value, is_steady, is_retired, .. } = *self;
-        let new = Self::new(self.number, random);
+        let new = Self::new(self.number, self.is_holder, random);
         Self { writes_done, requests_done, sessions_lost, next_value, is_steady, is_retired, ..new }
     }
 
@@ -226,7 +243,13 @@ impl Client {
             return Vec::new();
         }
         match self.link {
-            Link::None => return vec![ClientAction::Connect],
+            Link::None => {
+                // A new timeout for an old session differs from the one in the log.
+                if self.is_holder && !self.is_steady && (self.session == SessionId::NONE || cx.random.one_in(8)) {
+                    self.asked_ms = cx.tick_ms * HOLDER_TICKS[cx.random.index(HOLDER_TICKS.len())];
+                }
+                return vec![ClientAction::Connect];
+            }
             Link::Connecting(_, since) => {
                 return if now > since + self.timeout() / 2 { vec![ClientAction::HangUp] } else { Vec::new() };
             }
@@ -235,10 +258,12 @@ impl Client {
         if self.is_over {
             return vec![ClientAction::HangUp];
         }
-        if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent {
+        // A real client often leaves before its server has to act. So every other holder stays, and pings late.
+        let is_stubborn = self.is_holder && !self.is_steady && self.number.is_multiple_of(2);
+        if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent && !is_stubborn {
             return vec![ClientAction::HangUp];
         }
-        if !self.is_steady && !self.is_retired {
+        if !self.is_steady && !self.is_retired && !self.is_holder {
             match cx.random.below(400) {
                 0 => return vec![ClientAction::HangUp],
                 // The client goes idle, sometimes for so long that its session expires.
@@ -250,10 +275,11 @@ impl Client {
             }
         }
         let mut actions = Vec::new();
-        if self.pending.len() < cx.pipelined && !self.is_closing && (!self.is_retired || self.order.is_some()) {
+        let is_idle = self.is_retired || self.has_asked_for_lock;
+        if self.pending.len() < cx.pipelined && !self.is_closing && (!is_idle || self.order.is_some()) {
             actions.push(ClientAction::Send(self.make_request(cx)));
         }
-        if actions.is_empty() && now > self.last_sent + self.timeout() / 3 {
+        if actions.is_empty() && now > self.last_sent + self.timeout() * if is_stubborn { 2 } else { 1 } / 3 {
             actions.push(ClientAction::Send(self.request(cx, Xid::PING, OpCode::PING, "", |_| {})));
         }
         actions
@@ -295,6 +321,7 @@ impl Client {
         self.session = SessionId::NONE;
         self.password = vec![0; 16];
         self.timeout_ms = 0;
+        self.has_asked_for_lock = false;
         self.unanswered.clear();
         self.data_watches.clear();
         self.child_watches.clear();
@@ -377,6 +404,11 @@ impl Client {
         match self.order.take() {
             Some(Order::Create) => return self.create(cx, "/s/n-", PERSISTENT_SEQUENTIAL),
             Some(Order::Members(members)) => return self.request_members(cx, members),
+            Some(Order::List) => return self.read(cx, OpCode::GET_CHILDREN2, "/s", false),
+            None if self.is_holder => {
+                self.has_asked_for_lock = true;
+                return self.create(cx, "/lock-", EPHEMERAL_SEQUENTIAL);
+            }
             None => {}
         }
         if !self.has_directories {

@@ -39,7 +39,7 @@ pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
             init_limit: INIT_LIMIT,
             sync_limit: SYNC_LIMIT,
             epoch_wait_max_ms: None,
-            failover_ms: 400,
+            failover_ms: plan.failover_ms,
             force_snapshot_sync: plan.force_snapshot_sync,
         },
         notification_min_ms: 100,
@@ -77,7 +77,7 @@ impl World {
     }
 
     pub fn vote_arrives(&mut self, from: usize, to: usize) {
-        let is_cut = self.random.one_in(50);
+        let is_cut = self.plan.loses_votes && self.random.one_in(50);
         let (sender, receiver) = (&self.servers[from], &self.servers[to]);
         let is_there = receiver.process.is_some() && receiver.paused_until <= self.now;
         let can_pass = is_there && sender.process.is_some() && !self.network.is_blocked(from, to) && !is_cut;
@@ -94,9 +94,22 @@ impl World {
         let bytes = slot.waiting.take().expect("presence was just checked");
         slot.sent = Some(bytes.clone());
         self.network.old_votes.entry(to).or_default().push((from, bytes.clone()));
-        self.network.electors.insert((from.min(to), from.max(to)));
+        if self.network.electors.insert((from.min(to), from.max(to))) && self.plan.reports_peers {
+            self.send_to_replica(from, Event::PeerConnected(server_id(to)));
+            self.send_to_replica(to, Event::PeerConnected(server_id(from)));
+        }
         self.trace(|| format!("vote of {from} to {to}: {:?}", Notification::decode(&bytes)));
         self.send_to_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
+    }
+
+    /// Tells the peers of a process that has ended that their election connections are closed.
+    pub fn lose_elector(&mut self, server: usize) {
+        for peer in 0..self.servers.len() {
+            let was_connected = self.network.electors.contains(&(server.min(peer), server.max(peer)));
+            if was_connected && self.plan.reports_peers && !self.network.is_blocked(server, peer) {
+                self.send_to_replica(peer, Event::PeerLost(server_id(server)));
+            }
+        }
     }
 
     /// Delivers old votes to a server again: the last from each sender, among the first `count` that it has received.

@@ -16,7 +16,7 @@ use zoo_core::wire::trust::Trust;
 
 use crate::ledger::DiskState;
 use crate::network::Machine;
-use crate::plan::{Fault, Handicap, Loss, WIPED_FOR, Wipe};
+use crate::plan::{Fault, Handicap, Loss, Sickness, WIPED_FOR, Wipe};
 use crate::rot::Rot;
 use crate::server::{Crash, Server};
 use crate::world::{Due, Mend, World};
@@ -63,7 +63,7 @@ impl World {
                 (0..self.servers.len()).for_each(|server| self.crash(server, Crash::PowerCut));
             }
             Fault::Pause => {
-                let tick = u64::from(self.plan.tick_ms) * 1000;
+                let tick = self.plan.tick();
                 let long = if self.random.one_in(2) { tick } else { 30 * tick };
                 let until = self.now + self.random.below(long);
                 self.pause_until(victim, until);
@@ -133,13 +133,25 @@ impl World {
             }
             Fault::Rot => {}
             Fault::LeaderChange => self.change_leader(victim),
+            Fault::Sick => {
+                let victim = self.leader().filter(|_| self.random.one_in(2)).unwrap_or(victim);
+                let (sickness, long) = (Sickness::choose(&mut self.random), self.random.below(6_000_000));
+                self.sicken(victim, sickness, long);
+            }
+            Fault::LostLeader => {
+                self.reset_uplink(victim);
+                if self.random.one_in(2) {
+                    let long = self.random.below(3_000_000);
+                    self.sicken(victim, Sickness::CutOff, long);
+                }
+            }
             Fault::WallJump => {
                 self.servers[victim].clock.wall_shift_ms += self.random.below(120_000) as i64 - 60_000;
             }
         }
     }
 
-    fn block(&mut self, from: Machine, to: Machine, long: u64) {
+    pub fn block(&mut self, from: Machine, to: Machine, long: u64) {
         self.network.blocked.insert((from, to));
         self.at(long, Due::Mend(Mend::Unblock { from, to }));
     }
@@ -296,7 +308,7 @@ impl World {
             let own = &mut self.servers[server];
             own.crash_after = None;
             own.is_kept_down = !is_healed;
-            own.disk_slowness = 1;
+            (own.disk_slowness, own.disk_hangs_until) = (1, 0);
             own.device.set_capacity(None);
             own.device.fail_write(u64::MAX / 2);
             own.device.fail_sync(u64::MAX / 2);

@@ -8,7 +8,8 @@
 //!   session. Otherwise an idle client would keep assuming that it holds its locks.
 //!
 //! The rules apply to the time at which the server sends a response, not the time at which it arrives. They also hold
-//! for a server that was suspended, that lags, or that is cut off together with its leader.
+//! for a server that was suspended, that lags, or that is cut off together with its leader. Without failover, members
+//! answer until `syncLimit`, like Apache's. The two ticks are then `syncLimit` and one tick.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, Xid};
 use zoo_core::wire::jute::Reader;
 
+use crate::ensemble::SYNC_LIMIT;
 use crate::host::Output;
 use crate::network::StreamId;
 use crate::world::World;
@@ -91,11 +93,18 @@ impl Handles {
     }
 
     /// Checks a successful response on a connection of the session.
-    fn answered(&mut self, session: SessionId, stream: StreamId, now: Answered, tick: u64) -> Result<(), String> {
+    fn answered(
+        &mut self,
+        session: SessionId,
+        stream: StreamId,
+        now: Answered,
+        tick: u64,
+        grace: u64,
+    ) -> Result<(), String> {
         let Answered { server, last: at, .. } = now;
         if let Some(end) = self.ends.get(&session) {
             let here = end.applied.get(&server).map(|applied| applied + GRACE_TICKS * tick);
-            let anywhere = end.decided.map(|decided| decided + GRACE_TICKS * tick);
+            let anywhere = end.decided.map(|decided| decided + grace);
             if let Some(until) = here.into_iter().chain(anywhere).find(|until| at > *until) {
                 let late = at - until;
                 return Err(format!(
@@ -108,7 +117,7 @@ impl Handles {
         own.last = at;
         let own = *own;
         for (other, one) in connections.iter().filter(|(other, _)| **other != stream) {
-            let until = one.first.max(own.first) + GRACE_TICKS * tick;
+            let until = one.first.max(own.first) + grace;
             if one.last > until && at > until {
                 let there = one.server;
                 return Err(format!(
@@ -143,7 +152,7 @@ fn has_success(output: &Output) -> bool {
 impl World {
     /// Checks the connections that a shard has open at the end of a turn.
     pub fn check_open(&mut self, server: usize, shard: usize) {
-        let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
+        let (now, tick) = (self.now, self.plan.tick());
         // Skip a shard with unread messages: after a pause, it may not know yet that a session has ended.
         let Some(process) = self.process(server).filter(|process| process.shards[shard].inbox.is_empty()) else {
             return;
@@ -160,9 +169,13 @@ impl World {
         if output.session == SessionId::NONE || !has_success(output) {
             return;
         }
-        let (now, tick) = (self.now, u64::from(self.plan.tick_ms) * 1000);
+        let (now, tick) = (self.now, self.plan.tick());
+        if output.is_greeting {
+            self.expiries.greeted(output, self.ledger.model.is_live(output.session), now);
+        }
+        let grace = tick * if self.plan.failover_ms > 0 { GRACE_TICKS } else { u64::from(SYNC_LIMIT) + 1 };
         let answered = Answered { server, first: now, last: now };
-        let verdict = self.ledger.handles.answered(output.session, output.stream, answered, tick);
+        let verdict = self.ledger.handles.answered(output.session, output.stream, answered, tick, grace);
         self.check(verdict);
     }
 }

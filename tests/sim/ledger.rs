@@ -196,6 +196,8 @@ pub struct Ledger {
     /// Whether to check that each commit is on the disks of a quorum.
     pub checks_quorum: bool,
     pub handles: Handles,
+    /// The sessions whose end has begun during the present event.
+    pub just_ended: Vec<SessionId>,
     /// The number of `closeSession` records that have no list of ephemeral paths.
     pub long_closes: u64,
     shown_count: u64,
@@ -223,6 +225,7 @@ impl Ledger {
             reconfigured: None,
             checks_quorum: true,
             handles: Handles::default(),
+            just_ended: Vec::new(),
             long_closes: 0,
             shown_count: 0,
             confirmed_configurations: Vec::new(),
@@ -572,7 +575,9 @@ impl Ledger {
             self.handles.ended(request.0, zxid);
             self.long_closes += u64::from(matches!(record.txn, Txn::CloseSession { paths: None }));
         }
+        let was_live = self.model.is_live(request.0);
         self.model.apply(&record.header, &record.txn)?;
+        self.just_ended.extend((was_live && !self.model.is_live(request.0)).then_some(request.0));
         self.entries.push(Entry {
             logged,
             session: request.0,

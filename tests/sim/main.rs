@@ -10,11 +10,12 @@
 //!
 //! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
 //! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.
+//! The module [`expiry`] checks that a connection is closed before its session expires.
 //! The module [`archive`] compares the backups with the ledger.
 //! After every event, the replica also checks its own invariants.
 //!
 //! The module [`run`] first checks safety under faults. It then heals a quorum, and checks that the servers make
-//! progress and all reach the same state.
+//! progress and all reach the same state. Some runs then leave a server [`sick`], and the others must go on.
 //!
 //! Some runs also use production code from the server's I/O layer. That code handles the configuration files
 //! ([`folder`]), the [`addresses`] of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]).
@@ -38,6 +39,7 @@ mod clock;
 mod cuts;
 mod double;
 mod ensemble;
+mod expiry;
 mod failover;
 mod faults;
 mod files;
@@ -60,6 +62,7 @@ mod runner;
 mod sabotage;
 mod scenarios;
 mod server;
+mod sick;
 mod world;
 
 use std::io::Write;
@@ -111,6 +114,8 @@ fn seeds() {
             total.archive_timelines,
             total.transfers,
             total.kept,
+            total.expired,
+            total.outlasted,
         ]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
@@ -129,8 +134,8 @@ fn the_same_seed_gives_the_same_run() {
 /// A seed with which the checkers once detected `sabotage`. Trying it first saves the search.
 const fn known_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
-        Sabotage::UnsavedConfiguration => 2,
-        Sabotage::VoteOfTheWiped => 5,
+        Sabotage::UnsavedConfiguration => 3,
+        Sabotage::VoteOfTheWiped => 6,
         _ => 0,
     }
 }

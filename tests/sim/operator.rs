@@ -242,7 +242,7 @@ impl World {
         servers().filter(|server| self.is_voter(*server)).map(side_of).collect()
     }
 
-    fn is_voter(&self, server: usize) -> bool {
+    pub fn is_voter(&self, server: usize) -> bool {
         self.ledger.configuration().is_participant(server_id(server))
     }
 

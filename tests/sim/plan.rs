@@ -119,10 +119,14 @@ pub enum Fault {
     WallJump,
     /// The leader transfers its leadership, or is killed.
     LeaderChange,
+    /// A server, often the leader, has a [`Sickness`] for a while.
+    Sick,
+    /// A learner's connection to its leader is reset. Sometimes it cannot get back for a while.
+    LostLeader,
 }
 
 impl Fault {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 19] = [
         Self::Stop,
         Self::Kill,
         Self::PowerCut,
@@ -140,7 +144,33 @@ impl Fault {
         Self::Rot,
         Self::WallJump,
         Self::LeaderChange,
+        Self::Sick,
+        Self::LostLeader,
     ];
+}
+
+/// A fault that closes no connection. See [`crate::sick`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Sickness {
+    /// The machine sends and receives nothing.
+    Silent,
+    /// It reaches only its clients.
+    CutOff,
+    /// The other servers receive nothing from it.
+    Mute,
+    /// It receives nothing from the other servers.
+    Deaf,
+    /// The process is suspended. Its kernel still acknowledges what arrives.
+    Frozen,
+    /// No disk operation completes.
+    HungDisk,
+}
+
+impl Sickness {
+    pub fn choose(random: &mut Random) -> Self {
+        use Sickness::{CutOff, Deaf, Frozen, HungDisk, Mute, Silent};
+        [Silent, CutOff, Mute, Deaf, Frozen, Frozen, HungDisk, HungDisk][random.index(8)]
+    }
 }
 
 /// What the operator does while all servers are stopped. See [`crate::operator`].
@@ -272,10 +302,14 @@ pub struct Plan {
     pub observers: usize,
     pub shards: usize,
     pub clients: usize,
+    /// Further clients, which take a lock and then only ping.
+    pub holders: usize,
     /// The number of doubles. A double is a second handle of a client's session.
     pub doubles: usize,
     /// Milliseconds.
     pub tick_ms: u32,
+    /// How long a leader's host may be silent. With 0, the members wait for `syncLimit`, like Apache's.
+    pub failover_ms: u32,
     /// The duration of the fault phase.
     pub faulty_for: u64,
     /// The mean time between two faults.
@@ -293,6 +327,8 @@ pub struct Plan {
     /// The usual delay of a message, and how many messages per thousand take much longer.
     pub latency: u64,
     pub slow_per_mille: u64,
+    /// Whether a vote is sometimes lost, and arrives only after a reconnect.
+    pub loses_votes: bool,
     /// The maximum number of transactions that a member keeps for its learners.
     pub history_max: usize,
     /// How many bytes of history the leader sends at a time to a learner that is catching up.
@@ -335,6 +371,12 @@ pub struct Plan {
     pub checks_disks: bool,
     /// When the run heals a quorum, it leaves this fault on as many servers as the ensemble can tolerate.
     pub handicap: Option<Handicap>,
+    /// The run ends with this fault on one server, usually the leader.
+    pub lasting: Option<Sickness>,
+    /// Whether a hanging disk also blocks the log's thread, as it does in a call that is not asynchronous.
+    pub hangs_block_the_log: bool,
+    /// Whether members hear when an election connection opens or closes. Nothing may depend on that.
+    pub reports_peers: bool,
     /// Impostors connect to the quorum port of every new leader.
     pub has_impostors: bool,
     /// Whether the disk needs free space to overwrite a block, as btrfs does. If so, a full disk rejects even writes
@@ -367,8 +409,10 @@ impl Plan {
             observers,
             shards: 1,
             clients: 2,
+            holders: 0,
             doubles: 0,
             tick_ms: 200,
+            failover_ms: 40,
             faulty_for: 0,
             fault_every: 1_000_000,
             faults: Vec::new(),
@@ -379,6 +423,7 @@ impl Plan {
             segment_len: 96 << 10,
             latency: 500,
             slow_per_mille: 0,
+            loses_votes: true,
             history_max: 200,
             piece_bytes: 20_000,
             link_lag: 1_000,
@@ -399,6 +444,9 @@ impl Plan {
             old_files: None,
             checks_disks: true,
             handicap: None,
+            lasting: None,
+            hangs_block_the_log: false,
+            reports_peers: false,
             has_impostors: false,
             copies_on_write: false,
             has_real_files: false,
@@ -508,6 +556,7 @@ impl Plan {
         }
         plan.cut_reconfigurations();
         plan.add_interventions();
+        plan.choose_failover();
         if sabotage.is_none() {
             plan.add_rare_faults();
         }
@@ -555,6 +604,16 @@ impl Plan {
         self.faults.retain(|fault| *fault != Fault::Rot);
     }
 
+    /// The default failover is a fifth of a tick. Late packets exceed that, so such runs have needless elections too.
+    fn choose_failover(&mut self) {
+        let mut random = Random::new(self.seed ^ 0xfa11);
+        self.failover_ms = self.tick_ms * [0, 2, 2, 2, 4, 5, 10][random.index(7)] / 10;
+        self.holders = random.index(4);
+        self.hangs_block_the_log = random.one_in(2);
+        self.reports_peers = random.one_in(2);
+        self.lasting = (random.one_in(4) && self.sabotage.is_none()).then(|| Sickness::choose(&mut random));
+    }
+
     /// Adds the faults that are slow to simulate. Each is enabled in only a few runs. A separate random generator
     /// chooses them, so that the other runs are unchanged.
     fn add_rare_faults(&mut self) {
@@ -574,6 +633,11 @@ impl Plan {
         }
         self.probe = [Probe::ReadsSlowly, Probe::SendsFirst, Probe::MissesClose].get(random.index(12)).copied();
         self.stops_at_promotion = self.cuts_reconfigurations && !self.grows_from_one && random.one_in(2);
+    }
+
+    /// A tick in microseconds.
+    pub fn tick(&self) -> u64 {
+        1000 * u64::from(self.tick_ms)
     }
 
     pub fn servers(&self) -> usize {

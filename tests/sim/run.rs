@@ -8,6 +8,7 @@ use std::sync::Once;
 use zoo_core::ids::Zxid;
 
 use crate::apache;
+use crate::client::Client;
 use crate::ledger::Ledger;
 use crate::network::server_id;
 use crate::plan::{Handicap, Plan};
@@ -178,6 +179,13 @@ fn heal_all(world: &mut World) {
     admit_removed_servers(world);
     must_join(world);
     must_agree(world);
+    if let Some(sickness) = world.plan.lasting.filter(|_| world.violation.is_none()) {
+        world.outlast(sickness);
+        world.heal(&all);
+        must_progress(world, "after a lasting fault", PROGRESS_WRITES, |_| true);
+        admit_removed_servers(world);
+        must_agree(world);
+    }
     world.judge_archive();
     world.probe();
     world.judge_clients();
@@ -223,7 +231,8 @@ pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl F
     if world.violation.is_some() {
         return;
     }
-    let goals: Vec<u64> = world.clients.iter().map(|client| client.writes_done + writes).collect();
+    let goal = |client: &Client| if client.is_holder { 0 } else { client.writes_done + writes };
+    let goals: Vec<u64> = world.clients.iter().map(goal).collect();
     world.clients.iter_mut().for_each(|client| client.is_steady = true);
     let within = if writes == PROGRESS_WRITES_FULL { PROGRESS_WITHIN_FULL } else { PROGRESS_WITHIN };
     let is_done = world

@@ -3,6 +3,9 @@
 //!
 //! All checkers watch a scenario. When its script ends, all servers are healed, and must reach the same state.
 
+mod sessions;
+mod sick;
+
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::replica::Transfer;
 use zoo_core::wire::election::Notification;
@@ -26,6 +29,7 @@ fn violation_in(plan: Plan, script: impl FnOnce(&mut World)) -> Option<String> {
         world.must("all servers join", |world| world.servers.iter().all(Server::is_serving));
         world.write();
         script(world);
+        world.clients.iter_mut().for_each(|client| client.only_server = None);
     });
     outcome.violation
 }
@@ -150,11 +154,28 @@ impl World {
         }
     }
 
+    /// Lets a client leave its connection, and try only `server` from now on.
+    fn steer(&mut self, client: usize, server: usize) {
+        self.clients[client].only_server = Some(server);
+        self.client_hangs_up(client);
+    }
+
+    /// Lets the first client send a request, and waits until it has left.
+    fn order(&mut self, order: Order) {
+        self.clients[0].order = Some(order);
+        self.must("the client sends its request", |world| world.clients[0].order.is_none());
+    }
+
     /// The server that the first client is connected to.
     fn host(&self) -> Option<usize> {
         let Link::Open(stream) = self.clients[0].link else { return None };
         Some(self.network.streams.get(&stream)?.machines[1])
     }
+}
+
+/// The default timeouts, on a calm network. They also leave a script time for several steps within one lease.
+fn with_default_timeouts(plan: Plan) -> Plan {
+    Plan { tick_ms: 2_000, failover_ms: 400, finalize_wait_ms: 200, loses_votes: false, ..plan }
 }
 
 // --- kept connections ---
@@ -196,46 +217,22 @@ fn connections_outlast_transfers_and_the_end_of_a_leader() {
     play(crowded(), change_leaders);
 }
 
-/// The old member hears of the move only from the next leader's history. It must not send its write again (S8).
 #[test]
-fn a_kept_write_does_not_follow_a_session_that_has_moved() {
-    play(Plan { clients: 1, ..Plan::calm(3, 0) }, |world| {
-        let [leader, old, other] = world.cast();
-        world.connect_to(old);
-        world.quiesce();
-        world.isolate(old, &[leader]);
-        world.clients[0].order = Some(Order::Create);
-        world.must("the client writes", |world| world.clients[0].order.is_none());
-        world.run_until(10_000, |_| false);
-        while world.host() != Some(leader) {
-            world.client_hangs_up(0);
-            world.isolate(old, &[world.servers.len()]);
-            world.run_checking(60_000, 0, |world| world.host().is_some());
-        }
-        world.clients[0].order = Some(Order::Create);
-        world.must("a later write succeeds", |world| world.clients[0].order.is_none() && world.clients[0].is_quiet());
-        world.clients[0].idle_until = world.now + A_WHILE;
-        let kept = world.stats.kept;
-        world.down(&[leader, other]);
-        world.up(&[other]);
-        world.must("the old member keeps its connections", |world| world.stats.kept > kept);
-        world.must_serve(&[old, other]);
-    });
-}
-
-#[test]
-fn a_member_without_a_new_leader_closes_its_connections_after_two_ticks() {
-    play(Plan::calm(3, 0), |world| {
-        let [leader, host, other] = world.cast();
-        world.connect_to(host);
-        world.quiesce();
-        world.down(&[other]);
-        world.servers[leader].is_kept_down = true;
-        world.crash(leader, Crash::Kill);
-        let since = world.now;
-        world.must("the connection ends", |world| world.host().is_none());
-        assert_eq!((world.now - since) / 1000 / u64::from(world.plan.tick_ms), 2);
-    });
+fn a_member_without_a_leader_in_sight_closes_its_connections() {
+    // It waits a second for the votes of a silent machine, and not at all for those of a process that has ended.
+    for (crash, tenths) in [(Crash::PowerCut, 10), (Crash::Kill, 0)] {
+        play(with_default_timeouts(Plan { reports_peers: true, ..Plan::calm(3, 0) }), |world| {
+            let [leader, host, other] = world.cast();
+            world.connect_to(host);
+            world.quiesce();
+            [other, leader].into_iter().for_each(|server| world.servers[server].is_kept_down = true);
+            world.crash(other, crash);
+            world.crash(leader, Crash::Kill);
+            let since = world.now;
+            world.must("the connection ends", |world| world.host().is_none());
+            assert_eq!((world.now - since) / 100_000, tenths, "{crash:?}");
+        });
+    }
 }
 
 #[test]

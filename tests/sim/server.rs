@@ -10,18 +10,19 @@
 //!   the other sectors, names and lengths (`zoo_core::storage::sim_disk`).
 //! - A process can shut down cleanly, at any time and in any role.
 //! - A process can be suspended for longer than any timeout. Messages sent to it meanwhile are queued.
-//! - A disk can be slow, be full for a while, or corrupt a file ([`crate::rot`]).
+//! - A disk can be slow, hang, be full for a while, or corrupt a file ([`crate::rot`]).
 //!   A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
 //! - Each server has its own clocks. The monotonic clock drifts by up to 2 %, and the wall clock is off by minutes and
 //!   jumps.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::Replica;
-use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
+use zoo_core::replica::event::{Action, DialId, Event, LinkId, Now, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
@@ -60,6 +61,12 @@ const SNAPSHOTS_RETAINED: usize = 3;
 
 /// The time after which the operator kills a process that is still shutting down.
 pub const SHUTDOWN_MAX: u64 = 1_000_000;
+
+/// The interval between two ticks of a replica.
+const REPLICA_TICK: Duration = Duration::from_millis(50);
+
+/// The longest time that a thread takes to wake up.
+pub const WAKE_UP_MAX: u64 = 20_000;
 
 /// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
 /// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
@@ -110,6 +117,8 @@ pub struct Server {
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
     pub disk_slowness: u64,
+    /// No disk operation completes before this time.
+    pub disk_hangs_until: u64,
     /// The configurations in this server's files: the committed one, and a newer proposed one. `None` until the
     /// configuration first changes.
     pub configurations: Option<Configurations>,
@@ -139,6 +148,7 @@ impl Server {
             is_discard_due: false,
             is_kept_down: false,
             disk_slowness: 1,
+            disk_hangs_until: 0,
             configurations: None,
             folder: None,
         }
@@ -236,6 +246,15 @@ impl Process {
     /// The replica's trust state, unless a save that may change it is pending.
     pub fn saved_trust(&self) -> Option<Trust> {
         self.saving.is_empty().then(|| self.replica.trust())
+    }
+
+    /// Tells the replica what only the sockets know, and gives it a tick.
+    fn tick(&mut self, now: Now, is_uplink_stalled: bool) {
+        if self.replica.awaits_leader() {
+            self.replica.report_leader_socket(is_uplink_stalled);
+        }
+        self.replica.report_connections(self.shards.iter().map(|host| host.connections.len() as u32).sum());
+        self.replica.handle(now, Event::Tick);
     }
 
     fn core_mut(&mut self) -> &mut LogCore {
@@ -556,6 +575,9 @@ impl World {
                 Crash::PowerCut => self.vanish(stream, side),
             }
         }
+        if crash == Crash::Kill {
+            self.lose_elector(server);
+        }
         self.network.electors.retain(|(one, other)| *one != server && *other != server);
         for ((from, _), slot) in &mut self.network.votes {
             if *from == server {
@@ -636,7 +658,7 @@ impl World {
 
     /// The wake-up latency of a thread.
     fn wake_up(&mut self) -> u64 {
-        if self.random.one_in(100) { self.random.between(100, 20_000) } else { self.random.between(1, 100) }
+        if self.random.one_in(100) { self.random.between(100, WAKE_UP_MAX) } else { self.random.between(1, 100) }
     }
 
     /// Delivers a tick to the replica.
@@ -648,8 +670,7 @@ impl World {
             process.is_replica_due = true;
             self.at(0, Due::Replica { server, life });
         }
-        let period = u64::from((self.plan.tick_ms / 4).clamp(20, 500)) * 1000;
-        self.at(period, Due::Tick { server, life });
+        self.at(REPLICA_TICK.as_micros() as u64, Due::Tick { server, life });
     }
 
     /// Passes the server's `Hangs` to `watch`, which exercises the production code that reports slow disks. Does
@@ -674,7 +695,6 @@ impl World {
     /// Lets the replica process its queued events, and performs the resulting actions.
     pub fn replica_turn(&mut self, server: usize) {
         let now = self.servers[server].clock.now(self.now);
-        let tick = std::time::Duration::from_millis(u64::from((self.plan.tick_ms / 4).clamp(20, 500)));
         let Some(process) = self.process(server).filter(|process| process.shutdown.is_none()) else { return };
         process.is_replica_due = false;
         for event in std::mem::take(&mut process.inbox) {
@@ -685,15 +705,16 @@ impl World {
             process.replica.handle(now, event);
             process.replica.check_invariants();
         }
+        let is_stalled = self.is_uplink_stalled(server);
         let Some(process) = self.process(server) else { return };
         if process.replica.next_timer().is_some_and(|timer| timer <= now.instant) && now.instant < process.next_tick {
-            process.replica.handle(now, Event::Tick);
+            process.tick(now, is_stalled);
         }
         if now.instant >= process.next_tick {
-            let is_after_pause = process.next_tick != Instant(0) && now.instant.since(process.next_tick) > tick;
-            process.next_tick = now.instant + tick;
+            let is_after_pause = process.next_tick != Instant(0) && now.instant.since(process.next_tick) > REPLICA_TICK;
+            process.next_tick = now.instant + REPLICA_TICK;
             if !is_after_pause {
-                process.replica.handle(now, Event::Tick);
+                process.tick(now, is_stalled);
             }
             if process.commands.is_empty() {
                 process.commands.push_back(LogWork::Core(Command::Tick));

@@ -11,6 +11,7 @@ use crate::archive::Archive;
 use crate::client::{Client, ClientAction, ClientContext, Link};
 use crate::clock::Clock;
 use crate::double::Double;
+use crate::expiry::Expiries;
 use crate::ledger::Ledger;
 use crate::linear::Call;
 use crate::network::{End, Life, Machine, Network, Piece, StreamId};
@@ -20,6 +21,7 @@ use crate::probe;
 use crate::queue::Queue;
 use crate::random::{Random, mix};
 use crate::server::Server;
+use crate::sick::HANG_POLL;
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -234,6 +236,10 @@ pub struct Stats {
     pub writes: u64,
     pub requests: u64,
     pub sessions_lost: u64,
+    /// Sessions that ended although no client had asked for that.
+    pub expired: u64,
+    /// The times that the others had to go on beside a server that stayed sick.
+    pub outlasted: u64,
     /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
     /// The number of times that a joining server restarted. A joining server is in the proposed configuration but not
@@ -287,6 +293,8 @@ impl Stats {
         self.writes += other.writes;
         self.requests += other.requests;
         self.sessions_lost += other.sessions_lost;
+        self.expired += other.expired;
+        self.outlasted += other.outlasted;
         self.reconfigured += other.reconfigured;
         self.joiners_restarted += other.joiners_restarted;
         self.hangs += other.hangs;
@@ -316,6 +324,7 @@ pub struct World {
     pub doubles: Vec<Double>,
     pub probe: Option<probe::Connection>,
     pub ledger: Ledger,
+    pub expiries: Expiries,
     pub history: Vec<Call>,
     pub hash: u64,
     pub violation: Option<String>,
@@ -344,7 +353,8 @@ impl World {
             Server::new(random.next_u64(), clock)
         });
         let servers: Vec<Server> = servers.collect();
-        let clients: Vec<Client> = (0..plan.clients).map(|number| Client::new(number, &mut random)).collect();
+        let client = |number| Client::new(number, number >= plan.clients, &mut random);
+        let clients: Vec<Client> = (0..plan.clients + plan.holders).map(client).collect();
         let mut ledger = Ledger::new(plan.servers(), crate::cuts::first_membership(&plan));
         ledger.checks_quorum = plan.checks_disks;
         let mut world = Self {
@@ -357,6 +367,7 @@ impl World {
             doubles: (0..plan.doubles).map(|number| Double::new(plan.seed ^ (0xd0b1 + number as u64))).collect(),
             probe: None,
             ledger,
+            expiries: Expiries::default(),
             history: Vec::new(),
             hash: plan.seed,
             violation: None,
@@ -401,12 +412,12 @@ impl World {
         self.queue.insert((self.now + delay, self.logical_time), due);
     }
 
-    /// Sets the time at which a server's pause ends. If that shortens the pause, the events that were postponed to the
-    /// old end move to the new end. If they stayed at the old end, the process would handle new events while its timers
-    /// are still suspended (seed 40719).
+    /// Sets the time at which a server's pause ends. The events that were postponed to the old end move to the new end.
+    /// Otherwise, if this or a later call shortens the pause, the process would handle new events while its timers are
+    /// still suspended (seed 40719).
     pub fn pause_until(&mut self, server: usize, until: u64) {
         let before = std::mem::replace(&mut self.servers[server].paused_until, until);
-        if until < before {
+        if before > self.now {
             self.queue.reschedule(before, until, |due| due.process(&self.network).is_some_and(|(of, _)| of == server));
         }
     }
@@ -479,9 +490,14 @@ impl World {
                 return true;
             }
         }
+        if self.waits_for_disk(&due) {
+            self.at(HANG_POLL, due);
+            return true;
+        }
         self.stats.events += 1;
         self.note(self.now, due.code());
         self.happen(due);
+        self.check_expiries();
         true
     }
 
@@ -616,7 +632,10 @@ impl World {
         match end {
             End::Client(client) => self.client_receives(client, stream, &bytes),
             End::Double(double) => self.double_receives(double, stream, &bytes),
-            End::Shard { server, shard, .. } => self.on_shard(server, shard, |host| host.arrive(stream, &bytes)),
+            End::Shard { server, shard, .. } => {
+                self.expiries.arrived(server, stream, &bytes, self.now);
+                self.on_shard(server, shard, |host| host.arrive(stream, &bytes));
+            }
             End::Leader { server, link, .. } => self.send_to_replica(server, Event::LinkBytes(link, bytes)),
             End::Learner { server, dial, .. } => {
                 let bytes = self.tampered(server, bytes);
@@ -660,7 +679,9 @@ impl World {
     fn client_turn(&mut self, client: usize) {
         let actions = self.with_client(client, |own, cx| own.turn(cx));
         self.grant(client, actions);
-        let think = self.plan.think;
+        // A real client pings and gives up on time.
+        let own = &self.clients[client];
+        let think = if own.is_holder && own.is_open() { self.plan.tick() / 16 } else { self.plan.think };
         let delay = self.random.between(think / 4 + 1, think * 2 + 2);
         self.at(delay, Due::Client { client });
     }
@@ -676,6 +697,7 @@ impl World {
             ledger: &mut self.ledger,
             history: &mut self.history,
             pipelined: self.plan.pipelined,
+            tick_ms: self.plan.tick_ms as i32,
             is_alone: !self.plan.is_ensemble(),
             reconfigures,
             replaces_members: self.plan.cuts_reconfigurations,
@@ -724,7 +746,7 @@ impl World {
     }
 
     fn connect(&mut self, client: usize) {
-        let server = self.random.index(self.servers.len());
+        let server = self.clients[client].only_server.unwrap_or_else(|| self.random.index(self.servers.len()));
         let (here, there) = (self.servers.len() + client, server);
         let own = &self.servers[server];
         // The kernel still accepts connections for a paused process.

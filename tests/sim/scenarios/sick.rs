@@ -1,0 +1,136 @@
+//! Sick servers and lock holders, with the default timeouts.
+
+use super::{play, with_default_timeouts};
+use crate::client::Link;
+use crate::ensemble::SYNC_LIMIT;
+use crate::plan::{Plan, Sickness};
+use crate::run::{PROGRESS_WRITES_FULL, must_progress};
+use crate::sick::FOR_GOOD;
+use crate::world::World;
+
+const SECOND: u64 = 1_000_000;
+
+fn with_holders(seed: u64) -> Plan {
+    with_default_timeouts(Plan { seed, holders: 8, think: 200_000, history_max: 10_000, ..Plan::calm(3, 0) })
+}
+
+impl World {
+    /// Moves the writing clients to `writers`. The holders get sessions of 4, 10 and 30 s on `holders`, and ping at
+    /// different times.
+    fn seat(&mut self, writers: usize, holders: usize) {
+        for client in 0..self.clients.len() {
+            self.client_hangs_up(client);
+            let mut new = self.clients[client].successor(&mut self.random);
+            new.asked_ms = [10_000, 30_000, 4_000, 4_000][client % 4];
+            new.only_server = Some(if new.is_holder { holders } else { writers });
+            new.idle_until = self.now + self.random.below(2 * SECOND);
+            self.clients[client] = new;
+        }
+        self.run_until(3 * SECOND, |_| false);
+        self.clients.iter_mut().for_each(|client| client.only_server = None);
+    }
+
+    fn links(&self) -> Vec<Link> {
+        self.clients.iter().map(|client| client.link).collect()
+    }
+
+    /// Runs for a while, and returns the longest time in which no client's write succeeded.
+    fn longest_pause(&mut self, long: u64) -> u64 {
+        let (mut done, mut since, mut longest) = (0, self.now, 0);
+        self.run_checking(long, 1_000, |world| {
+            longest = longest.max(world.now - since);
+            let now_done = world.clients.iter().map(|client| client.writes_done).sum();
+            if std::mem::replace(&mut done, now_done) != now_done {
+                since = world.now;
+            }
+            false
+        });
+        longest
+    }
+
+    fn past_sync_limit(&self) -> u64 {
+        u64::from(SYNC_LIMIT + 2) * self.plan.tick()
+    }
+}
+
+/// The checker of S12 watches the holders. They cannot move, so their sessions do expire.
+#[test]
+fn a_follower_that_has_lost_its_leader_closes_its_holders_before_their_sessions_expire() {
+    for (seed, is_reset) in [(0, true), (1, true), (2, false), (3, false)] {
+        play(with_holders(seed), |world| {
+            let [leader, host] = world.cast();
+            world.seat(leader, host);
+            world.clients.iter_mut().filter(|it| it.is_holder).for_each(|holder| holder.only_server = Some(host));
+            let session = world.clients.last().expect("a holder").session;
+            world.sicken(host, Sickness::CutOff, FOR_GOOD);
+            if is_reset {
+                world.reset_uplink(host);
+            }
+            world.must("the longest session expires", |world| world.ledger.model.is_over(session));
+        });
+    }
+}
+
+#[test]
+fn a_sick_leader_is_replaced_soon_and_the_followers_keep_their_clients() {
+    use Sickness::{CutOff, Deaf, Frozen, HungDisk, Mute, Silent};
+    for (sickness, tenths) in [(Silent, 10), (CutOff, 10), (Mute, 10), (Deaf, 10), (Frozen, 20), (HungDisk, 20)] {
+        play(Plan { think: 30_000, ..with_holders(0) }, |world| {
+            let [leader, one, two] = world.cast();
+            world.seat(one, two);
+            let links = world.links();
+            world.sicken(leader, sickness, FOR_GOOD);
+            let pause = world.longest_pause(3 * world.plan.tick());
+            assert!(pause <= tenths * SECOND / 10, "{sickness:?}: no write for {pause} µs");
+            assert_ne!(world.leader(), Some(leader), "{sickness:?}");
+            world.clients.iter_mut().for_each(|client| client.is_retired = true);
+            world.run_until(world.past_sync_limit(), |_| false);
+            assert_eq!(world.links(), links, "{sickness:?}");
+        });
+    }
+}
+
+#[test]
+fn the_holders_of_a_sick_leader_keep_their_sessions() {
+    for sickness in [Sickness::Silent, Sickness::CutOff, Sickness::Frozen, Sickness::HungDisk] {
+        play(with_holders(0), |world| {
+            let [leader, other] = world.cast();
+            world.seat(other, leader);
+            let sessions: Vec<_> = world.clients.iter().map(|client| client.session).collect();
+            world.clients.iter_mut().for_each(|client| client.only_server = Some(other));
+            world.sicken(leader, sickness, FOR_GOOD);
+            world.run_until(2 * world.past_sync_limit(), |_| false);
+            assert!(sessions.iter().all(|session| world.ledger.model.is_live(*session)), "{sickness:?}");
+        });
+    }
+}
+
+#[test]
+fn writes_go_on_beyond_the_allocated_log_of_a_disk_that_hangs() {
+    for victim in 0..2 {
+        play(with_default_timeouts(Plan::calm(3, 0)), |world| {
+            let victim = world.cast::<2>()[victim];
+            world.connect_to(victim);
+            world.sicken(victim, Sickness::HungDisk, FOR_GOOD);
+            must_progress(world, "beside a disk that hangs", 2 * PROGRESS_WRITES_FULL, |_| true);
+        });
+    }
+}
+
+#[test]
+fn a_short_or_shared_fault_deposes_nobody() {
+    let faults: [(&[usize], Sickness, u64); 4] = [
+        (&[0], Sickness::Frozen, SECOND),
+        (&[0, 1, 2], Sickness::Frozen, 5 * SECOND),
+        (&[0, 1, 2], Sickness::HungDisk, 5 * SECOND),
+        (&[1], Sickness::CutOff, FOR_GOOD),
+    ];
+    for (victims, sickness, long) in faults {
+        play(with_holders(0), |world| {
+            let (cast, elections) = (world.cast::<3>(), world.stats.elections);
+            victims.iter().for_each(|victim| world.sicken(cast[*victim], sickness, long));
+            world.run_until(world.past_sync_limit(), |_| false);
+            assert_eq!((world.leader(), world.stats.elections), (Some(cast[0]), elections), "{victims:?} {sickness:?}");
+        });
+    }
+}
