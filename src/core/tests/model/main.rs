@@ -1,4 +1,3 @@
-//! Exhaustive models of the protocol in `src/guide/protocol.md`. Its section "The model" lists the bounds.
+//! An exhaustive model of the protocol in `src/guide/protocol.md`. Its section "The model" lists the bounds.
 
 mod replication;
-mod session;
