@@ -232,6 +232,11 @@ impl Client {
         self.pending.is_empty()
     }
 
+    /// A real client often leaves before its server has to act. So every other holder stays, and pings late.
+    const fn is_stubborn(&self) -> bool {
+        self.is_holder && !self.is_steady && self.number.is_multiple_of(2)
+    }
+
     fn timeout(&self) -> u64 {
         1000 * if self.timeout_ms > 0 { self.timeout_ms } else { self.asked_ms } as u64
     }
@@ -246,7 +251,9 @@ impl Client {
             Link::None => {
                 // A new timeout for an old session differs from the one in the log.
                 if self.is_holder && !self.is_steady && (self.session == SessionId::NONE || cx.random.one_in(8)) {
-                    self.asked_ms = cx.tick_ms * HOLDER_TICKS[cx.random.index(HOLDER_TICKS.len())];
+                    let ticks = HOLDER_TICKS[cx.random.index(HOLDER_TICKS.len())];
+                    // Only a session that is shorter than `syncLimit` needs its server to act sooner.
+                    self.asked_ms = cx.tick_ms * if self.is_stubborn() { 2 + ticks % 2 } else { ticks };
                 }
                 return vec![ClientAction::Connect];
             }
@@ -258,8 +265,7 @@ impl Client {
         if self.is_over {
             return vec![ClientAction::HangUp];
         }
-        // A real client often leaves before its server has to act. So every other holder stays, and pings late.
-        let is_stubborn = self.is_holder && !self.is_steady && self.number.is_multiple_of(2);
+        let is_stubborn = self.is_stubborn();
         if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent && !is_stubborn {
             return vec![ClientAction::HangUp];
         }
