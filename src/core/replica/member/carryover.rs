@@ -29,6 +29,8 @@ pub(crate) struct Carryover {
     /// The last silent leader that this member has left early, and the time at which `syncLimit` would have ended.
     deposed: Option<(ServerId, Instant)>,
     cautious_until: Instant,
+    /// If this member leads next, the timeouts of the sessions count from this time at the earliest.
+    grace_until: Instant,
     last_dial: u32,
 }
 
@@ -88,13 +90,20 @@ impl Carryover {
         (self.declined, self.has_wrong_tree) = (None, false);
     }
 
+    /// Notes that this member leaves a silent leader early. That leader's clients notice late, so they get the time that
+    /// they would have had with `syncLimit`.
     pub(super) const fn note_deposed(&mut self, leader: ServerId, sync_limit_ends: Instant) {
-        self.deposed = Some((leader, sync_limit_ends));
+        (self.deposed, self.grace_until) = (Some((leader, sync_limit_ends)), sync_limit_ends);
     }
 
-    /// When `syncLimit` would have removed the last deposed leader, unless that leader has returned.
-    pub(super) fn sync_limit_ends(&self) -> Instant {
-        self.deposed.map_or(Instant(0), |(_, at)| at)
+    /// Notes that a leader has been silent for `syncLimit`. All clients now reconnect, and some first wait a whole timeout
+    /// for that leader. Apache's slower election leaves them a moment after that, and so does this.
+    pub(super) fn note_timed_out(&mut self, now: Instant, options: &MemberOptions) {
+        self.grace_until = now + options.ticks(1);
+    }
+
+    pub(super) const fn grace_until(&self) -> Instant {
+        self.grace_until
     }
 
     /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.

@@ -244,6 +244,8 @@ impl Following {
         }
         if !self.is_serving() {
             cx.election.avoid(self.zab.leader(), cx.now() + cx.backoff.count_failed_join(cx.options));
+        } else if cx.now().since(self.detector.heard()) >= cx.options.zab().sync_timeout() {
+            cx.carryover.note_timed_out(cx.now(), cx.options);
         }
         if self.can_keep_connections(cx) {
             *cx.kept = Some(Kept::begin(cx.common, self.zab.epoch(), self.forwarding));

@@ -96,8 +96,8 @@ impl Leading {
         self.phase = Phase::Established;
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
-        // The clients of a silent leader notice late. They get the time that they would have had with `syncLimit`.
-        let since = now.max(cx.carryover.sync_limit_ends());
+        // The members that have not joined may still have connections from the last epoch (S12).
+        let since = now.max(cx.carryover.grace_until());
         let absent = Hold { owner: None, reported: Instant(0), since, at_least_until: now };
         cx.common.pipeline_mut().sessions_mut().hold(absent, true);
         reconfig_common::write_config_znode(cx);

@@ -300,3 +300,13 @@ fn a_full_epoch_ends_by_a_transfer() {
     assert!(world.servers[&3].published_version().zxid().epoch() > Epoch(4));
     assert_eq!(world.elections(), before);
 }
+
+#[test]
+fn sessions_get_one_more_tick_after_sync_limit() {
+    let mut world = World::with_failover(0);
+    world.run(3_000);
+    let session = world.open_session_for(1, 30_000);
+    world.up.remove(&3);
+    assert!(world.time_until(None, World::has_other_leader) >= 9_000);
+    assert!(world.time_until(None, |world| world.has_expired(2, session)) >= 31_500);
+}
