@@ -218,6 +218,7 @@ impl Replica {
             synced_voters: self.member().and_then(Member::synced_voters),
             is_disk_full: self.common.space().is_disk_full(),
             is_log_exhausted: self.common.space().is_exhausted(),
+            is_log_hanging: self.member().is_some_and(Member::is_log_hanging),
             is_memory_low: self.memory.is_low(),
         }
     }

@@ -180,6 +180,7 @@ impl HealthMonitor {
         match condition.serving_state() {
             ServingState::Looking | ServingState::ReadOnly if has_diverged => State::Diverged,
             ServingState::ReadOnly => State::ReadOnly,
+            ServingState::Looking if condition.is_log_hanging => State::DiskHanging,
             ServingState::Looking if has_leader => State::Synchronizing,
             ServingState::Looking => State::Electing,
             ServingState::Leading | ServingState::Following | ServingState::Observing if !has_lease => {
@@ -244,6 +245,12 @@ mod tests {
             history: HistoryReport::default(),
         };
         Condition { ensemble: Some(ensemble), ..Condition::default() }
+    }
+
+    #[test]
+    fn a_member_that_has_left_because_of_its_disk_says_so() {
+        let condition = Condition { is_log_hanging: true, ..member(ServingState::Looking, None) };
+        assert_eq!(health_monitor(10, condition).health(START, START).state, State::DiskHanging);
     }
 
     #[test]

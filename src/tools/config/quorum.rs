@@ -359,8 +359,8 @@ fn failover_ms(settings: &mut Settings) -> Result<u32, ConfigError> {
     match parse_interval(&setting.value, 1).and_then(|ms| u32::try_from(ms).ok()) {
         Some(ms @ (0 | 100..=60_000)) => Ok(ms),
         _ => Err(setting.refuse(
-            format!("\"{}\" is not a time between 100 ms and 60 s", setting.value),
-            "use milliseconds, or a number with ms or s; 0 leaves a silent leader to syncLimit",
+            format!("\"{}\" is not a whole number of milliseconds or seconds from 100 ms to 60 s", setting.value),
+            "write for example 1500ms or 2s; 0 leaves a silent leader to syncLimit",
         )),
     }
 }

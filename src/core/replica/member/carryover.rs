@@ -106,6 +106,11 @@ impl Carryover {
         self.grace_until
     }
 
+    /// Notes that the election connection to `server` has ended. If that server returns, it may be a new process.
+    pub(super) fn note_lost(&mut self, server: ServerId) {
+        self.deposed.take_if(|(leader, _)| *leader == server);
+    }
+
     /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.
     pub(super) fn note_vote(&mut self, now: Instant, server: ServerId) {
         if self.deposed.take_if(|(leader, until)| *leader == server && now < *until).is_some() {

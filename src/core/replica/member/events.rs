@@ -21,6 +21,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => {
             cx.election.disconnected(cx.now(), peer);
+            cx.carryover.note_lost(peer);
             if let Role::Following(following) = role {
                 return following.handle_peer_lost(peer);
             }

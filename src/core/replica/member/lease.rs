@@ -163,7 +163,7 @@ impl Lease {
             tracing::warn!(
                 target: "ensemble",
                 "heartbeats from other servers are overdue, so this server is delaying responses to clients; check \
-                 the network, or raise tickTime"
+                 the network, and whether a server was paused; raise tickTime if the network is slow"
             );
         }
     }

@@ -409,6 +409,10 @@ impl Member {
         matches!(&self.role, Role::Following(following) if following.suspicion() != Suspicion::None)
     }
 
+    pub(crate) fn is_log_hanging(&self) -> bool {
+        self.hanging_disk.is_hanging()
+    }
+
     pub(crate) const fn elections(&self) -> u64 {
         self.stats.elections()
     }

@@ -176,7 +176,8 @@ impl Leader {
             Some(Ending::Canvassing(search) | Ending::Draining(search)) => self.advance_transfer(search, unfinished),
             Some(Ending::Confirming { next, deadline, .. }) => self.advance_handover(next, deadline, unfinished),
             Some(Ending::Leaving { parting, deadline }) => {
-                if now >= deadline || !self.links.values().any(|link| self.expects_to_leave(link, parting)) {
+                let is_deserted = !self.links.values().any(|link| self.expects_to_leave(link, parting));
+                if is_deserted || now >= deadline {
                     self.end_term(parting);
                 }
             }

@@ -258,8 +258,8 @@ groups:
         annotations:
           summary: "The ensemble {{ $labels.job }} changed its leader {{ $value }} times in 30 minutes."
           description: >-
-            Each election disconnects all clients. Look for disk stalls, packet loss and lack of CPU time. The log target
-            `ensemble` gives the reason for each election.
+            Each change pauses the writes, and a failed leader's clients reconnect. Look for disk stalls, packet loss and
+            lack of CPU time, or raise zoo.failover. The log target `ensemble` gives the reason for each change.
 
       - alert: ZooFrequentRestarts
         expr: (changes(process_start_time_seconds[30m]) and on (job, instance) zoo_build_info) > 2

@@ -114,20 +114,23 @@ fn a_leader_that_only_pings_is_replaced() {
 }
 
 #[test]
-fn a_deposed_leader_that_returns_doubles_the_limits() {
-    let mut world = World::started();
-    world.paused.insert(3);
-    world.time_until(None, World::has_other_leader);
-    world.paused.clear();
-    world.run(5_000);
-    assert_eq!(world.serving_states(), [Following, Leading, Following]);
-    let (session, before) = (world.open_session(1), world.elections());
-    world.paused.insert(2);
-    world.send_create(1, session, "/a");
-    world.run(2_800);
-    assert_eq!(world.elections(), before);
-    world.run(700);
-    assert!(world.elections() > before);
+fn a_deposed_leader_that_returns_doubles_the_limits_unless_it_may_have_restarted() {
+    for (was_lost, expected) in [(false, 3_000..3_400), (true, 1_500..1_900)] {
+        let mut world = World::started();
+        world.paused.insert(3);
+        world.time_until(None, World::has_other_leader);
+        if was_lost {
+            world.events.extend([(1, Event::PeerLost(ServerId(3))), (1, Event::PeerConnected(ServerId(3)))]);
+        }
+        world.paused.clear();
+        world.run(5_000);
+        assert_eq!(world.serving_states(), [Following, Leading, Following]);
+        let (session, before) = (world.open_session(1), world.elections());
+        world.paused.insert(2);
+        world.send_create(1, session, "/a");
+        let took = world.time_until(None, |world| world.elections() > before);
+        assert!(expected.contains(&took), "{took} ms");
+    }
 }
 
 #[test]
