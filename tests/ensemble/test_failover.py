@@ -123,3 +123,9 @@ def test_a_follower_whose_disk_hangs_sends_its_clients_away(cleanup):
         check_lock_is_kept(ensemble[OTHER], holder)
     ensemble.wait_settled()
     assert "/during" in compare.same_everywhere(ensemble) and ensemble.term() == term
+
+
+def test_an_observer_follows_the_voters_away_from_a_frozen_leader(new_ensemble):
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
+    leader = ensemble.start()
+    assert change_under_load(ensemble, set(ensemble.ids) - {leader}, lambda: ensemble.pause(leader), rate=100).closed == 0

@@ -286,6 +286,14 @@ impl Election {
         self.deposed.is_some_and(|(leader, until)| leader == server && now < until)
     }
 
+    /// Sends this voter's vote to `peer`, if that is no voter. An observer that suspects its leader would not get it
+    /// otherwise.
+    pub fn answer_observer(&mut self, peer: ServerId) {
+        if self.state.is_some() && self.is_voter() && !self.voters.contains(&peer) {
+            self.send(peer);
+        }
+    }
+
     /// Whether the election port of `peer` is known to be unreachable.
     pub fn is_unreachable(&self, peer: ServerId) -> bool {
         self.unreachable.contains(&peer)

@@ -356,6 +356,7 @@ impl Sessions {
         active_at: Instant,
     ) -> Result<(), SessionError> {
         let session = live_session(&mut self.by_id, id, link)?;
+        session.granted_ms = timeout_ms;
         session.expires = session.expires.max(self.queue.bucket(active_at, timeout_ms));
         Ok(())
     }

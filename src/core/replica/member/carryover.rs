@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
+use super::backoff::Caution;
 use super::options::MemberOptions;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 use crate::time::Instant;
-
-/// After a false alarm, a member waits twice as long for a silent leader. It does so for this time.
-const CAUTION: Duration = Duration::from_mins(10);
 
 /// Information from this server's earlier roles that affects its next election and its next role.
 #[derive(Default)]
@@ -28,7 +26,7 @@ pub(crate) struct Carryover {
     has_wrong_tree: bool,
     /// The last silent leader that this member has left early, and the time at which `syncLimit` would have ended.
     deposed: Option<(ServerId, Instant)>,
-    cautious_until: Instant,
+    caution: Caution,
     /// If this member leads next, the timeouts of the sessions count from this time at the earliest.
     grace_until: Instant,
     last_dial: u32,
@@ -114,7 +112,7 @@ impl Carryover {
     /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.
     pub(super) fn note_vote(&mut self, now: Instant, server: ServerId) {
         if self.deposed.take_if(|(leader, until)| *leader == server && now < *until).is_some() {
-            self.cautious_until = now + CAUTION;
+            self.caution.note_false_alarm(now);
             tracing::warn!(
                 target: "ensemble",
                 server = server.0,
@@ -125,7 +123,7 @@ impl Carryover {
 
     /// How long the leader's host may be silent before this member suspects it.
     pub(super) fn failover_limit(&self, now: Instant, options: &MemberOptions) -> Duration {
-        options.zab().failover().unwrap_or_default() * if now < self.cautious_until { 2 } else { 1 }
+        self.caution.apply(now, options.zab().failover().unwrap_or_default())
     }
 
     /// Allocates the id of the next connection to a leader.

@@ -21,6 +21,8 @@ pub(crate) struct Disk {
     /// after the role that requested it has ended. The number shows whether a result belongs to the current role or to
     /// an earlier one.
     role_number: u64,
+    /// The number of operations that have completed.
+    completed: u64,
     /// Learners still need the log records that follow this zxid. The log core has been asked to keep those records.
     log_kept: Option<Zxid>,
     /// The log is restoring files that another program has removed or changed.
@@ -50,6 +52,7 @@ impl Disk {
             epochs,
             pending: VecDeque::new(),
             role_number: 0,
+            completed: 0,
             log_kept: None,
             has_lost_files: false,
         }
@@ -80,6 +83,10 @@ impl Disk {
 
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    pub(super) const fn completed(&self) -> u64 {
+        self.completed
     }
 
     pub(super) const fn handle_file_event(&mut self, event: &FileEvent) {
@@ -172,6 +179,7 @@ impl Disk {
 
     fn complete(&mut self) -> (Work, RequestedBy) {
         let (work, role_number) = self.pending.pop_front().expect("a storage report must match a pending request");
+        self.completed += 1;
         (work, if role_number == self.role_number { RequestedBy::LatestRole } else { RequestedBy::EarlierRole })
     }
 }

@@ -185,8 +185,12 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
             if notification.state == ServerState::Looking {
                 cx.carryover.note_vote(cx.now(), from);
             }
+            let suspicion = Suspicion::decode(bytes);
+            if suspicion == Suspicion::Firm {
+                cx.election.answer_observer(from);
+            }
             if let Role::Following(following) = role
-                && let Err(step_down) = following.handle_vote(cx, from, &notification, Suspicion::decode(bytes))
+                && let Err(step_down) = following.handle_vote(cx, from, &notification, suspicion)
             {
                 transitions::step_down(role, cx, step_down);
             }

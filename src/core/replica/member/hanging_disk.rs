@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::backoff::Caution;
 use super::options::MemberOptions;
 use crate::ids::Zxid;
 use crate::time::Instant;
@@ -12,12 +13,23 @@ use crate::time::Instant;
 /// The shortest wait after which a disk counts as hanging. Healthy disks often need a few hundred milliseconds.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
 
+/// How far the log has come: its durable end, and the number of other operations that it has completed.
+pub(super) type Progress = (Zxid, u64);
+
+/// What the log has to do at one tick.
+pub(super) struct Work {
+    pub(super) progress: Progress,
+    /// Whether the ensemble's writes wait for it.
+    pub(super) blocks_writes: bool,
+}
+
 /// The state of the log, as of the last tick. Snapshots and the scrub do not count, however slow they are.
 #[derive(Default)]
 pub(crate) struct HangingDisk {
-    /// While the log has work: its durable end, and since when that has not moved.
-    stuck: Option<(Zxid, Instant)>,
+    /// While the log has work: how far it has come, and since when it has been there.
+    stuck: Option<(Progress, Instant)>,
     verdict: Verdict,
+    caution: Caution,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,22 +42,23 @@ enum Verdict {
 }
 
 impl HangingDisk {
-    /// Call this at each tick. `waits_at` is the durable end of the log if the log has work. The time before
-    /// `running_since` does not count, because the process was paused.
-    pub(super) fn tick(
-        &mut self,
-        now: Instant,
-        running_since: Instant,
-        waits_at: Option<Zxid>,
-        options: &MemberOptions,
-    ) {
-        self.stuck = waits_at.map(|at| self.stuck.filter(|(before, _)| *before == at).unwrap_or((at, now)));
+    /// Call this at each tick. The time before `running_since` does not count, because the process was paused.
+    pub(super) fn tick(&mut self, now: Instant, running_since: Instant, work: Option<Work>, options: &MemberOptions) {
+        let progress = work.as_ref().map(|work| work.progress);
+        if let Some((_, since)) = self.stuck.take_if(|(before, _)| Some(*before) != progress)
+            && self.is_hanging()
+            && now.since(since) < options.zab().sync_timeout()
+        {
+            self.caution.note_false_alarm(now);
+        }
+        self.stuck = self.stuck.or_else(|| Some((progress?, now)));
         let waited = self.stuck.map_or(Duration::ZERO, |(_, since)| now.since(since.max(running_since)));
-        let limit = LIMIT_MIN.max(options.zab().failover().unwrap_or_default() * 5 / 2);
+        let base = LIMIT_MIN.max(options.zab().failover().unwrap_or_default() * 5 / 2);
+        let limit = if work.is_some_and(|work| work.blocks_writes) { base } else { self.caution.apply(now, base) };
         self.verdict = match waited {
             _ if waited >= limit * 2 => Verdict::Lost,
             _ if waited >= limit => Verdict::Hanging,
-            _ if waited >= limit / 2 => Verdict::Slow,
+            _ if waited >= base / 2 => Verdict::Slow,
             _ => Verdict::Working,
         };
     }
@@ -55,7 +68,7 @@ impl HangingDisk {
         self.verdict >= Verdict::Hanging
     }
 
-    /// Whether a learner should send its clients to the others. That can wait, because it serves them without its disk.
+    /// Whether a learner should send its clients to the others, and a candidate should give up.
     pub(super) fn is_lost(&self) -> bool {
         self.verdict == Verdict::Lost
     }

@@ -112,7 +112,8 @@ impl Lease {
         if self.timer().is_none_or(|at| now < at) {
             return;
         }
-        let deadlines = common.pipeline().sessions().close_deadlines(self.confirmed - options.zab().lease());
+        let deadlines =
+            common.pipeline().sessions().close_deadlines(self.confirmed - options.zab().lease(), options.span_max());
         let (due, later): (Vec<_>, Vec<_>) =
             deadlines.filter(|(_, at)| *at > self.closed_through).partition(|(_, at)| *at <= now);
         // Many different timeouts must not cause as many scans.

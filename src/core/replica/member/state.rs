@@ -12,7 +12,7 @@ use super::configurations::Configurations;
 use super::context::{Context, Step, StepDown};
 use super::disk::Disk;
 use super::full_disk::FullDisk;
-use super::hanging_disk::HangingDisk;
+use super::hanging_disk::{HangingDisk, Work};
 use super::kept::Kept;
 use super::leading::Leading;
 use super::lease::Lease;
@@ -201,7 +201,6 @@ impl Member {
         let now = common.now().instant;
         self.watch_lease(common);
         self.watch_disk(common);
-        self.watch_kept(common);
         self.run(common, |role, cx| match role {
             Role::Settling => Ok(()),
             Role::Looking(looking) => {
@@ -219,6 +218,7 @@ impl Member {
             Role::Following(following) => following.tick(common),
         }
         self.drive(common);
+        self.watch_kept(common);
         clients::expire_local_sessions(common);
         self.run_leader(common, Leading::maintain);
     }
@@ -235,10 +235,12 @@ impl Member {
 
     fn watch_disk(&mut self, common: &Common) {
         let (now, durable) = (common.now().instant, common.log_durable());
-        let has_work = durable < common.log_end() || self.role.waits_for_log_space();
+        let has_work = durable < common.log_end() || self.role.waits_for_log_space() || !self.disk.is_idle();
         let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || self.disk.is_rebuilding();
-        let waits_at = (has_work && !has_excuse).then_some(durable);
-        self.hanging_disk.tick(now, self.lease.running_since(now), waits_at, &self.options);
+        let blocks_writes = self.leading().is_some_and(Leading::has_stalled);
+        let work =
+            (has_work && !has_excuse).then_some(Work { progress: (durable, self.disk.completed()), blocks_writes });
+        self.hanging_disk.tick(now, self.lease.running_since(now), work, &self.options);
         if matches!(self.role, Role::Settling) && self.hanging_disk.is_hanging() {
             // The election would go on telling the others of this member's last role.
             self.election.abstain();

@@ -54,6 +54,10 @@ struct World {
     paused: BTreeSet<i64>,
     /// The learners whose link to the leader silently drops everything.
     cut: BTreeSet<i64>,
+    /// The paused servers whose hosts acknowledge nothing either.
+    vanished: BTreeSet<i64>,
+    /// The servers that never finish saving their epochs.
+    hanging_saves: BTreeSet<i64>,
     /// Whether the links drop everything on the way to the leader.
     is_leader_deaf: bool,
     /// For each server: the total bytes sent to its log, and the total log space granted to it.
@@ -196,6 +200,8 @@ impl World {
             up: (1..=3).collect(),
             paused: BTreeSet::new(),
             cut: BTreeSet::new(),
+            vanished: BTreeSet::new(),
+            hanging_saves: BTreeSet::new(),
             is_leader_deaf: false,
             logs: (1..=3).map(|id| (id, (0, u64::MAX / 2))).collect(),
             dialling: BTreeMap::new(),
@@ -231,7 +237,10 @@ impl World {
             self.now += Duration::from_millis(50);
             let now = self.now();
             for id in self.up.difference(&self.paused).copied().collect::<Vec<_>>() {
-                let is_gone = self.links.get(&id).is_some_and(|(_, leader, _)| !self.up.contains(leader));
+                let is_gone = self
+                    .links
+                    .get(&id)
+                    .is_some_and(|(_, leader, _)| !self.up.contains(leader) || self.vanished.contains(leader));
                 let replica = self.servers.get_mut(&id).unwrap();
                 if replica.awaits_leader() {
                     replica.report_leader_socket(is_gone || self.cut.contains(&id));
@@ -350,6 +359,7 @@ impl World {
                     self.events.push_back((id, Event::durable(batch.last())));
                 }
             }
+            Command::SaveEpochs(_) if self.hanging_saves.contains(&id) => {}
             Command::SaveEpochs(_) => self.events.push_back((id, Event::Log(Report::EpochsSaved))),
             Command::Snapshot(source) => {
                 let info = source.info();

@@ -87,6 +87,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     let next = match cx.carryover.designated() {
         Some(leader) => format!("server {} is the leader without an election", leader.0),
         None if trust::current(cx) == Trust::Diverged => "waiting for the operator".to_owned(),
+        None if cx.hanging_disk.is_hanging() => "waiting for the disk".to_owned(),
         None if cx.full_disk.abstains_until().is_some() => "sitting out the election".to_owned(),
         None => "starting election".to_owned(),
     };

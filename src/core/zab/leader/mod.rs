@@ -201,10 +201,10 @@ pub enum LeaderAction {
     Lapsed {
         /// The learner's closed connection.
         link: LinkId,
-        /// The learner.
-        server: ServerId,
         /// Its last lease.
         grant: Grant,
+        /// Up to when it has reported the activity of its clients.
+        reported: Instant,
     },
     /// A follower asks to become the leader.
     Claimed {
@@ -365,7 +365,11 @@ impl Leader {
 
     fn forget_link(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
-            self.actions.extend(link.grant.map(|grant| LeaderAction::Lapsed { link: id, server: link.server, grant }));
+            self.actions.extend(link.grant.map(|grant| LeaderAction::Lapsed {
+                link: id,
+                grant,
+                reported: link.reported,
+            }));
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
             self.discovery.new_leader_acks.remove(&link.server);
             if !self.options.configurations.is_member(link.server) {

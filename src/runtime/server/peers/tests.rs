@@ -6,7 +6,7 @@ use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use zoo_core::quorum::{HostPort, Member, Membership, PeerAddress, PeerType, Quorums};
+use zoo_core::quorum::{Configurations, HostPort, Member, Membership, PeerAddress, PeerType, Quorums};
 use zoo_core::wire::election::{FRAME_MAX, Hello, HelloForm, put_frame, read_frame};
 
 use super::*;
@@ -369,8 +369,8 @@ fn a_server_that_is_removed_and_added_again_is_dialled_again() {
         for _ in 0..10 {
             executor::yield_now().await;
         }
-        server.peers.configure(alone, None);
-        server.peers.configure(both, None);
+        server.peers.configure(Configurations::new(alone, None));
+        server.peers.configure(Configurations::new(both, None));
         server.notify(2, b"new");
         for _ in 0..2 {
             assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "the dial fails");
@@ -431,16 +431,16 @@ fn a_new_election_address_is_opened_alongside_the_existing_one() {
             Arc::new(Membership::new(members, Quorums::Majority, 0).expect("good members"))
         };
         let mut server = Server::start(options(1, &at(&[one])), vec![own]);
-        server.peers.configure(at(&[one, two]), None);
+        server.peers.configure(Configurations::new(at(&[one, two]), None));
         becomes(true, two).await;
         takes_votes(&mut server, two).await;
         takes_votes(&mut server, one).await;
-        server.peers.configure(at(&[two]), None);
+        server.peers.configure(Configurations::new(at(&[two]), None));
         becomes(false, one).await;
         takes_votes(&mut server, two).await;
         // The configured address changes and changes back, before the server has had time to rebind its port.
-        server.peers.configure(at(&[one]), None);
-        server.peers.configure(at(&[two]), None);
+        server.peers.configure(Configurations::new(at(&[one]), None));
+        server.peers.configure(Configurations::new(at(&[two]), None));
         becomes(false, one).await;
         takes_votes(&mut server, two).await;
     });

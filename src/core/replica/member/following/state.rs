@@ -70,6 +70,8 @@ pub(crate) struct Following {
     pending: VecDeque<(Zxid, Bytes)>,
     /// The zxid of the tree when the log last asked for a snapshot.
     offered: Option<Zxid>,
+    /// The published zxid at the last tick.
+    shown: Zxid,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
     digests: Digests,
@@ -107,6 +109,7 @@ impl Following {
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             offered: None,
+            shown: Zxid::ZERO,
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
@@ -162,15 +165,20 @@ impl Following {
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
         }
-        // If nothing has been committed without this member, the others may be no better off.
-        let shown = cx.common.published().zxid();
-        if cx.hanging_disk.is_lost() && self.is_serving() && shown.counter() > 0 && shown > cx.common.log_durable() {
+        if self.is_left_behind(cx.common) && cx.hanging_disk.is_lost() {
             return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
         }
         if self.reconfiguration.is_stepping_down() {
             self.reconfiguration.finish_if_saved(cx)?;
         }
         self.leave_if_silent(cx)
+    }
+
+    /// Whether the others commit without this member. If they do not, their disks may be no better. Call this at each tick.
+    fn is_left_behind(&mut self, common: &Common) -> bool {
+        let shown = common.published().zxid();
+        let are_commits_flowing = std::mem::replace(&mut self.shown, shown) != shown || self.pending.is_empty();
+        self.is_serving() && are_commits_flowing && shown.counter() > 0 && shown > common.log_durable()
     }
 
     /// Call this when the log asks for a snapshot to replace an overwritten file. The log delays its acknowledgments

@@ -2,7 +2,7 @@
 
 mod ending;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub(crate) struct Leading {
     /// The leader begins no transfer of its own before this time.
     next_transfer: Instant,
     close_queue: CloseQueue,
-    /// The learners that have lost a link in this term. Each closes all its connections before it joins again.
-    lapsed: BTreeSet<ServerId>,
+    /// The holds of the learners that are gone, oldest first.
+    lapsed: VecDeque<Hold>,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
     /// earlier if the session moves back, or if it ends and that connection awaits no close response.
@@ -85,7 +85,7 @@ impl Leading {
             stalled: StalledQueues::default(),
             next_transfer: cx.now(),
             close_queue: CloseQueue::default(),
-            lapsed: BTreeSet::new(),
+            lapsed: VecDeque::new(),
             moved_sessions: BTreeMap::new(),
             unlogged: VecDeque::new(),
         }
@@ -96,10 +96,7 @@ impl Leading {
         self.phase = Phase::Established;
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
-        // The members that have not joined may still have connections from the last epoch (S12).
-        let since = now.max(cx.carryover.grace_until());
-        let absent = Hold { owner: None, reported: Instant(0), since, at_least_until: now };
-        cx.common.pipeline_mut().sessions_mut().hold(absent, true);
+        cx.common.pipeline_mut().sessions_mut().hold_unowned(now.max(cx.carryover.grace_until()));
         reconfig_common::write_config_znode(cx);
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
@@ -120,8 +117,7 @@ impl Leading {
             cx.full_disk.count_step_down();
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
         }
-        self.transfer_if_due(cx);
-        Ok(())
+        self.end_term_if_due(cx)
     }
 
     /// Ends the role. `why` and `next` are for the log message.
@@ -244,7 +240,10 @@ impl Leading {
             Gap::Open => cx.common.schedule_mut().forbid_expiry_at(now),
             Gap::Closed(length) => cx.common.pipeline_mut().sessions_mut().postpone(length, now),
         }
-        self.close_queue.set_holds(self.zab.grants().map(|(link, grant, reported)| hold_of(cx, link, grant, reported)));
+        // Expiry lags behind the clock by up to a quarter tick.
+        self.lapsed.retain(|hold| now < hold.end() + cx.options.ticks(1));
+        let present = self.zab.grants().map(|(link, grant, reported)| hold_of(cx, link, grant, reported));
+        self.close_queue.set_holds(present.chain(self.lapsed.iter().copied()));
         if self.zab.holds_requests() { Ok(()) } else { primary::maintain(self, cx.common) }
     }
 
@@ -477,7 +476,11 @@ impl Leading {
                 self.revalidate(cx, link, session, timeout_ms)?;
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
-            LeaderAction::Lapsed { link, server, grant } => self.hold_sessions(cx, link, server, grant),
+            LeaderAction::Lapsed { link, grant, reported } => {
+                // Only a peer that does not follow the protocol reconnects often enough to reach this limit.
+                self.lapsed.truncate(LINKS_MAX - 1);
+                self.lapsed.push_back(hold_of(cx, link, grant, reported));
+            }
             LeaderAction::Claimed { by } => self.handle_claim(cx, by),
             LeaderAction::SyncDone => {
                 cx.common.confirm_sync();
@@ -539,15 +542,6 @@ impl Leading {
                 self.zab.queue_moved_notice(link, session);
             }
         }
-    }
-
-    /// Keeps the sessions of a lost learner until it has closed their connections (S12).
-    fn hold_sessions(&mut self, cx: &mut Context<'_>, link: LinkId, server: ServerId, grant: Grant) {
-        // Only a member's first link can have sessions without an owner. Otherwise a member that keeps reconnecting would
-        // keep dead sessions alive.
-        let is_first = self.lapsed.len() < LINKS_MAX && self.lapsed.insert(server);
-        let hold = hold_of(cx, link, grant, Instant(0));
-        cx.common.pipeline_mut().sessions_mut().hold(hold, is_first);
     }
 
     /// Closes the old connection of a session that has moved from this server to a learner. That connection normally
@@ -752,7 +746,7 @@ impl Leading {
 /// The hold of the learner on `link`. It includes some time for the clients to reconnect to another member.
 fn hold_of(cx: &Context<'_>, link: LinkId, grant: Grant, reported: Instant) -> Hold {
     let (since, at_least_until) = (grant.asked + cx.options.ticks(1) / 2, grant.extensible_until + cx.options.ticks(1));
-    Hold { owner: Some(Owner::learner(link.0)), reported, since, at_least_until }
+    Hold { owner: Owner::learner(link.0), reported, since, at_least_until, span_max: cx.options.span_max() }
 }
 
 /// Whether a session with this owner may have a connection on another member.

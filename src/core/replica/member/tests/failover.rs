@@ -51,6 +51,11 @@ impl World {
         *space = *given;
     }
 
+    fn thaw_disk(&mut self, id: i64) {
+        self.logs.get_mut(&id).unwrap().1 = u64::MAX / 2;
+        self.events.push_back((id, Event::durable(self.servers[&id].common().log_end())));
+    }
+
     fn elections(&self) -> u64 {
         self.servers.values().map(Replica::elections).sum()
     }
@@ -173,7 +178,7 @@ fn a_follower_that_is_cut_off_closes_a_connection_before_its_session_expires() {
         world.time_until(Some((1, session)), |world| world.has_sent_away(1));
         world.run(1_000);
         assert!(!world.has_expired(3, session), "the client has a second to reconnect");
-        assert!(world.time_until(None, |world| world.has_expired(3, session)) < 4_500);
+        assert!(world.time_until(None, |world| world.has_expired(3, session)) <= 5_000);
     }
 }
 
@@ -223,9 +228,8 @@ fn a_leader_whose_disk_hangs_passes_the_leadership_on() {
     assert!(world.has_sent_away(3) && !world.has_sent_away(1) && !world.has_sent_away(2));
     assert_eq!((world.serving_states()[2], world.elections()), (Looking, before));
     world.create(1, session, 2, "/b");
-    world.logs.get_mut(&3).unwrap().1 = u64::MAX / 2;
-    world.events.push_back((3, Event::durable(world.servers[&3].common().log_end())));
-    world.time_until(None, |world| world.serving_states()[2] == Following);
+    world.thaw_disk(3);
+    assert!(world.time_until(None, |world| world.serving_states()[2] == Following) < 500);
 }
 
 #[test]
@@ -312,4 +316,70 @@ fn sessions_get_one_more_tick_after_sync_limit() {
     world.up.remove(&3);
     assert!(world.time_until(None, World::has_other_leader) >= 9_000);
     assert!(world.time_until(None, |world| world.has_expired(2, session)) >= 31_500);
+}
+
+#[test]
+fn short_stalls_soon_stop_changing_the_leader() {
+    for is_network in [false, true] {
+        let mut world = World::started();
+        let mut changes = Vec::new();
+        for round in 0..10 {
+            let before = world.leader();
+            // The sessions of earlier rounds may expire meanwhile.
+            let connect = ShardItem::Connect(Connect::new_session(CONNECTION, 30_000));
+            let opened = |(reply, _)| if let ReplyKind::Opened { session, .. } = reply { Some(session) } else { None };
+            let session = world.ask(before % 3 + 1, connect, Vec::new()).into_iter().find_map(opened).unwrap();
+            if is_network {
+                world.vanished.insert(before);
+                world.paused.insert(before);
+            } else {
+                world.hang_disk(before);
+            }
+            // A `sync` leaves nothing to truncate.
+            let body = b"\0\0\0\x01/".to_vec();
+            let sync = ShardItem::Write(Write::single(CONNECTION, session, 1, OpCode::SYNC, &body));
+            let (bodies, item) =
+                if is_network { (body, sync) } else { creation(session, 1, &format!("/{round}"), b"") };
+            world.events.push_back((before % 3 + 1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
+            world.run(1_300);
+            (world.vanished, world.paused) = Default::default();
+            world.thaw_disk(before);
+            world.run(5_000);
+            changes.push(world.leader() != before);
+        }
+        assert!(changes[0] && !changes[4..].contains(&true), "{changes:?}");
+    }
+}
+
+#[test]
+fn a_lost_follower_does_not_extend_a_session_whose_client_has_long_been_silent() {
+    let mut world = World::started();
+    let session = world.open_session_for(1, 20_000);
+    world.run(18_000);
+    world.up.remove(&1);
+    world.events.push_back((3, Event::LinkClosed(world.links[&1].2)));
+    assert!(world.time_until(None, |world| world.has_expired(3, session)) <= 5_500);
+}
+
+#[test]
+fn a_successor_that_cannot_save_its_epoch_gives_up() {
+    let mut world = World::started();
+    let now = world.now();
+    world.hanging_saves.insert(2);
+    world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+    world.run(500);
+    assert_eq!(world.serving_states(), [Looking; 3]);
+    assert!(world.time_until(None, |world| world.serving_states() == [Following, Looking, Leading]) < 3_000);
+}
+
+#[test]
+fn a_follower_stays_if_all_disks_hang_and_it_was_one_record_behind() {
+    let mut world = World::started();
+    let session = world.open_session(1);
+    world.hang_disk(1);
+    world.create(1, session, 1, "/a");
+    [2, 3].into_iter().for_each(|id| world.hang_disk(id));
+    world.send_create(1, session, "/b");
+    world.run(5_000);
+    assert!(!world.has_sent_away(1));
 }

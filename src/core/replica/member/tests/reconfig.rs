@@ -58,7 +58,7 @@ impl World {
         String::from_utf8(version.znode("/zookeeper/config").unwrap().data().unwrap().to_vec()).unwrap()
     }
 
-    fn leader(&self) -> i64 {
+    pub(super) fn leader(&self) -> i64 {
         let leading = self.servers.iter().filter(|(_, replica)| replica.serving_state() == ServingState::Leading);
         let leading: Vec<_> = leading.map(|(id, _)| *id).collect();
         assert_eq!(leading.len(), 1, "{:?}", self.serving_states());

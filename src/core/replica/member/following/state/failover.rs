@@ -35,7 +35,7 @@ impl Following {
             return Ok(());
         }
         let suspicion = match vote.state {
-            ServerState::Following if vote.leader == leader => suspicion,
+            ServerState::Following | ServerState::Observing if vote.leader == leader => suspicion,
             // Such a member could not help to elect another leader.
             _ if vote.zxid == LOST => Suspicion::None,
             _ => Suspicion::Firm,
@@ -71,6 +71,7 @@ impl Following {
         if self.suspicion() != Suspicion::Firm {
             return Ok(());
         }
+        // An observer has no part in that quorum. It only follows the voters.
         let agreeing: Vec<_> = self.detector.agreeing(now).chain([cx.options.my_id()]).collect();
         if !cx.configurations.current().contains_quorum(&agreeing) {
             return Ok(());
@@ -83,8 +84,7 @@ impl Following {
     }
 
     fn may_fail_over(&self, cx: &Context<'_>) -> bool {
-        let is_voter = !self.zab.is_observer() && cx.configurations.current().is_participant(cx.options.my_id());
-        is_voter && self.zab.can_fail_over() && cx.options.zab().failover().is_some()
+        self.zab.can_fail_over() && cx.options.zab().failover().is_some()
     }
 
     /// Gives up a candidate whose process has ended before it answered. Redialing it would cost the writes a second.

@@ -27,8 +27,21 @@ impl Leading {
         }
     }
 
+    /// Gives up if this server cannot even save its epoch. Its learners would wait for `initLimit`.
+    pub(super) fn end_term_if_due(&mut self, cx: &mut Context<'_>) -> Step {
+        let others =
+            || cx.configurations.active().participants().map(|own| own.id).filter(|id| *id != cx.options.my_id());
+        if self.has_clients() {
+            self.transfer_if_due(cx);
+        } else if cx.hanging_disk.is_lost() && cx.configurations.active().contains_quorum(others()) {
+            cx.election.abstain();
+            return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
+        }
+        Ok(())
+    }
+
     /// Passes the leadership on if this server's disk hangs, or if the epoch is nearly full.
-    pub(super) fn transfer_if_due(&mut self, cx: &Context<'_>) {
+    fn transfer_if_due(&mut self, cx: &Context<'_>) {
         let is_hanging = cx.hanging_disk.is_hanging();
         if self.zab.is_ending() {
             if is_hanging {
@@ -98,7 +111,12 @@ impl Leading {
         match self.zab.parting() {
             Some(Parting::Transfer { next, stays }) => {
                 tracing::info!(target: "ensemble", new_leader = next.0, "transferring the leadership");
-                if stays { cx.carryover.designate(Some(next)) } else { cx.abstain() }
+                match stays {
+                    true => cx.carryover.designate(Some(next)),
+                    // The member looks for its successor as soon as its log is durable.
+                    false if cx.hanging_disk.is_hanging() => cx.election.abstain(),
+                    false => cx.abstain(),
+                }
             }
             Some(Parting::Election) => cx.abstain(),
             Some(Parting::Handover(_)) | None => {}
