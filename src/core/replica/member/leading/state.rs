@@ -96,10 +96,11 @@ impl Leading {
         self.phase = Phase::Established;
         let now = cx.now();
         cx.common.pipeline_mut().begin_epoch(epoch, now);
-        cx.common.pipeline_mut().sessions_mut().hold_unowned(now.max(cx.carryover.grace_until()));
         reconfig_common::write_config_znode(cx);
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
+        // Only now have the sessions that moved away from this member lost their owner.
+        cx.common.pipeline_mut().sessions_mut().hold_unowned(now.max(cx.carryover.grace_until()));
         self.committed_version = cx.common.published().clone();
         cx.history.epoch_started(epoch);
         cx.common.meter_mut().begin_term();
