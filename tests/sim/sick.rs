@@ -139,8 +139,8 @@ impl World {
     fn time_to_leave(&self, sickness: Sickness) -> u64 {
         let (tick, failover) = (self.plan.tick(), 1000 * u64::from(self.plan.failover_ms));
         let at_sync_limit = u64::from(SYNC_LIMIT + 1) * tick;
-        // An earlier leader may have returned after a failover, which doubles the limit.
-        let silence = if self.stats.elections > 1 { 2 * failover } else { failover };
+        // Each earlier leader may have returned after a failover, which doubles the limit.
+        let silence = failover << self.stats.elections.saturating_sub(1).min(5);
         // An idle follower probes every half tick.
         let limit = match sickness {
             Sickness::HungDisk => (failover * 5 / 2).max(1_000_000) + tick / 2,

@@ -30,9 +30,9 @@ BUGS = {
         ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
         ("replica/member/state.rs", "self.election.can_reach_quorum()", "true"),
         ("replica/member/state.rs", "self.role.has_leader_in_sight()", "true"),
-        ("session/holds.rs", "(self.since + session.span(tick)).max(self.at_least_until)", "Instant(0)")]),
+        ("session/holds.rs", "(self.since + span).max(self.at_least_until)", "Instant(0)")]),
     "the leader does not wait for a member that may hold a session": ("seeds", "leaves its client connected", [
-        ("session/holds.rs", "(self.since + session.span(tick)).max(self.at_least_until)", "Instant(0)")]),
+        ("session/holds.rs", "(self.since + span).max(self.at_least_until)", "Instant(0)")]),
     "a member without a lease keeps its clients": ("seeds", "leaves its client connected", [
         ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
         ("replica/member/state.rs", ".chain(self.lease.timer())", "")]),
