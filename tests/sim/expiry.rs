@@ -4,7 +4,7 @@
 //! The check begins when any server shows the expiry, and is repeated after every event. A connection is excused if:
 //!
 //! - its member is frozen, or has resumed less than half a tick ago;
-//! - nothing has arrived on it for nearly its whole timeout. A real client gives up after two thirds;
+//! - nothing has arrived on it for two thirds of its timeout, after which a real client gives up;
 //! - another connection may have taken the session with a shorter timeout.
 //!
 //! Without failover, members behave like Apache's, which promise nothing of this.
@@ -126,12 +126,12 @@ impl World {
     fn is_held(&self, stream: StreamId) -> bool {
         let own = &self.expiries.connections[&stream];
         let mut shards = self.servers[own.server].process.iter().flat_map(|process| &process.shards);
-        // The leader's clock may be fast. A shard reports its clients every quarter tick, and two threads pass that on.
+        // The leader's clock may be fast. Two threads pass a shard's report on.
         let drift = own.timeout * self.plan.clock_rate_ppm / 1_000_000;
-        let unreported = self.plan.tick() / 4 + 2 * WAKE_UP_MAX;
+        let unreported = 2 * WAKE_UP_MAX;
         own.accepted_at.is_some()
             && shards.any(|host| host.connections.contains_key(&stream))
-            && own.longest_silence.max(self.now - own.last_arrival) + drift + unreported < own.timeout
+            && own.longest_silence.max(self.now - own.last_arrival) + drift + unreported < own.timeout * 2 / 3
             && !self.expiries.has_rival(own)
     }
 

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
+use super::backoff::Caution;
 use super::options::MemberOptions;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 use crate::time::Instant;
-
-/// After a false alarm, a member waits twice as long for a silent leader. It does so for this time.
-const CAUTION: Duration = Duration::from_mins(10);
 
 /// Information from this server's earlier roles that affects its next election and its next role.
 #[derive(Default)]
@@ -28,7 +26,9 @@ pub(crate) struct Carryover {
     has_wrong_tree: bool,
     /// The last silent leader that this member has left early, and the time at which `syncLimit` would have ended.
     deposed: Option<(ServerId, Instant)>,
-    cautious_until: Instant,
+    caution: Caution,
+    /// If this member leads next, the timeouts of the sessions count from this time at the earliest.
+    grace_until: Instant,
     last_dial: u32,
 }
 
@@ -88,19 +88,31 @@ impl Carryover {
         (self.declined, self.has_wrong_tree) = (None, false);
     }
 
+    /// Notes that this member leaves a silent leader early. That leader's clients notice late, so they get the time that
+    /// they would have had with `syncLimit`.
     pub(super) const fn note_deposed(&mut self, leader: ServerId, sync_limit_ends: Instant) {
-        self.deposed = Some((leader, sync_limit_ends));
+        (self.deposed, self.grace_until) = (Some((leader, sync_limit_ends)), sync_limit_ends);
     }
 
-    /// When `syncLimit` would have removed the last deposed leader, unless that leader has returned.
-    pub(super) fn sync_limit_ends(&self) -> Instant {
-        self.deposed.map_or(Instant(0), |(_, at)| at)
+    /// Notes that a leader has been silent for `syncLimit`. All clients now reconnect, and some first wait a whole timeout
+    /// for that leader. Apache's slower election leaves them a moment after that, and so does this.
+    pub(super) fn note_timed_out(&mut self, now: Instant, options: &MemberOptions) {
+        self.grace_until = now + options.ticks(1);
+    }
+
+    pub(super) const fn grace_until(&self) -> Instant {
+        self.grace_until
+    }
+
+    /// Notes that the election connection to `server` has ended. If that server returns, it may be a new process.
+    pub(super) fn note_lost(&mut self, server: ServerId) {
+        self.deposed.take_if(|(leader, _)| *leader == server);
     }
 
     /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.
     pub(super) fn note_vote(&mut self, now: Instant, server: ServerId) {
         if self.deposed.take_if(|(leader, until)| *leader == server && now < *until).is_some() {
-            self.cautious_until = now + CAUTION;
+            self.caution.note_false_alarm(now);
             tracing::warn!(
                 target: "ensemble",
                 server = server.0,
@@ -111,7 +123,7 @@ impl Carryover {
 
     /// How long the leader's host may be silent before this member suspects it.
     pub(super) fn failover_limit(&self, now: Instant, options: &MemberOptions) -> Duration {
-        options.zab().failover().unwrap_or_default() * if now < self.cautious_until { 2 } else { 1 }
+        self.caution.apply(now, options.zab().failover().unwrap_or_default())
     }
 
     /// Allocates the id of the next connection to a leader.

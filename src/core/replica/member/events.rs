@@ -21,6 +21,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => {
             cx.election.disconnected(cx.now(), peer);
+            cx.carryover.note_lost(peer);
             if let Role::Following(following) = role {
                 return following.handle_peer_lost(peer);
             }
@@ -184,8 +185,12 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
             if notification.state == ServerState::Looking {
                 cx.carryover.note_vote(cx.now(), from);
             }
+            let suspicion = Suspicion::decode(bytes);
+            if suspicion == Suspicion::Firm {
+                cx.election.answer_observer(from);
+            }
             if let Role::Following(following) = role
-                && let Err(step_down) = following.handle_vote(cx, from, &notification, Suspicion::decode(bytes))
+                && let Err(step_down) = following.handle_vote(cx, from, &notification, suspicion)
             {
                 transitions::step_down(role, cx, step_down);
             }

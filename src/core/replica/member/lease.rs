@@ -112,7 +112,8 @@ impl Lease {
         if self.timer().is_none_or(|at| now < at) {
             return;
         }
-        let deadlines = common.pipeline().sessions().close_deadlines(self.confirmed - options.zab().lease());
+        let deadlines =
+            common.pipeline().sessions().close_deadlines(self.confirmed - options.zab().lease(), options.span_max());
         let (due, later): (Vec<_>, Vec<_>) =
             deadlines.filter(|(_, at)| *at > self.closed_through).partition(|(_, at)| *at <= now);
         // Many different timeouts must not cause as many scans.
@@ -163,7 +164,7 @@ impl Lease {
             tracing::warn!(
                 target: "ensemble",
                 "heartbeats from other servers are overdue, so this server is delaying responses to clients; check \
-                 the network, or raise tickTime"
+                 the network, and whether a server was paused; raise tickTime if the network is slow"
             );
         }
     }
