@@ -232,7 +232,7 @@ impl Client {
         self.pending.is_empty()
     }
 
-    /// A real client often leaves before its server has to act. So every other holder stays, and pings late.
+    /// A real client often leaves before its server has to act. So every other holder stays.
     const fn is_stubborn(&self) -> bool {
         self.is_holder && !self.is_steady && self.number.is_multiple_of(2)
     }
@@ -265,8 +265,7 @@ impl Client {
         if self.is_over {
             return vec![ClientAction::HangUp];
         }
-        let is_stubborn = self.is_stubborn();
-        if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent && !is_stubborn {
+        if now > self.last_received + self.timeout() * 2 / 3 && now > self.last_sent && !self.is_stubborn() {
             return vec![ClientAction::HangUp];
         }
         if !self.is_steady && !self.is_retired && !self.is_holder {
@@ -285,7 +284,7 @@ impl Client {
         if self.pending.len() < cx.pipelined && !self.is_closing && (!is_idle || self.order.is_some()) {
             actions.push(ClientAction::Send(self.make_request(cx)));
         }
-        if actions.is_empty() && now > self.last_sent + self.timeout() * if is_stubborn { 2 } else { 1 } / 3 {
+        if actions.is_empty() && now > self.last_sent + self.timeout() / 3 {
             actions.push(ClientAction::Send(self.request(cx, Xid::PING, OpCode::PING, "", |_| {})));
         }
         actions
