@@ -47,7 +47,7 @@ impl HangingDisk {
         let progress = work.as_ref().map(|work| work.progress);
         if let Some((_, since)) = self.stuck.take_if(|(before, _)| Some(*before) != progress)
             && self.is_hanging()
-            && now.since(since) < options.zab().sync_timeout()
+            && now.since(since) < options.zab().init_timeout()
         {
             self.caution.note_false_alarm(now);
         }
