@@ -16,11 +16,13 @@ const LIMIT_MIN: Duration = Duration::from_secs(1);
 /// How far the log has come: its durable end, and the number of other operations that it has completed.
 pub(super) type Progress = (Zxid, u64);
 
-/// What the log has to do at one tick.
-pub(super) struct Work {
-    pub(super) progress: Progress,
-    /// Whether the ensemble's writes wait for it.
-    pub(super) blocks_writes: bool,
+/// What the log has to do at one tick, with its progress so far.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    None,
+    Pending(Progress),
+    /// The ensemble's writes wait for it.
+    Blocking(Progress),
 }
 
 /// The state of the log, as of the last tick. Snapshots and the scrub do not count, however slow they are.
@@ -43,8 +45,11 @@ enum Verdict {
 
 impl HangingDisk {
     /// Call this at each tick. The time before `running_since` does not count, because the process was paused.
-    pub(super) fn tick(&mut self, now: Instant, running_since: Instant, work: Option<Work>, options: &MemberOptions) {
-        let progress = work.as_ref().map(|work| work.progress);
+    pub(super) fn tick(&mut self, now: Instant, running_since: Instant, work: Work, options: &MemberOptions) {
+        let progress = match work {
+            Work::None => None,
+            Work::Pending(progress) | Work::Blocking(progress) => Some(progress),
+        };
         if let Some((_, since)) = self.stuck.take_if(|(before, _)| Some(*before) != progress)
             && self.is_hanging()
             && now.since(since) < options.zab().init_timeout()
@@ -54,7 +59,7 @@ impl HangingDisk {
         self.stuck = self.stuck.or_else(|| Some((progress?, now)));
         let waited = self.stuck.map_or(Duration::ZERO, |(_, since)| now.since(since.max(running_since)));
         let base = LIMIT_MIN.max(options.zab().failover().unwrap_or_default() * 5 / 2);
-        let limit = if work.is_some_and(|work| work.blocks_writes) { base } else { self.caution.apply(now, base) };
+        let limit = if matches!(work, Work::Blocking(_)) { base } else { self.caution.apply(now, base) };
         self.verdict = match waited {
             _ if waited >= limit * 2 => Verdict::Lost,
             _ if waited >= limit => Verdict::Hanging,

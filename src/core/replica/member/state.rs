@@ -237,9 +237,14 @@ impl Member {
         let (now, durable) = (common.now().instant, common.log_durable());
         let has_work = durable < common.log_end() || self.role.waits_for_log_space() || !self.disk.is_idle();
         let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || self.disk.is_rebuilding();
-        let blocks_writes = self.leading().is_some_and(Leading::has_stalled);
-        let work =
-            (has_work && !has_excuse).then_some(Work { progress: (durable, self.disk.completed()), blocks_writes });
+        let progress = (durable, self.disk.completed());
+        let work = if !has_work || has_excuse {
+            Work::None
+        } else if self.leading().is_some_and(Leading::has_stalled) {
+            Work::Blocking(progress)
+        } else {
+            Work::Pending(progress)
+        };
         self.hanging_disk.tick(now, self.lease.running_since(now), work, &self.options);
         if matches!(self.role, Role::Settling) && self.hanging_disk.is_hanging() {
             // The election would go on telling the others of this member's last role.
@@ -270,7 +275,7 @@ impl Member {
     }
 
     pub(crate) const fn report_connections(&mut self, count: u32) {
-        self.stats.connections = count;
+        self.stats.set_connections(count);
     }
 
     /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so

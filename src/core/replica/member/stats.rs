@@ -13,11 +13,19 @@ pub(crate) struct Stats {
     election_ms: Option<u64>,
     commits: u64,
     /// The number of client connections, as last reported by the host.
-    pub(super) connections: u32,
+    connections: u32,
     syncs: SyncCounts,
 }
 
 impl Stats {
+    pub(super) const fn connections(&self) -> u32 {
+        self.connections
+    }
+
+    pub(super) const fn set_connections(&mut self, count: u32) {
+        self.connections = count;
+    }
+
     pub(super) const fn count_election(&mut self) {
         self.elections += 1;
     }

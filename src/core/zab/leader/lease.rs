@@ -14,20 +14,11 @@
 
 use std::collections::VecDeque;
 
-use super::link::Handshake;
+use super::link::{Grant, Handshake};
 use super::{Leader, LeaderPhase, LinkId};
 use crate::ids::SessionId;
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
-
-/// How long a learner may keep its client connections after its last lease (S12).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Grant {
-    /// When the request for the lease arrived. The learner counts from the earlier time at which it sent the request.
-    pub asked: Instant,
-    /// Until when the learner may extend its lease itself. See [`Leader::can_fail_over`].
-    pub extensible_until: Instant,
-}
 
 /// The send times of the pings. The leader uses them to determine when a quorum last confirmed its leadership.
 #[derive(Debug, Default)]

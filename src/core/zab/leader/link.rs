@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::lease::Grant;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
@@ -13,6 +12,15 @@ use crate::zab::LEASE_REQUESTS_MAX;
 /// Maximum number of unanswered pings per learner. At the limit, the leader stops pinging that learner. Only the
 /// learner's other packets then show that it is alive.
 const PINGS_MAX: usize = 1024;
+
+/// How long a learner may keep its client connections after its last lease (S12).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// When the request for the lease arrived. The learner counts from the earlier time at which it sent the request.
+    pub asked: Instant,
+    /// Until when the learner may extend its lease itself. See [`super::Leader::can_fail_over`].
+    pub extensible_until: Instant,
+}
 
 /// Handshake progress. The `zab` module documentation lists what each step waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -37,7 +37,7 @@ use self::ending::Ending;
 pub use self::ending::{Parting, Unfinished};
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
-pub use self::lease::Grant;
+pub use self::link::Grant;
 use self::link::{Handshake, Link};
 use self::throttle::Throttle;
 pub use self::transfer::Goal;

@@ -835,10 +835,9 @@ impl Cluster {
                 }
             }
             LeaderAction::Request { .. } => self.propose(id),
-            LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } => {}
+            LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } | LeaderAction::Lapsed { .. } => {}
             LeaderAction::SyncDone => self.check_sync(id),
             LeaderAction::TransferFailed => panic!("unexpected transfer"),
-            LeaderAction::Lapsed { .. } => {}
             LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
             LeaderAction::Claimed { .. } => panic!("this cluster has no transfers"),
             LeaderAction::StepDown { .. } => self.end_term(id),

@@ -25,27 +25,28 @@ enum Host {
     Acknowledges,
 }
 
-/// The facts on which [`Detector::judge`] decides.
-pub(super) struct Facts {
-    pub(super) now: Instant,
-    /// The time before this does not count, because this process was paused.
-    pub(super) running_since: Instant,
-    /// When the oldest unanswered lease request was sent.
-    pub(super) probed: Option<Instant>,
-    /// Whether a forwarded request is unanswered.
-    pub(super) has_requests: bool,
-    /// `zoo.failover`, or more after a false alarm.
-    pub(super) limit: Duration,
-    pub(super) round_trip: Duration,
+/// What the follower must do after [`Detector::judge`].
+#[derive(Clone, Copy)]
+pub(super) struct Duties {
+    probe: bool,
+    notify: bool,
 }
 
-/// What the follower must do after [`Detector::judge`].
-#[derive(Default, PartialEq, Eq, Debug)]
-pub(super) struct Duties {
-    /// Send a lease request at once.
-    pub(super) probe: bool,
-    /// Send its vote, which carries its suspicion, to the other voters.
-    pub(super) notify: bool,
+impl Duties {
+    /// Whether it must send a lease request at once.
+    pub(super) const fn must_probe(self) -> bool {
+        self.probe
+    }
+
+    /// Whether it must send its vote, which carries its suspicion, to the other voters.
+    pub(super) const fn must_notify(self) -> bool {
+        self.notify
+    }
+}
+
+/// The limit on a link with this usual round trip. `configured` is `zoo.failover`, or more after a false alarm.
+pub(super) fn limit(configured: Duration, round_trip: Duration) -> Duration {
+    configured.max(round_trip * ROUND_TRIPS)
 }
 
 /// One follower's view of its leader.
@@ -96,6 +97,11 @@ impl Detector {
         self.requested.get_or_insert(now);
     }
 
+    /// Notes that no forwarded request is unanswered.
+    pub(super) const fn forget_requests(&mut self) {
+        self.requested = None;
+    }
+
     /// Notes whether the leader's kernel leaves bytes unacknowledged. One acknowledgment shows that the host is there.
     pub(super) fn note_socket(&mut self, is_stalled: bool) {
         self.host = if is_stalled && self.host != Host::Acknowledges { Host::Silent } else { Host::Acknowledges };
@@ -116,18 +122,23 @@ impl Detector {
         self.agreeing.iter().filter(move |(_, until)| now < **until).map(|(voter, _)| *voter)
     }
 
-    /// Updates the suspicion.
-    pub(super) fn judge(&mut self, facts: &Facts) -> Duties {
-        let (now, limit) = (facts.now, facts.limit.max(facts.round_trip * ROUND_TRIPS));
-        self.requested = self.requested.filter(|_| facts.has_requests);
-        let asked = self.requested.into_iter().chain(facts.probed).min();
-        let Some(since) = asked.map(|asked| asked.max(self.heard).max(facts.running_since)) else {
+    /// Updates the suspicion. `probed` is when the oldest unanswered lease request was sent. The time before `running_since`
+    /// does not count, because this process was paused.
+    pub(super) fn judge(
+        &mut self,
+        now: Instant,
+        running_since: Instant,
+        probed: Option<Instant>,
+        limit: Duration,
+    ) -> Duties {
+        let asked = self.requested.into_iter().chain(probed).min();
+        let Some(since) = asked.map(|asked| asked.max(self.heard).max(running_since)) else {
             self.timer = None;
             return Duties { probe: false, notify: self.change_to(now, Suspicion::None) };
         };
         // A request may just wait for a disk. The answer to a probe does not, so the probe gets a moment of its own.
-        let (overdue, probed) = (since + limit / 4, facts.probed.unwrap_or(now));
-        let doubted = overdue.max(probed + limit / 16);
+        let overdue = since + limit / 4;
+        let doubted = overdue.max(probed.unwrap_or(now) + limit / 16);
         let suspected = doubted.max(since + if self.host == Host::Silent { limit } else { limit * 15 / 4 });
         let suspicion = match now {
             _ if now >= suspected => Suspicion::Firm,
@@ -135,7 +146,7 @@ impl Detector {
             _ => Suspicion::None,
         };
         self.timer = [overdue, doubted, since + limit, suspected].into_iter().filter(|at| *at > now).min();
-        Duties { probe: now >= overdue && facts.probed.is_none(), notify: self.change_to(now, suspicion) }
+        Duties { probe: now >= overdue && probed.is_none(), notify: self.change_to(now, suspicion) }
     }
 
     /// Returns whether the other voters must be told.

@@ -488,7 +488,7 @@ impl Following {
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
-            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx).then_some(cx.stats.connections)),
+            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx).then_some(cx.stats.connections())),
             LearnerAction::Successor(successor) => {
                 cx.carryover.designate(Some(successor).filter(|successor| !cx.election.is_unreachable(*successor)));
                 return Err(StepDown::because(TRANSFERRED));

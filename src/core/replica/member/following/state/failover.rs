@@ -4,7 +4,7 @@ use super::Following;
 use crate::election::LOST;
 use crate::ids::ServerId;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::following::detector::Facts;
+use crate::replica::member::following::detector;
 use crate::wire::election::{Notification, ServerState, Suspicion};
 use crate::zab::LearnerPhase;
 
@@ -54,18 +54,16 @@ impl Following {
     /// Judges the leader. Leaves it if the voters that suspect it are a quorum.
     pub(super) fn leave_if_silent(&mut self, cx: &mut Context<'_>) -> Step {
         let (now, watches) = (cx.now(), self.may_fail_over(cx));
-        let duties = self.detector.judge(&Facts {
-            now,
-            running_since: cx.lease.running_since(now),
-            probed: self.zab.probed().filter(|_| watches),
-            has_requests: watches && self.forwarding.is_waiting(),
-            limit: cx.carryover.failover_limit(now, cx.options),
-            round_trip: self.zab.round_trip(),
-        });
-        if duties.probe {
+        if !watches || !self.forwarding.is_waiting() {
+            self.detector.forget_requests();
+        }
+        let limit = detector::limit(cx.carryover.failover_limit(now, cx.options), self.zab.round_trip());
+        let probed = self.zab.probed().filter(|_| watches);
+        let duties = self.detector.judge(now, cx.lease.running_since(now), probed, limit);
+        if duties.must_probe() {
             self.zab.probe(now);
         }
-        if duties.notify {
+        if duties.must_notify() {
             cx.election.send_to_voters();
         }
         if self.suspicion() != Suspicion::Firm {
