@@ -21,6 +21,7 @@ SESSION_EXPIRED, SESSION_MOVED = -112, -118
 EVENT_XID, PING_XID = -1, -2
 SESSION_MS = 40_000         # long, because this client does not ping on its own
 ANSWER_SECONDS_MAX = 40.0
+WAKE_APACHE_SECONDS = 2.0
 STAT = struct.Struct(">qqqqiiiqiiq")
 STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength",
               "numChildren", "pzxid")
@@ -51,6 +52,7 @@ class Client:
         """`server` is a `Server`, or a host with `port`. `tls` is an `ssl.SSLContext`, and selects the secure port."""
         self.answer_seconds = answer_seconds
         self.asked_ms = timeout_ms
+        self.is_on_apache = getattr(server, "kind", None) == "apache"
         # Xids continue across reconnects, as in the Java client. An Apache follower matches a commit to a waiting
         # request by session and xid, even if the commit came from another connection.
         self.next_xid = next_xid
@@ -110,11 +112,21 @@ class Client:
     def take(self, seconds_max=None):
         """Returns the next response."""
         while True:
-            payload = self.socket.receive(seconds_max or self.answer_seconds)
+            payload = self.receive(seconds_max or self.answer_seconds)
             if payload in (CLOSED, SILENT):
                 raise Gone(payload)
             if response := self.decode(payload):
                 return response
+
+    def receive(self, seconds):
+        """Debian's Apache 3.8.0 can leave a committed request unanswered until the next request arrives (ZOOKEEPER-4537).
+        A real client's ping ends that wait, so this one pings once, too. Our servers get no such help."""
+        if self.is_on_apache and self.waiting and PING_XID not in self.waiting and seconds > WAKE_APACHE_SECONDS:
+            if (payload := self.socket.receive(WAKE_APACHE_SECONDS)) != SILENT:
+                return payload
+            self.ping()
+            seconds -= WAKE_APACHE_SECONDS
+        return self.socket.receive(seconds)
 
     def decode(self, payload):
         """Returns the response in a frame, or None for a watch event and for the response to `ping`."""
