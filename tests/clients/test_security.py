@@ -504,15 +504,20 @@ def test_sasl_in_order(sasl_server):
 @pytest.mark.apache
 @pytest.mark.kazoo
 @pytest.mark.filterwarnings("ignore:Passing SASL configuration")
-def test_sasl_real_clients(sasl_server, tmp_path):
+def test_sasl_real_clients(sasl_server, tmp_path, caplog):
     """kazoo both ways, and zkCli."""
-    from kazoo.exceptions import AuthFailedError
+    from kazoo.client import KazooClient
     server, jack = sasl_server(), {"mechanism": "DIGEST-MD5", "username": "jack", "password": "secret"}
     for options in ({"sasl_options": jack}, {"auth_data": [("sasl", "jack:secret")]}):
         with kazoo_client(server.port, **options) as client:
             assert client.exists("/") is not None
-    with pytest.raises(AuthFailedError), kazoo_client(server.port, sasl_options=jack | {"password": "no"}) as client:
-        client.exists("/")
+    # Which error kazoo raises depends on a race between its threads. Its log always has the reason.
+    refused = KazooClient(f"127.0.0.1:{server.port}", sasl_options=jack | {"password": "no"})
+    with contextlib.ExitStack() as stack:
+        stack.callback(refused.close)
+        stack.callback(refused.stop)
+        refused.start_async()
+        wait_for("kazoo's login fails", lambda: "AUTH_FAILED" in caplog.text and not refused.connected)
     jaas = tmp_path / "client.conf"
     jaas.write_text('Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="jack" password="secret"; };')
     said = zkcli(server.port, ["whoami", "create /java x sasl:jack:cdrwa", "get /java"], f"java.security.auth.login.config={jaas}")
