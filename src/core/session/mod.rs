@@ -89,8 +89,8 @@ struct Session {
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
     /// The expiry bucket that currently holds the session. When the deadline is extended, the session stays in its old
-    /// bucket for a while. So this value can be earlier than `expires`. It is later only during a [`Hold`]. On a learner the session is in
-    /// no bucket, and the value is [`NO_BUCKET`].
+    /// bucket for a while. So this value can be earlier than `expires`. It is later only during a [`Hold`]. On a learner
+    /// the session is in no bucket, and the value is [`NO_BUCKET`].
     queued_bucket: u64,
 }
 
@@ -238,7 +238,8 @@ impl Sessions {
         }
     }
 
-    /// Takes the session from its owner, and returns that owner. The timeout of that owner's connection no longer counts.
+    /// Takes the session from its owner, and returns that owner. The timeout of that owner's connection no longer
+    /// counts.
     pub fn disown(&mut self, id: SessionId) -> Option<Owner> {
         let session = self.by_id.get_mut(&id)?;
         session.granted_ms = session.timeout_ms;

@@ -96,7 +96,7 @@ pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan};
 pub use leader::{
     Goal, Grant, KeyPlan, LINK_BYTES_MAX, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus,
-    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Parting, Unfinished,
+    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Outstanding, Parting,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 pub use settings::Settings;

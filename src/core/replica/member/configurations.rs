@@ -18,7 +18,7 @@ use crate::replica::common::Common;
 use crate::replica::event::Action;
 
 /// The committed and the proposed configuration. Every change to them is passed to the election and saved to disk.
-pub(crate) struct Configurations {
+pub(crate) struct ConfigurationStore {
     current: quorum::Configurations,
     /// The number of requested saves whose result the storage has not reported yet.
     saving: u32,
@@ -26,7 +26,7 @@ pub(crate) struct Configurations {
     has_failed: bool,
 }
 
-impl Configurations {
+impl ConfigurationStore {
     pub(super) const fn new(current: quorum::Configurations) -> Self {
         Self { current, saving: 0, has_failed: false }
     }

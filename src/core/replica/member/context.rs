@@ -2,7 +2,7 @@
 
 use super::backoff::Backoff;
 use super::carryover::Carryover;
-use super::configurations::Configurations;
+use super::configurations::ConfigurationStore;
 use super::disk::Disk;
 use super::full_disk::FullDisk;
 use super::hanging_disk::HangingDisk;
@@ -55,7 +55,7 @@ pub(crate) struct Context<'a> {
     /// The newest transaction records, up to the last applied one. They are kept in memory to synchronize learners.
     pub(super) history: &'a mut History,
     pub(super) disk: &'a mut Disk,
-    pub(super) configurations: &'a mut Configurations,
+    pub(super) configurations: &'a mut ConfigurationStore,
     pub(super) carryover: &'a mut Carryover,
     pub(super) backoff: &'a mut Backoff,
     pub(super) full_disk: &'a mut FullDisk,

@@ -90,14 +90,15 @@ impl Lease {
         (self.until, self.confirmed) = (Instant(0), Instant(0));
     }
 
-    /// Extends a lease that is about to end, up to `syncLimit`. Call this at each tick if no other leader can be elected
-    /// sooner. The clients would otherwise give up sessions that they keep with Apache's servers.
+    /// Extends a lease that is about to end, up to `longest_silence` after its confirmation. Call this at each tick if
+    /// no other leader can be elected sooner. The clients would otherwise give up sessions that they keep with Apache's
+    /// servers.
     ///
     /// A lease that has ended stays so. A member that was paused therefore still waits for a confirmation.
-    pub(super) fn extend(&mut self, now: Instant, options: &MemberOptions) {
+    pub(super) fn extend(&mut self, now: Instant, longest_silence: Duration, options: &MemberOptions) {
         let zab = options.zab();
         if now < self.until && self.until < now + zab.half_tick() {
-            self.until = self.until.max((now + zab.ticks(1)).min(self.confirmed - zab.lease() + zab.sync_timeout()));
+            self.until = self.until.max((now + zab.ticks(1)).min(self.confirmed - zab.lease() + longest_silence));
         }
     }
 

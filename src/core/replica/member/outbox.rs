@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::configurations::Configurations;
+use super::configurations::ConfigurationStore;
 use crate::replica::common::Common;
 use crate::replica::event::Action;
 
@@ -15,7 +15,7 @@ pub(super) struct Outbox(VecDeque<Action>);
 
 impl Outbox {
     /// Takes the next action that may be performed now.
-    pub(super) fn poll(&mut self, common: &mut Common, configurations: &Configurations) -> Option<Action> {
+    pub(super) fn poll(&mut self, common: &mut Common, configurations: &ConfigurationStore) -> Option<Action> {
         let is_holding = configurations.is_saving() && !configurations.has_failed();
         loop {
             match self.0.pop_front_if(|_| !is_holding).or_else(|| common.poll_action())? {

@@ -1,11 +1,13 @@
 //! A member's roles, and the allowed transitions between them.
 
+use std::time::Duration;
+
 use super::following::Following;
 use super::leading::Leading;
 use super::looking::Looking;
 use crate::replica::message::ServingState;
 use crate::time::Instant;
-use crate::zab::LearnerPhase;
+use crate::zab::{LearnerPhase, Settings};
 
 /// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
@@ -60,12 +62,22 @@ impl Role {
         }
     }
 
-    /// Whether this member's ensemble would replace a silent leader only after `syncLimit`.
-    pub(super) fn waits_for_sync_limit(&self) -> bool {
+    /// How long this member serves without a confirmation, if its ensemble would replace a silent leader only after
+    /// `syncLimit`.
+    pub(super) fn longest_silence(&self, settings: &Settings) -> Option<Duration> {
+        let sync_timeout = settings.sync_timeout();
         match self {
-            Self::Settling | Self::Looking(_) => false,
-            Self::Leading(leading) => leading.lease().is_some() && !leading.zab().can_fail_over(),
-            Self::Following(following) => following.lease() > Some(Instant(0)) && !following.zab().can_fail_over(),
+            Self::Settling | Self::Looking(_) => None,
+            Self::Leading(leading) => {
+                (leading.lease().is_some() && !leading.zab().can_fail_over()).then_some(sync_timeout)
+            }
+            Self::Following(following) => {
+                // An Apache leader that hears nothing expires all sessions, and says so to each client that tries it. It
+                // steps down up to a tick after `syncLimit`, so the clients must not leave sooner.
+                let notice = settings.ticks(following.zab().has_apache_leader().into());
+                (following.lease() > Some(Instant(0)) && !following.zab().can_fail_over())
+                    .then(|| sync_timeout + notice)
+            }
         }
     }
 

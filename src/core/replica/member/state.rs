@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::backoff::Backoff;
 use super::carryover::Carryover;
-use super::configurations::Configurations;
+use super::configurations::ConfigurationStore;
 use super::context::{Context, Step, StepDown};
 use super::disk::Disk;
 use super::full_disk::FullDisk;
@@ -48,7 +48,7 @@ pub(crate) struct Member {
     election: Election,
     history: History,
     disk: Disk,
-    configurations: Configurations,
+    configurations: ConfigurationStore,
     carryover: Carryover,
     backoff: Backoff,
     full_disk: FullDisk,
@@ -89,7 +89,7 @@ impl Member {
             election,
             history,
             disk: Disk::new(epochs),
-            configurations: Configurations::new(options.configurations.clone()),
+            configurations: ConfigurationStore::new(options.configurations.clone()),
             options: MemberOptions::new(options, seed),
             carryover: Carryover::default(),
             backoff: Backoff::default(),
@@ -226,8 +226,8 @@ impl Member {
     fn watch_lease(&mut self, common: &mut Common) {
         let now = common.now().instant;
         self.lease.note_tick(now);
-        if self.role.waits_for_sync_limit() {
-            self.lease.extend(now, &self.options);
+        if let Some(longest_silence) = self.role.longest_silence(self.options.zab()) {
+            self.lease.extend(now, longest_silence, &self.options);
         }
         self.lease.log_if_expired(now);
         self.lease.close_overdue(common, &self.options);
@@ -494,7 +494,7 @@ impl Member {
         &self.disk
     }
 
-    pub(super) const fn configurations(&self) -> &Configurations {
+    pub(super) const fn configurations(&self) -> &ConfigurationStore {
         &self.configurations
     }
 

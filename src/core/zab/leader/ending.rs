@@ -66,7 +66,7 @@ pub enum Parting {
 
 /// The caller's unfinished work, as far as it delays the end of a term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Unfinished {
+pub enum Outstanding {
     /// Every request is answered.
     Nothing,
     /// Requests wait for their responses.
@@ -168,7 +168,7 @@ impl Leader {
     /// Takes the next step of the ending, if there is one. Call this after each batch of events.
     ///
     /// A call that confirms a handover never steps down too. So the caller has time to send the response to `reconfig`.
-    pub fn advance_ending(&mut self, now: Instant, unfinished: Unfinished) {
+    pub fn advance_ending(&mut self, now: Instant, unfinished: Outstanding) {
         self.now = now;
         match self.ending {
             _ if self.phase == LeaderPhase::Dead => {}
@@ -184,13 +184,13 @@ impl Leader {
         }
     }
 
-    fn advance_transfer(&mut self, mut search: Search, unfinished: Unfinished) {
+    fn advance_transfer(&mut self, mut search: Search, unfinished: Outstanding) {
         let prospect = self.prospect(search.goal, self.now < search.patient_until);
         if self.now >= search.deadline || prospect == Prospect::Nobody {
             self.ending = None;
             return self.act(LeaderAction::TransferFailed);
         }
-        if unfinished > Unfinished::Requests || prospect == Prospect::Undecided {
+        if unfinished > Outstanding::Requests || prospect == Prospect::Undecided {
             return;
         }
         if matches!(self.ending, Some(Ending::Canvassing(_))) {
@@ -198,11 +198,11 @@ impl Leader {
             self.ending = Some(Ending::Draining(search));
         }
         match (prospect, unfinished) {
-            (Prospect::Successor(next), Unfinished::Nothing) => {
+            (Prospect::Successor(next), Outstanding::Nothing) => {
                 self.name_successor(next);
                 self.leave(Parting::Transfer { next, stays: search.goal.stays });
             }
-            (Prospect::Election, Unfinished::Nothing) => {
+            (Prospect::Election, Outstanding::Nothing) => {
                 self.leave(Parting::Election);
                 self.end_term(Parting::Election);
             }
@@ -212,7 +212,7 @@ impl Leader {
 
     /// Confirms the handover once a quorum has saved it. Steps down if too few learners are left for that, so that they
     /// stop waiting.
-    fn advance_handover(&mut self, next: ServerId, deadline: Instant, unfinished: Unfinished) {
+    fn advance_handover(&mut self, next: ServerId, deadline: Instant, unfinished: Outstanding) {
         let Some(Ending::Confirming { saved, .. }) = &self.ending else { return };
         // Another leader must be able to start without this server.
         let me = Some(self.options.my_id).filter(|me| *me == next);
@@ -221,7 +221,7 @@ impl Leader {
             self.membership().contains_quorum(links.chain(saved.iter().copied()).chain(me).collect::<BTreeSet<_>>())
         };
         let has_answered = |link: &Link| link.is_following() && link.confirmed_ping >= self.pings.after_activation;
-        if unfinished != Unfinished::Save && is_quorum_with(&has_answered) {
+        if unfinished != Outstanding::Save && is_quorum_with(&has_answered) {
             self.leave(Parting::Handover(next));
             // Also tell the learners that are still saving. The operator may stop this server before they ask.
             self.links_in(Handshake::Serving).into_iter().for_each(|id| self.confirm_handover_to(id));

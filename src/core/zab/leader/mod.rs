@@ -34,7 +34,7 @@ use self::broadcast::{PendingSync, Pings};
 use self::capabilities::Features;
 use self::discovery::Discovery;
 use self::ending::Ending;
-pub use self::ending::{Parting, Unfinished};
+pub use self::ending::{Outstanding, Parting};
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
 pub use self::link::Grant;

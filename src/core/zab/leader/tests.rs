@@ -91,7 +91,7 @@ fn ack(zxid: Zxid) -> QuorumPacket {
 fn actions(leader: &mut Leader) -> Vec<LeaderAction> {
     leader.check_invariants();
     let mut actions: Vec<_> = std::iter::from_fn(|| leader.poll()).collect();
-    leader.advance_ending(leader.now, Unfinished::Nothing);
+    leader.advance_ending(leader.now, Outstanding::Nothing);
     actions.extend(std::iter::from_fn(|| leader.poll()));
     actions
 }

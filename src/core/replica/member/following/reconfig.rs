@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::ids::SessionId;
 use crate::quorum::Membership;
-use crate::replica::member::configurations::Configurations;
+use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::reconfig_common::parse;
 use crate::time::Instant;
@@ -41,7 +41,7 @@ impl Reconfiguration {
 
     /// Call this when closing the open batch. Returns whether the caller must delay publishing it. A batch with the
     /// response to a `reconfig` must wait until both this server and a quorum have saved the new configuration.
-    pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
+    pub(super) fn take_open_answer(&mut self, configurations: &ConfigurationStore) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum())
     }
 

@@ -22,7 +22,7 @@ use crate::lineage::Relation;
 use crate::pipeline::{DigestMismatch, FollowError};
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
-use crate::replica::member::configurations::Configurations;
+use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::forwarding::Forwarding;
 use crate::replica::member::kept::Kept;
@@ -52,8 +52,6 @@ pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 /// receives. Once that buffer is half full, the learner uses this pause and so almost stops reading. The pause ends
 /// early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
-
-const TRANSFERRED: &str = "the leadership was transferred";
 
 /// A read of this many bytes is more than pings, even if it completes no packet.
 const PINGS_LEN_MAX: usize = 512;
@@ -245,7 +243,7 @@ impl Following {
     /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
     pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
-        if why == TRANSFERRED {
+        if cx.carryover.designated().is_some() {
             tracing::info!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
         } else {
             tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
@@ -423,7 +421,7 @@ impl Following {
 
     /// Closes the open batch and queues it for publishing. The batch holds responses and applied transactions. It has
     /// no log records, because a learner passes its records to the log separately.
-    pub(crate) fn submit_batch(&mut self, common: &mut Common, configurations: &Configurations) {
+    pub(crate) fn submit_batch(&mut self, common: &mut Common, configurations: &ConfigurationStore) {
         let awaits_configuration = self.reconfiguration.take_open_answer(configurations);
         common.submit_batch(SubmitOptions::new(self.is_serving()).awaiting_configuration(awaits_configuration));
     }
@@ -491,7 +489,7 @@ impl Following {
             LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx).then_some(cx.stats.connections())),
             LearnerAction::Successor(successor) => {
                 cx.carryover.designate(Some(successor).filter(|successor| !cx.election.is_unreachable(*successor)));
-                return Err(StepDown::because(TRANSFERRED));
+                return Err(StepDown::because("the leadership was transferred"));
             }
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.common, &mut self.zab, session, valid);

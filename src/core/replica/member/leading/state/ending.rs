@@ -8,7 +8,7 @@ use crate::replica::member::forwarding::Forwarding;
 use crate::replica::member::kept::Kept;
 use crate::replica::member::leading::stalled::Stalled;
 use crate::replica::transfer::{Transfer, TransferRefused};
-use crate::zab::{Goal, Parting, Unfinished};
+use crate::zab::{Goal, Outstanding, Parting};
 
 impl Leading {
     pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
@@ -93,16 +93,16 @@ impl Leading {
         Ok(())
     }
 
-    fn unfinished(&self, cx: &Context<'_>) -> Unfinished {
+    fn unfinished(&self, cx: &Context<'_>) -> Outstanding {
         if cx.configurations.is_saving() {
-            Unfinished::Save
+            Outstanding::Save
         } else if !cx.hanging_disk.is_hanging() && !self.close_queue.is_drained(cx.common.pipeline().sessions()) {
             // The next step of a close needs log space, which a hanging disk never provides.
-            Unfinished::Closes
+            Outstanding::Closes
         } else if cx.common.is_drained() {
-            Unfinished::Nothing
+            Outstanding::Nothing
         } else {
-            Unfinished::Requests
+            Outstanding::Requests
         }
     }
 
