@@ -37,13 +37,16 @@ def fill(server, top, count=3, size=10):
 
 
 def tree(server):
-    """Data, stat and ACL of all znodes outside /zookeeper."""
+    """Data, stat and ACL of all znodes outside /zookeeper, without what the end of a session changes."""
     client, found = connect(server), {}
     client.sync()
     paths = ["/" + name for name in client.children("/") if name != "zookeeper"]
     for path in paths:
-        found[path] = client.get(path), client.ask(Op.GET_ACL, string(path))[1:]
-        paths += [f"{path}/{name}" for name in client.children(path)]
+        (_, data, stat), names = client.get(path), client.children(path)
+        if "ephemeral" in names or stat["cversion"] > stat["numChildren"]:
+            stat |= {"cversion": (stat["cversion"] + stat["numChildren"]) // 2, "numChildren": None, "pzxid": None}
+        found[path] = data, stat, client.ask(Op.GET_ACL, string(path)).body[:-68]
+        paths += [f"{path}/{name}" for name in names if name != "ephemeral"]
     client.end()
     return found
 
@@ -157,8 +160,10 @@ def test_round_trip(start_admin):
     assert glob.glob(f"{server.data_folder}/zoo-1/log.*.replaced"), "the old data is kept"
     with pytest.raises(Gone):
         client.exists("/")
-    resumed = Client(server, session=owner.session, password=owner.password, last_zxid=client.last_zxid)
-    assert resumed.create("/after")[0] == 0
+    with pytest.raises(Refused):
+        Client(server, session=owner.session, password=owner.password, last_zxid=client.last_zxid)
+    newcomer = Client(server, last_zxid=client.last_zxid)
+    assert newcomer.create("/after")[0] == 0 and not newcomer.exists("/old/ephemeral")
     server.kill()
     server.start()
     assert tree(server).keys() == before.keys() | {"/after"}
@@ -188,13 +193,16 @@ def test_audit_lines_and_reserved_znodes(start_admin):
 
 
 def test_files_that_no_client_could_write(start_admin):
-    server = start_admin(KEYS)
-    client, system = fill(server, "/old"), {"": 0, "/zookeeper": 0}
-    # The deletion of the first znode would not fit into a log record.
-    for more, words in ({"/" + "a" * 3_000_000: 7}, "jute.maxbuffer"), ({"/a\0": 0}, "invalid path"), ({"/a": 7, "/a/b": 0}, "children"):
-        response = restore(server, crafted(system | more))
-        assert response.status == 500 and words in response.json()["error"] and len(response.body) < 1000, response
-    assert client.exists("/old") and not leftovers(server)
+    server = start_admin(KEYS | {"znode.container.checkIntervalMs": 50, "znode.container.maxNeverUsedIntervalMs": 1})
+    # The deletion of the long znodes would not fit into a log record. /zookeeper is missing.
+    container, long = -1 << 63, "a" * 9_000_000
+    restored(server, crafted({"": 0, "/a": 0, f"/a/{long}": 7, f"/a/{long}a": container, "/b\0": 0, "/c": 7, "/c/d": 0, "/z": container}), 1)
+    client = connect(server)
+    wait_for("the other container is deleted", lambda: not client.exists("/z"))
+    server.kill()
+    server.start()
+    client = connect(server)
+    assert sorted(client.children("/")) == ["a", "b\0", "zookeeper"] and client.exists("/a")["numChildren"] == 1
 
 
 def test_session_key_and_descriptors(start_admin):
@@ -208,10 +216,9 @@ def test_session_key_and_descriptors(start_admin):
     for _ in range(4):
         restored(server, body, zxid)
         new = connect(server)
-        for session, password in (new.session, derived), (new.session, session_password), (owner.session, session_password):
+        for session, password in (new.session, derived), (new.session, session_password), (owner.session, derived):
             with pytest.raises(Refused):
                 Client(server, session=session, password=password(session))
-        assert Client(server, **owner.ticket()).exists("/old/ephemeral")
         counts.append(sum(name.startswith("anon_inode:") for name in open_files(server)))
     assert len(set(counts)) == 1, counts
 

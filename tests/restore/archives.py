@@ -2,11 +2,13 @@
 
 import json
 import re
+import struct
+import zlib
 from pathlib import Path
 
 from tests.lib.client import Client
 from tests.lib.commands import zoo_server
-from tests.lib.frames import Op, string
+from tests.lib.frames import OPEN, Op, string
 
 DAY_MS = 86_400_000
 
@@ -39,6 +41,25 @@ def restore(archive, server, *options):
         Path(server.data_folder, "myid").write_text(str(server.identity))
     server.write_config()
     return first_zxid(succeeds("backup", "restore", archive, server.config_file, *options))
+
+
+def put_snapshot(server, znodes):
+    """Gives a server that has never run an Apache snapshot. A znode can have `data`, `acl`, `owner` and `counter`."""
+    def acl_of(entries):
+        return struct.pack(">i", len(entries)) + b"".join(struct.pack(">i", it[0]) + string(it[1]) + string(it[2]) for it in entries)
+
+    znodes = [*({"": {}, "/zookeeper": {}, "/zookeeper/quota": {}} | znodes).items()]
+    body = b"ZKSN" + struct.pack(">iqii", 2, -1, 0, len(znodes))
+    body += b"".join(struct.pack(">q", number) + acl_of(znode.get("acl", OPEN)) for number, (_, znode) in enumerate(znodes, 1))
+    for number, (path, znode) in enumerate(znodes, 1):
+        data = znode.get("data", b"")
+        body += string(path) + struct.pack(">i", len(data)) + data
+        body += struct.pack(">5q3i2q", number, 1, 1, 0, 0, 0, znode.get("counter", 0), 0, znode.get("owner", 0), 1)
+    body += string("/")
+    folder = Path(server.data_folder, "version-2")
+    folder.mkdir(parents=True)
+    (folder / "snapshot.1").write_bytes(body + struct.pack(">q", zlib.adler32(body)) + string("/"))
+    server.write_config()
 
 
 def dump(kind, folder, *options):

@@ -10,7 +10,7 @@ import pytest
 from tests.backup.helpers import wait_archived
 from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
 from tests.lib.client import OK, Client, Refused
-from tests.lib.frames import OPEN, Op, create_body, multi_body, session_password
+from tests.lib.frames import OPEN, Op, create_body, multi_body
 from tests.lib.wait import holds_for
 from tests.restore.archives import archiving, fails, succeeds
 
@@ -58,9 +58,10 @@ def test_three_of_five_are_destroyed(new_ensemble, keys):
     assert keys or Path(ensemble[1].config_file + ".bak").read_text() == before
     ensemble.start([1, 2])
     names = check_serve(ensemble, (1, 2), names)
-    with pytest.raises(Refused):
-        Client(ensemble[2], session=client.session, password=session_password(client.session))
-    assert Client(ensemble[2], **client.ticket()).exists("/lost") is None, "a client that has seen more keeps its session"
+    for identity in 1, 2:
+        with pytest.raises(Refused):
+            Client(ensemble[identity], **client.ticket())
+    assert Client(ensemble[2], last_zxid=client.last_zxid).exists("/lost") is None, "a client that has seen more can connect"
 
     term = ensemble.term()
     ensemble.spawn([3, 4])
@@ -94,7 +95,8 @@ def test_the_list_stays(new_ensemble):
     """The lost servers are replaced. They form no empty ensemble, and an old volume does not rejoin"""
     ensemble = new_ensemble(config=QUICK)
     names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))
-    assert Client(ensemble[1]).sync() == OK
+    client = Client(ensemble[1])
+    assert client.sync() == OK
     fails(3, "in use", "recover", ensemble[1].config_file)
     ensemble.kill(1, 2, 3)
     old = ensemble.back_up(3)
@@ -102,7 +104,7 @@ def test_the_list_stays(new_ensemble):
         ensemble.wipe(identity)
         Path(ensemble[identity].data_folder, "myid").write_text(str(identity))
     _, last = position(ensemble, 1)
-    first = succeeds("recover", ensemble[1].config_file, "--accept", hex(last), "--yes").split()[-1]
+    first = succeeds("recover", ensemble[1].config_file, "--accept", hex(last), "--yes", "--keep-sessions").split()[-1]
     assert f"--join {first}" in succeeds("recover", ensemble[1].config_file), "the command can be shown again"
     for identity in 2, 3:
         succeeds("recover", ensemble[identity].config_file, "--join", first)
@@ -110,6 +112,7 @@ def test_the_list_stays(new_ensemble):
     check_wait(ensemble, (2, 3))
     ensemble.start([1])
     check_serve(ensemble, ensemble.ids, names)
+    assert Client(ensemble[2], **client.ticket()).sync() == OK, "the session is kept on all members"
     ensemble.kill(3)
     ensemble.restore(3, old)
     ensemble.spawn([3])

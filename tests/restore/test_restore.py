@@ -10,10 +10,10 @@ import pytest
 
 from tests.backup.helpers import wait_archived
 from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
-from tests.lib.client import OK, Client, Refused
+from tests.lib.client import NO_AUTH, OK, Client, Refused
 from tests.lib.commands import zoo_server
-from tests.lib.frames import session_password
-from tests.restore.archives import archiving, dump, fails, files, restore, znodes, znodes_of
+from tests.lib.frames import ALL, session_password
+from tests.restore.archives import DAY_MS, archiving, dump, fails, files, first_zxid, put_snapshot, restore, succeeds, znodes, znodes_of
 
 
 def random_writes(client, choices, count):
@@ -55,7 +55,7 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
     server, firsts = new_server({"preAllocSize": 64}), set()
     for zxid in choices.sample(sorted(states), count):
         shutil.rmtree(server.data_folder, ignore_errors=True)
-        firsts.add(restore(archive, server, "--to-zxid", hex(zxid)))
+        firsts.add(restore(archive, server, "--to-zxid", hex(zxid), "--keep-sessions"))
         header, *items = dump("snapshot", server.data_folder, "--data")
         tree = {item["path"]: base64.b64decode(item["data"]) for item in items
                 if item["item"] == "znode" and item["path"][1:].isdigit()}
@@ -65,7 +65,7 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
 
 
 def test_sessions_and_clients(start_server, new_server, tmp_path):
-    """A client that has seen later zxids resumes its session, and nobody else can"""
+    """With --keep-sessions, a client that has seen later zxids resumes its session, and nobody else can"""
     archive = tmp_path / "archive"
     server = start_server(archiving(archive))
     owner = Client(server)
@@ -75,7 +75,9 @@ def test_sessions_and_clients(start_server, new_server, tmp_path):
     wait_archived(server, owner.last_zxid)
     server.kill()
     shutil.rmtree(server.data_folder)
-    first = restore(archive, server, "--to-zxid", hex(good))
+    done = zoo_server("backup", "restore", str(archive), server.config_file, "--to-zxid", hex(good), "--keep-sessions")
+    assert "warning" in done.stderr and "one lock" in done.stderr, done
+    first = first_zxid(done.stdout)
     server.start()
     newcomer = Client(server)
     for session in owner.session, newcomer.session:
@@ -91,6 +93,47 @@ def test_sessions_and_clients(start_server, new_server, tmp_path):
     assert znodes_of(copy).keys() == {"/good", "/after"}, "the archive goes on with the new timeline"
     with pytest.raises(Refused):
         Client(copy, **owner.ticket())
+
+
+def test_no_lock_has_two_holders(start_server, tmp_path):
+    """The first client held the lock at the target, and the second one holds it now. Both must learn that they have lost it"""
+    server = start_server(archiving(tmp_path))
+    first, second = Client(server), Client(server)
+    assert first.create("/lock", flags=1).err == OK
+    target = first.last_zxid
+    assert first.delete("/lock") == second.create("/lock", flags=1).err == OK
+    wait_archived(server, second.last_zxid)
+    server.kill()
+    shutil.rmtree(server.data_folder)
+    restore(tmp_path, server, "--to-zxid", hex(target))
+    server.start()
+    for client in first, second:
+        with pytest.raises(Refused):
+            Client(server, **client.ticket())
+    assert Client(server, last_zxid=second.last_zxid).create("/lock", flags=1).err == OK
+
+
+def test_what_a_server_serves_is_restored(new_server, tmp_path):
+    """The data began on an old release, and the new server has stricter settings"""
+    archive, ttl = tmp_path / "archive", (-1 << 56) + DAY_MS
+    source = new_server(archiving(archive) | {"extendedTypesEnabled": "true"})
+    put_snapshot(source, {"/auth": {"acl": [(ALL, "auth", "")]}, "/world": {"acl": [(ALL, "world", "me")]}, "/none": {"acl": []},
+                          "/odd\x7f": {}, "/large": {"data": bytes(2_000_000)}, "/ttl": {"owner": ttl}, "/ttl/child": {}})
+    source.start()
+    client = Client(source)
+    assert client.create("/new").err == OK
+    wait_archived(source, client.last_zxid)
+    assert "is whole" in succeeds("backup", "verify", archive)
+    target = new_server({"jute.maxbuffer": 4096})
+    restore(archive, target)
+    target.start()
+    restored = Client(target)
+    assert sorted(restored.children("/")) == sorted(client.children("/")) and restored.children("/ttl") == ["child"]
+    assert restored.get("/large") == client.get("/large") and restored.get("/auth").err == NO_AUTH
+
+    harmful = new_server()
+    put_snapshot(harmful, {"/key": {"acl": [(0, "zoo-session-key", "00")]}})
+    fails(3, "/key has a session key", "import", harmful.config_file)
 
 
 def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
@@ -117,7 +160,7 @@ def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
     refused(source.data_folder)
     refused(archive, "--to-zxid", hex(client.last_zxid + 100))
     refused(archive, "--to-time", "2001-01-01T00:00:00Z")
-    refused(archive, "-D", "jute.maxbuffer=4096", words="raise jute.maxbuffer")
+    refused(archive, "--to-zxid", "0x7fffffff00000000")
     damaged = Path(shutil.copytree(archive, tmp_path / "damaged"))
     for path, content in files(damaged).items():
         if "snapshot" in str(path.relative_to(damaged)):

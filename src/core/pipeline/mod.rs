@@ -472,7 +472,10 @@ impl Pipeline {
     /// The containers and TTL znodes that are due for deletion. Pass them to [`Self::delete_container`] at a limited
     /// rate.
     pub fn container_candidates(&self, now: WallTime) -> Vec<SharedStr> {
-        container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms)
+        let mut paths = container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms);
+        // Imported or restored data can have a path whose deletion would not fit into a log record.
+        paths.retain(|path| self.delete_container_len_bound(path) <= self.record_len_max());
+        paths
     }
 
     /// Processes a single-operation write. If the request cannot be decoded, it usually produces no transaction. The

@@ -19,6 +19,7 @@
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
 //! | [`archive`] | backups: snapshots and committed transactions in a directory or an object store |
 //! | [`timeline`] | validates a state and installs it as a new timeline, for restores and `recover` |
+//! | [`validate`] | the check that imports, restores and `backup verify` share |
 //! | [`dump`] | file inspection for operator tools |
 //! | [`sim_disk`] | in-memory disk with fault injection, for tests and the simulator |
 
@@ -42,6 +43,7 @@ pub mod sim_disk;
 pub mod snapshot;
 pub mod timeline;
 mod unrepaired;
+pub mod validate;
 
 pub use core::{LogCore, Options};
 pub use durable_tree::{DurableTree, DurableTreeOptions, OperationError};

@@ -11,6 +11,7 @@ use super::certs::CertsArgs;
 use super::client_tls::TlsArgs;
 use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
+use super::sessions::SessionArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 
@@ -345,6 +346,7 @@ pub(super) enum Preferred {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Stop all survivors first. Without --accept and --join, the command changes nothing, and shows how far this member got.
+--accept ends all sessions, because their clients may have seen writes that are lost.
 
 Examples:
   zoo-server recover zoo.cfg                                        on every survivor; compare the first lines
@@ -374,6 +376,9 @@ pub(super) struct RecoverArgs {
     /// Confirm that the lost servers cannot start again with their old data. Otherwise the command asks.
     #[arg(long, requires = "accept")]
     pub(super) yes: bool,
+
+    #[command(flatten)]
+    pub(super) sessions: SessionArgs,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -26,6 +26,7 @@ mod recover;
 mod refresh;
 mod repair;
 mod run;
+mod sessions;
 mod setting;
 pub mod shell;
 mod snapshot;

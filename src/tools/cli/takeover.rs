@@ -211,6 +211,7 @@ fn read_failed(error: &ReadError, config: &Config) -> Failure {
             logs.display()
         ),
         ReadError::CutTooEarly { oldest, .. } => format!("cut at {oldest} or later, or restore an older snapshot"),
+        ReadError::Invalid(_) => "correct that on the Apache server, or use other data".to_owned(),
         ReadError::TtlDisabled(_) => {
             "set extendedTypesEnabled=true in zoo.cfg; Apache ZooKeeper may have had it as a JVM flag".to_owned()
         }

@@ -18,9 +18,10 @@ use crate::storage::disk::{Disk, DiskError};
 use crate::storage::epochs::{ACCEPTED_NAME, CURRENT_NAME, read_text};
 use crate::storage::error::StorageError;
 use crate::storage::recovery::{Applied, Progress};
+use crate::storage::validate::validate;
 use crate::time::WallTime;
 use crate::tree::ephemeral_type::{OwnerKind, OwnerOptions};
-use crate::tree::{self, Tree};
+use crate::tree::{self, Tree, View};
 use crate::wire::op::OpCode;
 use crate::wire::session_key::KeyChange;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
@@ -352,7 +353,11 @@ impl Folder<'_> {
                 start.newest
             ));
         }
-        let deleted_ephemerals = end_lost_sessions(&mut applied)?;
+        validate(applied.tree.view())?;
+        if let ttls @ 1.. = disabled_ttls(applied.tree.view()) {
+            return Err(ReadError::TtlDisabled(ttls));
+        }
+        let deleted_ephemerals = end_lost_sessions(&mut applied.tree, &applied.sessions);
         // Stop deriving session passwords from the session key. Apache does not support that key, so the imported
         // sessions must accept the passwords that Apache gave them.
         applied.tree.change_session_key(KeyChange::Withdraw);
@@ -372,31 +377,32 @@ impl Folder<'_> {
     }
 }
 
-/// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
-/// Returns the number of deleted znodes.
-///
-/// This function must not delete TTL znodes. When extended types are disabled, a TTL znode looks like an ephemeral
-/// whose session is missing. The function recognizes a TTL znode by its `ephemeralOwner`, which starts with 0xff and 16
-/// zero bits. If it finds one, it fails and deletes nothing.
-pub(in crate::storage) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
-    const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
-    let view = applied.tree.view();
-    let lost: Vec<SessionId> =
-        view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
-    let count = |session: &SessionId| view.ephemeral_count_of(*session);
+/// Whether the `ephemeralOwner` is that of a TTL znode. When extended types are disabled, such a znode looks like an
+/// ephemeral whose session is missing.
+fn is_ttl(owner: SessionId) -> bool {
     // Session ids of server 255 also start with 0xff, but this check does not mistake them for TTLs. In a session id, a
     // timestamp follows the 0xff. In the `ephemeralOwner` of a TTL znode, 16 zero bits follow it.
-    let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
-    if ttls > 0 {
-        return Err(ReadError::TtlDisabled(ttls));
-    }
-    let deleted = lost.iter().map(count).sum();
+    OwnerKind::of(owner.0, OwnerOptions { extended_types: true, emulate_353: false }) == OwnerKind::Ttl
+}
+
+/// The number of TTL znodes that the tree takes for ephemerals.
+pub(in crate::storage) fn disabled_ttls(view: &View) -> usize {
+    view.ephemeral_sessions().filter(|owner| is_ttl(*owner)).map(|owner| view.ephemeral_count_of(owner)).sum()
+}
+
+/// Deletes ephemerals whose session is not among the `sessions`, as an Apache server does when it starts. Returns the
+/// number of deleted znodes. TTL znodes stay.
+pub(in crate::storage) fn end_lost_sessions(tree: &mut Tree, sessions: &BTreeMap<SessionId, i32>) -> usize {
+    let view = tree.view();
+    let lost: Vec<SessionId> =
+        view.ephemeral_sessions().filter(|session| !sessions.contains_key(session) && !is_ttl(*session)).collect();
+    let deleted = lost.iter().map(|session| view.ephemeral_count_of(*session)).sum();
     for session in lost {
-        let (zxid, op) = (applied.tree.view().zxid(), OpCode::CLOSE_SESSION);
+        let (zxid, op) = (tree.view().zxid(), OpCode::CLOSE_SESSION);
         let header = TxnHeader { session, cxid: 0, zxid, time: WallTime(0), op };
-        applied.tree.apply(&header, &Txn::CloseSession { paths: None }, &mut Vec::new());
+        tree.apply(&header, &Txn::CloseSession { paths: None }, &mut Vec::new());
     }
-    Ok(deleted)
+    deleted
 }
 
 #[cfg(test)]

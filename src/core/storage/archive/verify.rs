@@ -10,6 +10,7 @@ use super::store::Store;
 use super::timeline::{Timeline, timelines};
 use crate::ids::Zxid;
 use crate::storage::recovery::{self, Applied};
+use crate::storage::validate::validate;
 
 /// What [`verify`] has found so far.
 #[derive(Debug, Default)]
@@ -111,7 +112,19 @@ impl Replay<'_> {
             }
             (self.progress)(self.found);
         }
-        self.load_through(Zxid::MAX)
+        self.load_through(Zxid::MAX)?;
+        self.validate();
+        Ok(())
+    }
+
+    /// Runs the check of a restore on the present state.
+    fn validate(&mut self) {
+        let Some(view) = self.applied.as_ref().map(|applied| applied.tree.view()) else { return };
+        if let Err(error) = validate(view) {
+            let text = format!("timeline {} cannot be restored at {}: {error}", self.timeline.number, view.zxid());
+            self.found.problems.push(ArchiveError::OutOfReach(text));
+            self.applied = None;
+        }
     }
 
     fn replay(&mut self, object: &LogObject) -> Result<(), ArchiveError> {
@@ -159,6 +172,7 @@ impl Replay<'_> {
                 found.problems.push(ArchiveError::damaged(&manifest_name(timeline.number, zxid), what));
             }
             self.applied = Some(applied);
+            self.validate();
         }
         Ok(())
     }

@@ -1,15 +1,17 @@
 //! Reads the snapshot files that the admin command `snapshot` writes. They have Apache's format.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use sha2::{Digest, Sha256};
 
-use super::state::{Invalid, Limits, State, first_bytes};
+use super::state::{Limits, State, first_bytes};
 use crate::ids::{HistoryId, Zxid};
 use crate::storage::apache::{self, Snapshot, read_snapshot, skim_snapshot};
 use crate::storage::disk::Disk;
 use crate::storage::epochs;
 use crate::storage::error::StorageError;
+use crate::storage::validate::Invalid;
 use crate::tree::{self, StatPersisted, View};
 
 /// How error messages refer to the file.
@@ -55,14 +57,16 @@ impl FileSummary {
     }
 }
 
-/// Reads and verifies a snapshot file.
+/// Reads and verifies a snapshot file. Its sessions end, because their clients may have seen later writes.
 ///
 /// # Errors
 /// If the stream fails, or is not a snapshot that this server can use.
 pub fn read_file(file: &mut dyn Read, options: tree::Options, limits: Limits) -> Result<State, Invalid> {
-    let read = read_snapshot(file, NAME, (Zxid::ZERO, Zxid::ZERO), options, apache::Limits::default(), &mut |_| {});
-    let Snapshot { tree, sessions, newest } = read.map_err(|error| Invalid(error.to_string()))?;
-    State::new(tree, sessions, newest.epoch(), limits)
+    let mut sizes = apache::Limits::default();
+    sizes.record_bytes_max = sizes.record_bytes_max.max(limits.request_bytes_max);
+    let read = read_snapshot(file, NAME, (Zxid::ZERO, Zxid::ZERO), options, sizes, &mut |_| {});
+    let Snapshot { tree, newest, .. } = read.map_err(|error| Invalid(error.to_string()))?;
+    State::new(tree, BTreeMap::new(), newest.epoch(), limits)
 }
 
 /// What a restore remembers of the tree that it replaces.

@@ -6,7 +6,7 @@
 //! A member's data and its lineage are in different files. So the caller must save the [`Plan`] first, and must not
 //! start the server until the installation is complete. After a crash, it calls [`resume`] with the same plan.
 
-use super::state::{EPOCH_MAX, State};
+use super::state::State;
 use crate::ids::{Epoch, HistoryId, SessionId, Zxid};
 use crate::storage::UnrepairedLog;
 use crate::storage::apache::import::install_state;
@@ -15,6 +15,7 @@ use crate::storage::disk::{Disk, DiskError};
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::image::ImageSource;
+use crate::storage::validate::EPOCH_MAX;
 use crate::time::WallTime;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;

@@ -3,7 +3,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `state` | a state that a server can hold, and the checks that prove it |
+//! | `state` | a valid state, and what it keeps of its sessions |
 //! | `file` | reads such a state from one of Apache's snapshot files |
 //! | `install` | writes the state and the epochs |
 
@@ -15,4 +15,6 @@ mod tests;
 
 pub use file::{FileSummary, Fingerprint, fingerprint, read_file};
 pub use install::{Outcome, Plan, Replaced, install, resume, save_joining};
-pub use state::{EPOCH_MAX, Invalid, Limits, State};
+pub use state::{Limits, State};
+
+pub use super::validate::{EPOCH_MAX, Invalid};

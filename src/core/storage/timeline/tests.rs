@@ -59,34 +59,55 @@ fn state_with(entries: &[Entry], sessions: &[(SessionId, i32)]) -> Result<State,
     State::new(tree_with(1, entries), sessions.iter().copied().collect(), Epoch(0), LIMITS)
 }
 
+fn with_mzxid(mzxid: Zxid) -> Entry {
+    Entry { stat: StatPersisted { mzxid, ..StatPersisted::default() }, ..entry("/a") }
+}
+
 #[test]
-fn a_state_that_no_client_could_build_is_invalid() {
-    let zxid = |mzxid| Entry { stat: StatPersisted { mzxid, ..StatPersisted::default() }, ..entry("/a") };
-    for (entries, words) in [
-        (vec![entry("/a\0")], r"/a\0 has an invalid path"),
-        (vec![entry("/..")], "invalid path"),
-        (vec![owned(&format!("/{}", "a".repeat(1000)), keyed(0))], "raise jute.maxbuffer"),
-        (vec![Entry { data: vec![0; 999], ..entry("/a") }], "has 1001 bytes"),
-        (vec![owned("/a", keyed(0)), entry("/a/b")], "is ephemeral and has children"),
-        (vec![owned("/zookeeper/quota", keyed(0))], "is not persistent"),
-        (vec![owned("/a", SessionId(0xff << 56 | 1000))], "extendedTypesEnabled"),
-        (vec![zxid(Zxid(-1))], "negative zxid"),
-        (vec![zxid(Zxid::MAX)], "too high"),
-        (vec![with_acl("digest", "a".repeat(1000))], "has an ACL of"),
-        (vec![with_acl("auth", String::new())], "invalid ACL"),
-        (vec![with_acl("world", "me".to_owned())], "invalid ACL"),
-        (vec![Entry { acl: KEY.to_list(), ..entry("/a") }], "invalid ACL"),
-        (vec![Entry { acl: AclList::from_entries([].iter()), ..entry("/a") }], "invalid ACL"),
+fn a_state_that_would_harm_a_server_is_invalid() {
+    for (entry, words) in [
+        (owned("/zookeeper/quota", keyed(0)), "/zookeeper/quota is not persistent"),
+        (with_mzxid(Zxid::MAX), "too high"),
+        (Entry { acl: KEY.to_list(), ..entry(&format!("/{}", "a".repeat(1000))) }, "session key"),
     ] {
-        let error = state_with(&entries, &[]).err().unwrap_or_else(|| panic!("valid: {words}")).to_string();
+        let error = state_with(&[entry], &[]).err().unwrap_or_else(|| panic!("valid: {words}")).to_string();
         assert!(error.contains(words) && error.len() < 400, "{words}: {error}");
     }
-    for session in [(SessionId::NONE, 4000), (keyed(0), -1)] {
-        assert!(state_with(&[], &[session]).is_err(), "{session:?}");
+    assert!(State::new(tree_with(1, &[]), BTreeMap::new(), Epoch(EPOCH_MAX.0 + 1), LIMITS).is_err());
+}
+
+#[test]
+fn whatever_a_server_serves_is_valid() {
+    let ttl = SessionId(0xff << 56 | 1000);
+    for entries in [
+        vec![entry("/a\0"), entry("/..")],
+        vec![Entry { data: vec![0; 5000], ..entry("/a") }],
+        vec![owned("/a", ttl), entry("/a/b")],
+        vec![with_mzxid(Zxid(-1))],
+        vec![with_mzxid(Zxid::new(Epoch(1_800_000_000), 1))],
+        vec![with_acl("digest", "a".repeat(5000))],
+        vec![with_acl("auth", String::new())],
+        vec![with_acl("world", "me".to_owned())],
+        vec![with_acl("provider", "of Apache's".to_owned())],
+        vec![Entry { acl: AclList::from_entries([].iter()), ..entry("/a") }],
+    ] {
+        let state = state_with(&entries, &[]).expect("valid");
+        for Entry { path, data, acl, stat } in &entries {
+            let znode = state.view().znode(path).expect("kept");
+            let kept = (znode.data(), &state.view().acl(znode.acl_id()).list, znode.persisted());
+            assert_eq!(kept, (Some(&data[..]), acl, *stat), "{path}");
+        }
+        assert_eq!(state.disabled_ttls(), usize::from(entries[0].stat.ephemeral_owner == ttl.0));
     }
-    let largest = Entry { data: vec![0; 998], ..with_acl("provider", "of Apache's".to_owned()) };
-    let state = state_with(&[largest, owned("/lost", keyed(1))], &[(keyed(0), i32::MAX)]).expect("valid");
-    assert!(state.view().znode("/a").is_some() && state.view().znode("/lost").is_none());
+}
+
+#[test]
+fn only_sessions_that_a_server_can_end_are_kept() {
+    let long = format!("/{}", "a".repeat(1000));
+    let entries = [owned("/kept", keyed(0)), owned("/lost", keyed(1)), entry("/lost/child"), owned(&long, keyed(2))];
+    let sessions = [(keyed(0), i32::MAX), (keyed(2), 4000), (keyed(3), -1), (SessionId::NONE, 4000)];
+    let state = state_with(&entries, &sessions).expect("valid");
+    assert_eq!(entries.map(|entry| state.view().znode(&entry.path).is_some()), [true, false, false, false]);
     assert_eq!(state.sessions, BTreeMap::from([(keyed(0), 40_000)]));
 }
 

@@ -18,7 +18,7 @@ pub enum RestoreError {
     /// The tree does not fit into this many bytes of memory.
     #[error("the snapshot is too large for the server's memory limit of {0} bytes; raise that limit")]
     TooLarge(u64),
-    /// Clients could not have built the state.
+    /// The state would harm a server.
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The disk is full. The old state is unchanged.

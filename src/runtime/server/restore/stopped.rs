@@ -87,6 +87,9 @@ impl<'a> StoppedFolder<'a> {
     /// # Errors
     /// If the disk is full or fails. Only after [`RestoreError::NoSpace`] is the old state certain to be unchanged.
     pub fn install(&mut self, pending: &Pending, state: State) -> Result<Zxid, RestoreError> {
+        if let znodes @ 1.. = state.disabled_ttls() {
+            tracing::warn!(target: "storage", znodes, "restored TTL znodes do not expire; set extendedTypesEnabled=true");
+        }
         let mut reported = clock::now();
         let mut progress = || {
             let now = clock::now();

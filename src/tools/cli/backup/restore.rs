@@ -1,7 +1,5 @@
 //! `zoo-server backup restore`: writes a state from an archive into an empty data folder, as a new timeline.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::Loaded;
@@ -13,6 +11,7 @@ use super::common::{self, TargetArgs};
 use crate::cli::args::ConfigArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
+use crate::cli::sessions::SessionArgs;
 use crate::cli::takeover::{check_no_discard, configured, folder_failed, restore_ownership};
 use crate::cli::{EXIT_DATA, discard, timeline};
 use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
@@ -22,7 +21,8 @@ use crate::store::Location;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 The server must be stopped, and its folders zoo-1 must be empty. In an ensemble, run the same command on every member
-before you start any of them. The members and all other settings come from zoo.cfg.
+before you start any of them. The members and all other settings come from zoo.cfg. All sessions end, because their
+clients may have seen writes that the restore undoes.
 
 Examples:
   zoo-server backup restore s3://bucket/zk zoo.cfg
@@ -38,9 +38,8 @@ pub(in crate::cli) struct RestoreArgs {
     #[command(flatten)]
     target: TargetArgs,
 
-    /// Leave out the sessions and their ephemeral znodes. Use this for a copy that other clients will use.
-    #[arg(long)]
-    without_sessions: bool,
+    #[command(flatten)]
+    sessions: SessionArgs,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
@@ -53,7 +52,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         check_empty(&config)?;
     }
     let Loaded { tree, sessions, newest, .. } = common::load(&args.store, &args.target, options.tree)?;
-    let sessions = if args.without_sessions { BTreeMap::new() } else { sessions };
+    let sessions = args.sessions.kept(sessions);
     let state = State::new(tree, sessions, newest.epoch(), restore::limits(&options));
     let state = state.map_err(|error| timeline::failed(error.into(), &config))?;
     let (view, sessions) = (state.view(), state.session_count());

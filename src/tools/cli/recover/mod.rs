@@ -133,7 +133,8 @@ impl<'a> Recovery<'a> {
             let advice = "choose another survivor, or add --even-in-doubt; nothing was changed";
             return Err(self.refusal(&format!("this member {doubt}"), advice));
         }
-        let state = State::new(data.tree, data.sessions, data.epochs.accepted, restore::limits(self.options));
+        let sessions = self.args.sessions.kept(data.sessions);
+        let state = State::new(data.tree, sessions, data.epochs.accepted, restore::limits(self.options));
         let state = state.map_err(|error| self.failed(error.into()))?;
         if !self.args.yes {
             confirm()?;

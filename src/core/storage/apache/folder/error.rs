@@ -5,6 +5,7 @@ use thiserror::Error;
 use crate::ids::Zxid;
 use crate::storage::disk::DiskError;
 use crate::storage::error::StorageError;
+use crate::storage::validate::Invalid;
 
 /// Why a folder cannot be imported.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -12,6 +13,9 @@ pub enum ReadError {
     /// A required file is unreadable, corrupted or missing.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The tree would harm a server, and no backup of it could be restored.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
     /// A log record is corrupted, and transactions would be lost because of it.
     #[error("{damage}")]
     DamagedLog {
