@@ -113,6 +113,7 @@ def test_a_restored_server_begins_a_new_timeline(start_server, tmp_path):
     server.stop()
     shutil.rmtree(server.data_folder)
     (tmp_path / "timeline.2").unlink()
+    (tmp_path / "2/spare/start").unlink()
     assert "timeline.2 is missing" in restore(tmp_path, server, code=1), "the abandoned timeline is no substitute"
 
 

@@ -221,6 +221,8 @@ class KazooHolder:
             is_over = state == "LOST"
             self.say(believes=state == "CONNECTED", over=is_over)
             if is_over:
+                # kazoo may connect with a new session before `lead` has returned.
+                self.leads = False
                 self.drop()
 
     def drop(self):

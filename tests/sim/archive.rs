@@ -32,6 +32,8 @@ pub struct Archive {
 struct Thread {
     life: Life,
     archiver: Archiver,
+    /// The timelines that the server's earlier processes have continued.
+    former: Vec<u64>,
     committed: Option<Committed>,
 }
 
@@ -58,8 +60,10 @@ impl World {
         if archive.archivers.get(&server).is_none_or(|thread| thread.life != own.life) {
             let defaults = archive::Options::new(Mode::Continuous { keep: None }, !self.plan.is_ensemble());
             let options = archive::Options { interval: INTERVAL, object_len: 4000, log_len_min: 8000, ..defaults };
-            let archiver = Archiver::new(options, archive.random.next_u64());
-            archive.archivers.insert(server, Thread { life: own.life, archiver, committed: None });
+            let mut former = archive.archivers.get(&server).map_or_else(Vec::new, |thread| thread.former.clone());
+            former.extend(archive.archivers.get(&server).and_then(|thread| thread.archiver.status().timeline_id));
+            let archiver = Archiver::new(options, former.clone(), archive.random.next_u64());
+            archive.archivers.insert(server, Thread { life: own.life, archiver, former, committed: None });
         }
         let thread = archive.archivers.get_mut(&server).expect("it was just inserted");
         thread.committed = process.replica.committed().or(thread.committed);

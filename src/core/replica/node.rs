@@ -253,6 +253,12 @@ impl Replica {
         is_serving.then_some(Committed { zxid, origin })
     }
 
+    /// What a member had committed when it last stopped serving. `None` while it serves.
+    pub fn committed_earlier(&self) -> Option<Zxid> {
+        let member = self.member().filter(|_| self.committed().is_none())?;
+        Some(member.committed().min(self.common.log_durable()))
+    }
+
     /// Takes a snapshot after the next write.
     pub fn request_snapshot(&mut self) {
         self.common.snapshots_mut().request();

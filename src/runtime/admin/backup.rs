@@ -22,7 +22,8 @@ pub struct BackupStatus {
     pub lag_max: Duration,
     /// The newest transaction in the archive.
     pub archived_zxid: Option<Zxid>,
-    /// The newest span of time without a gap that can be restored. `None` while the archive has no snapshot.
+    /// The newest span of time without a gap or damage that can be restored. `None` while the archive has no snapshot,
+    /// or cannot be checked.
     pub restorable: Option<Span>,
     /// The time since the archive's newest snapshot was taken.
     pub snapshot_age: Option<Duration>,
@@ -34,6 +35,9 @@ pub struct BackupStatus {
     pub gaps: u64,
     /// Why the last attempt failed, as a clause without secrets. `None` if it succeeded. Anyone can read this text.
     pub error: Option<String>,
+    /// Whether that error is more than a passing one. That includes a store that has failed ever since startup, because
+    /// a restart resets the lag and must not hide an outage.
+    pub is_failing: bool,
 }
 
 /// A span of time. It includes both ends.
@@ -53,10 +57,9 @@ impl BackupStatus {
         Self { lag: self.lag.saturating_add(elapsed), snapshot_age, ..self }
     }
 
-    /// Whether the archive lacks recent writes. That includes a store that has failed ever since startup, because a
-    /// restart resets the lag and must not hide an outage.
+    /// Whether the archive lacks recent writes, or [fails](Self::is_failing).
     pub fn is_late(&self) -> bool {
-        self.lag > self.lag_max || (self.error.is_some() && self.archived_zxid.is_none())
+        self.lag > self.lag_max || self.is_failing
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -72,6 +75,7 @@ impl BackupStatus {
             "failures": self.failures,
             "gaps": self.gaps,
             "error": self.error.as_deref().map(shortened),
+            "failing": u8::from(self.is_failing),
         })
     }
 
@@ -87,6 +91,7 @@ impl BackupStatus {
             failures: count("failures")?,
             gaps: count("gaps")?,
             error: object["error"].as_str().map(shortened),
+            is_failing: count("failing") == Some(1),
         })
     }
 }

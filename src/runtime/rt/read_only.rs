@@ -14,6 +14,8 @@ use super::ring::file_stat;
 
 /// The most bytes that one uncached read asks for. A write of the log may have to wait for that read.
 const UNCACHED_READ_LEN: usize = 256 << 10;
+/// Two folders with this many open files stay within the usual limit of 1,024 descriptors.
+const HELD_FILES_MAX: usize = 400;
 
 /// A folder that can only be read.
 pub struct ReadOnlyFolder {
@@ -21,13 +23,15 @@ pub struct ReadOnlyFolder {
     may_be_missing: bool,
     /// The aligned buffer of a folder that bypasses the page cache.
     uncached: Option<BlockBuf>,
+    /// See [`Self::hold`].
+    held: Vec<(FileEntry, Option<File>)>,
     open: Vec<Option<(String, File)>>,
 }
 
 impl ReadOnlyFolder {
     /// Gives read-only access to `folder`, which holds log segments or snapshots.
     pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), may_be_missing: false, uncached: None, open: Vec::new() }
+        Self { folder: folder.to_owned(), may_be_missing: false, uncached: None, held: Vec::new(), open: Vec::new() }
     }
 
     /// Like `new`, but a missing folder is treated as empty.
@@ -39,6 +43,36 @@ impl ReadOnlyFolder {
     /// evict the cached pages of the current segment.
     pub fn uncached(folder: &Path) -> Self {
         Self { uncached: Some(BlockBuf::zeroed(0)), ..Self::new(folder) }
+    }
+
+    /// Opens the present files, so that they stay readable when the server purges them. From now on, the folder lists only
+    /// the files of this call and of earlier ones.
+    ///
+    /// # Errors
+    /// If the folder cannot be listed.
+    pub fn hold(&mut self) -> Result<(), DiskError> {
+        let mut held = std::mem::take(&mut self.held);
+        for entry in self.list()? {
+            // A server with more files purges them rarely, or never.
+            let file = (held.len() < HELD_FILES_MAX).then(|| self.open_file(&entry.name)).transpose();
+            if !matches!(file, Err(DiskError::NotFound { .. })) {
+                held.retain(|(earlier, _)| earlier.name != entry.name);
+                // A file that cannot be opened is a problem only if it is needed.
+                held.push((entry, file.ok().flatten()));
+            }
+        }
+        self.held = held;
+        Ok(())
+    }
+
+    fn open_file(&self, name: &str) -> Result<File, DiskError> {
+        let path = self.folder.join(name);
+        let open_direct = |_| OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&path).ok();
+        let file = match self.held.iter().find(|(entry, _)| entry.name == name) {
+            Some((_, Some(file))) => file.try_clone(),
+            _ => self.uncached.as_ref().and_then(open_direct).map_or_else(|| File::open(&path), Ok),
+        };
+        file.map_err(|error| failed("open", name, 0, &error))
     }
 
     fn file(&self, file: FileId) -> (&str, &File) {
@@ -72,6 +106,9 @@ fn refused(operation: &'static str, file: &str) -> DiskError {
 
 impl Disk for ReadOnlyFolder {
     fn list(&mut self) -> Result<Vec<FileEntry>, DiskError> {
+        if !self.held.is_empty() {
+            return Ok(self.held.iter().map(|(entry, _)| entry.clone()).collect());
+        }
         let of_folder = |error: io::Error| failed("listing", &self.folder.display().to_string(), 0, &error);
         let mut entries = Vec::new();
         // Do not treat a dangling symbolic link as an empty folder: it may point to a volume that is not mounted.
@@ -104,10 +141,7 @@ impl Disk for ReadOnlyFolder {
     }
 
     fn open(&mut self, name: &str) -> Result<FileId, DiskError> {
-        let path = self.folder.join(name);
-        let open_direct = |_| OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&path).ok();
-        let file = self.uncached.as_ref().and_then(open_direct).map_or_else(|| File::open(&path), Ok);
-        let file = file.map_err(|error| failed("open", name, 0, &error))?;
+        let file = self.open_file(name)?;
         let id = FileId(u32::try_from(self.open.len()).expect("the file id fits in u32"));
         self.open.push(Some((name.to_owned(), file)));
         Ok(id)

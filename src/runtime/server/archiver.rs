@@ -4,7 +4,7 @@
 //! asks which files it still needs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source
 use zoo_core::storage::core::{Command, Hold, LogCore};
 use zoo_core::time::Instant;
 
+use super::archived;
 use super::inspector::Inspector;
 use super::options::BackupOptions;
 use crate::admin::backup::{BackupStatus, Span};
@@ -27,28 +28,18 @@ use crate::rt::{clock, limits, process};
 /// store, so they could all end at once.
 pub const THREAD_NAME: &str = "zoo-backup";
 
-/// How long a shutdown waits for the last transactions to reach the store. The server must stop within a second.
-const FLUSH_TIME_MAX: Duration = Duration::from_millis(500);
+/// How long a shutdown waits for the last transactions to reach the store. Supervisors usually allow ten seconds.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
+/// A shutdown tries this many rounds, because another member may write at the same moment.
+const FLUSH_ROUNDS: u32 = 3;
+/// An error becomes a health warning after this many intervals.
+const FAILING_INTERVALS: u32 = 3;
 /// The lag above which the backup counts as late, unless three intervals are longer.
 const LAG_MAX: Duration = Duration::from_mins(5);
 /// How often a lasting problem is logged.
 const REMINDER_PERIOD: Duration = Duration::from_mins(5);
 /// The hold leaves at least this fraction of the disk free.
 const FREE_PARTS: u64 = 10;
-
-/// Runs one step of `archiver` on the files in these folders.
-///
-/// # Errors
-/// As for [`Archiver::step`].
-pub fn step(
-    archiver: &mut Archiver,
-    store: &dyn Store,
-    (log, snapshots): (&Path, &Path),
-    committed: Option<Committed>,
-) -> Result<(), ArchiveError> {
-    let (mut log, mut snapshots) = (ReadOnlyFolder::uncached(log), ReadOnlyFolder::uncached(snapshots));
-    archiver.step(store, Source { log: &mut log, snapshots: &mut snapshots, committed }, clock::now(), clock::wall())
-}
 
 /// What the archiver shares with the replica and the log thread.
 pub(super) struct Exchange {
@@ -78,15 +69,21 @@ impl Exchange {
     }
 
     /// The replica's side. A member that has lost its leader keeps its last value, so those writes are still archived.
-    pub(super) fn meet_replica(&self, replica: &mut Replica) {
-        if let Some(committed) = replica.committed()
-            && let Ok(mut shared) = self.committed.try_lock()
-        {
-            *shared = Some(committed);
+    /// Only the last meeting waits for the lock, because the archiver's low priority can make that long.
+    pub(super) fn meet_replica(&self, replica: &mut Replica, is_last: bool) {
+        if let Some(mut shared) = if is_last { self.committed.lock().ok() } else { self.committed.try_lock().ok() } {
+            *shared = replica.committed().or(*shared);
+            if let Some((shared, earlier)) = shared.as_mut().zip(replica.committed_earlier()) {
+                shared.zxid = shared.zxid.max(earlier);
+            }
         }
         if self.wants_snapshot.swap(false, Ordering::Relaxed) {
             replica.request_snapshot();
         }
+    }
+
+    fn committed(&self) -> Option<Committed> {
+        *self.committed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The log thread's side.
@@ -106,33 +103,35 @@ impl Exchange {
 /// The running thread. Dropping this handle ends the thread after its current step.
 pub(super) struct ArchiverThread {
     flush: Sender<()>,
-    /// Closes when the thread ends.
-    ended: Receiver<()>,
+    /// Tells whether the archive is complete when the thread ends.
+    ended: Receiver<bool>,
     thread: thread::JoinHandle<()>,
 }
 
 impl ArchiverThread {
     pub(super) fn spawn(exchange: Arc<Exchange>, inspector: Inspector) -> io::Result<Self> {
-        let ((flush, flushes), (alive, ended)) = (flume::bounded(1), flume::bounded(0));
+        let ((flush, flushes), (end, ended)) = (flume::bounded(1), flume::bounded(1));
         let mut runner = Runner { exchange, inspector, started: clock::now(), panics: 0, logged: None };
         runner.publish(&Status::default());
         let thread = limits::spawn_thread(THREAD_NAME, None, move || {
-            let _alive: Sender<()> = alive;
             limits::lower_priority();
-            runner.run(&flushes);
+            let _ = end.send(runner.run(&flushes));
         })?;
         Ok(Self { flush, ended, thread })
     }
 
-    /// Archives the last transactions if this server is the writer. It does not wait long for the store.
+    /// Archives the last transactions, or warns. It does not wait long for the store.
     pub(super) fn finish(self) {
         let _ = self.flush.send(());
-        if self.ended.recv_timeout(FLUSH_TIME_MAX) == Err(RecvTimeoutError::Disconnected) {
+        let is_complete = self.ended.recv_timeout(FLUSH_TIME_MAX);
+        if is_complete.is_ok() {
             let _ = self.thread.join();
-        } else {
+        }
+        if is_complete != Ok(true) {
             tracing::warn!(
                 target: "backup",
-                "stopping before the archive is complete; another member or the next start archives the rest"
+                "stopping before the archive is complete; another member or the next start archives the rest, or run \
+                 `zoo-server backup create ZOO_CFG`"
             );
         }
     }
@@ -148,39 +147,58 @@ struct Runner {
 }
 
 impl Runner {
-    fn run(&mut self, flushes: &Receiver<()>) {
-        while catch_unwind(AssertUnwindSafe(|| self.archive(flushes))).is_err() {
+    /// Returns whether the archive has everything that this server knows to be committed.
+    fn run(&mut self, flushes: &Receiver<()>) -> bool {
+        loop {
+            if let Ok(is_complete) = catch_unwind(AssertUnwindSafe(|| self.archive(flushes))) {
+                return is_complete;
+            }
             self.panics += 1;
             tracing::error!(target: "backup", "internal error, please report this bug; archiving starts again");
             let pause = self.exchange.options.archiver.interval * (1 << self.panics.min(5));
             if flushes.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
-                return;
+                return false;
             }
         }
     }
 
-    fn archive(&mut self, flushes: &Receiver<()>) {
-        let mut archiver = Archiver::new(self.exchange.options.archiver, process::random());
+    fn archive(&mut self, flushes: &Receiver<()>) -> bool {
+        let former = archived::timelines(&self.exchange.snapshot_folder);
+        let mut archiver = Archiver::new(self.exchange.options.archiver, former, process::random());
         loop {
             match flushes.recv_timeout(archiver.due().since(clock::now())) {
                 Err(RecvTimeoutError::Timeout) => self.step(&mut archiver),
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => return false,
                 Ok(()) => break,
             }
         }
-        archiver.hurry();
-        while archiver.due() == Instant(0) && !flushes.is_disconnected() {
-            self.step(&mut archiver);
-        }
+        // A member that has not served since its start has acknowledged nothing.
+        let Some(committed) = self.exchange.committed().filter(|committed| committed.zxid > Zxid::ZERO) else {
+            return true;
+        };
+        (0..FLUSH_ROUNDS).any(|_| {
+            archiver.begin_stop();
+            while archiver.due() == Instant(0) && !flushes.is_disconnected() {
+                self.step(&mut archiver);
+            }
+            archiver.has_archived(committed.zxid)
+        })
     }
 
     fn step(&mut self, archiver: &mut Archiver) {
-        let exchange = &*self.exchange;
-        let committed = *exchange.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let (exchange, timeline) = (&*self.exchange, archiver.status().timeline_id);
+        let mut log = ReadOnlyFolder::uncached(&exchange.log_folder);
+        let mut snapshots = ReadOnlyFolder::uncached(&exchange.snapshot_folder);
+        let source = Source { log: &mut log, snapshots: &mut snapshots, committed: exchange.committed() };
         // The status has the error too.
-        let _ = step(archiver, &*exchange.options.store, (&exchange.log_folder, &exchange.snapshot_folder), committed);
+        let _ = archiver.step(&*exchange.options.store, source, clock::now(), clock::wall());
         exchange.wants_snapshot.fetch_or(archiver.take_snapshot_request(), Ordering::Relaxed);
         let status = archiver.status();
+        if let Some(id) = status.timeline_id.filter(|&id| timeline != Some(id))
+            && let Err(error) = archived::note(&exchange.snapshot_folder, id)
+        {
+            tracing::warn!(target: "backup", %error, "cannot save the timeline's id; after a restore, use --new-timeline");
+        }
         exchange.needs_after.store(status.needs_after().0, Ordering::Relaxed);
         exchange.needs_snapshot.store(status.needs_snapshot.map_or(-1, |zxid| zxid.0), Ordering::Relaxed);
         self.publish(status);
@@ -189,20 +207,27 @@ impl Runner {
     fn publish(&mut self, status: &Status) {
         let archive::Options { interval, .. } = self.exchange.options.archiver;
         let lag = clock::now().since(status.complete_at.unwrap_or(self.started));
-        let lag_max = LAG_MAX.max(3 * interval);
+        let lag_max = LAG_MAX.max(FAILING_INTERVALS * interval);
         self.log(status.error.as_ref(), (lag > lag_max).then_some(lag));
+        // One failed request is no outage. But damage and another ensemble's archive do not go away.
+        let is_lasting = status.failing_since.is_some_and(|at| clock::now().since(at) >= FAILING_INTERVALS * interval);
+        let is_final = |error: &ArchiveError| {
+            !matches!(error, ArchiveError::Store(_) | ArchiveError::Source(_) | ArchiveError::Lost(_))
+        };
+        let is_failing = is_lasting || status.error.as_ref().is_some_and(is_final);
         // Without a snapshot, the archived log restores nothing.
-        let span = status.first_snapshot.zip(status.archived);
+        let span = status.first_snapshot.zip(status.archived).filter(|_| status.is_checked || !is_failing);
         self.inspector.publish_backup(BackupStatus {
             lag,
             lag_max,
             archived_zxid: span.map(|(_, last)| last.zxid),
             restorable: span.map(|(first, last)| Span { from: first.time, to: last.time.max(first.time) }),
-            snapshot_age: status.newest_snapshot.map(|snapshot| clock::wall().since(snapshot.time)),
+            snapshot_age: span.and(status.newest_snapshot).map(|snapshot| clock::wall().since(snapshot.time)),
             held_bytes: self.exchange.held_bytes.load(Ordering::Relaxed),
             failures: status.failures + self.panics,
             gaps: status.gaps,
             error: status.error.as_ref().map(|error| error.summary().to_owned()),
+            is_failing: is_failing || status.error.is_some() && status.archived.is_none(),
         });
     }
 
@@ -224,6 +249,9 @@ impl Runner {
             None => tracing::warn!(target: "backup", lag_s, "the backup is late: the archive lacks committed writes"),
             Some(error @ ArchiveError::Store(_)) => {
                 tracing::warn!(target: "backup", %error, lag_s, advice = error.advice(), "cannot use the store, retrying");
+            }
+            Some(error) if error.is_damage() || matches!(error, ArchiveError::Lost(_)) => {
+                tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "the archive is not whole");
             }
             Some(error) => tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "cannot archive"),
         }

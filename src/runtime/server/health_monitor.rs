@@ -348,11 +348,11 @@ mod tests {
         assert_eq!([300, 301, 5600].map(|second| warnings(second).len()), [0, 1, 1]);
         assert_eq!(warnings(5601), [Warning::BackupLate, Warning::ScrubLate]);
 
-        let failing = BackupStatus { error: Some("denied".to_owned()), ..backup };
+        let failing = BackupStatus { error: Some("denied".to_owned()), is_failing: true, ..backup };
         health_monitor.publish_backup(failing.clone(), after(6000));
         health_monitor.disk.publish_scrub(ScrubStatus { unrepaired: 1, ..scrub }, after(6000));
         assert_eq!(warnings(6000), [Warning::BackupLate, Warning::DataDamaged], "the store has never worked");
-        health_monitor.publish_backup(BackupStatus { archived_zxid: Some(Zxid(1)), ..failing }, after(6000));
+        health_monitor.publish_backup(BackupStatus { is_failing: false, ..failing }, after(6000));
         assert_eq!(warnings(6000), [Warning::DataDamaged], "one failure is no outage");
     }
 

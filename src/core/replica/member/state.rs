@@ -23,8 +23,7 @@ use super::role::Role;
 use super::stats::Stats;
 use super::{events, transitions, trust};
 use crate::election::{self, Election};
-use crate::ids::HistoryId;
-use crate::ids::SessionId;
+use crate::ids::{HistoryId, SessionId, Zxid};
 use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
@@ -449,6 +448,10 @@ impl Member {
 
     pub(crate) fn trust(&self, common: &Common) -> Trust {
         trust::of(&self.options, &self.disk, common.log_end())
+    }
+
+    pub(crate) const fn committed(&self) -> Zxid {
+        self.disk.committed()
     }
 
     pub(crate) fn origin(&self) -> HistoryId {

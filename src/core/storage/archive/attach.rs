@@ -12,7 +12,7 @@
 //! | equal | | The server continues the timeline. |
 //! | cannot be compared | yes | The same, with a gap if its log does not reach back. |
 //! | differ | yes | A copy of the files was restored. The server begins a timeline. |
-//! | differ | no, but the server's history began with a restore | The server begins a timeline. |
+//! | differ | no, but the server was restored from that timeline, or has continued it before a restore | The server begins a timeline. |
 //! | differ, or cannot be compared | no | An error: the archive is foreign, or may be. |
 
 use super::error::ArchiveError;
@@ -35,9 +35,11 @@ pub(super) enum Comparison {
 
 /// What an archiver remembers of its earlier comparisons.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Memory {
+pub(super) struct Memory<'a> {
     /// The id of the last timeline that the server has continued.
     pub(super) timeline: Option<u64>,
+    /// See [`Archiver::new`](super::Archiver::new).
+    pub(super) former: &'a [u64],
     /// Whether the server is known not to lag: it is alone, or has committed more and is still [`Comparison::Later`].
     pub(super) is_current: bool,
 }
@@ -104,9 +106,9 @@ pub(super) fn choose(
     store: &dyn Store,
     root: &Root,
     local: &mut Local<'_>,
-    memory: Memory,
+    memory: Memory<'_>,
 ) -> Result<Option<Timeline>, ArchiveError> {
-    let (mut has_branched, mut is_restored, mut doubt) = (false, false, None);
+    let (mut has_branched, mut doubt) = (false, None);
     for (age, &number) in root.timelines.iter().rev().enumerate() {
         let compared = Timeline::read(store, number).and_then(|it| Ok((compare(store, &it, local)?, it)));
         let (comparison, timeline) = match compared {
@@ -129,16 +131,19 @@ pub(super) fn choose(
                 return Ok(None);
             }
             _ if is_related => has_branched = true,
+            _ if memory.former.contains(&timeline.id()) && is_restored_since(end_of(&timeline), local.committed) => {
+                has_branched = true;
+            }
             _ if comparison == Comparison::Unknown && age == 0 => {
                 doubt = Some(ArchiveError::Unproven(timeline.end().zxid))
             }
-            _ => is_restored |= is_restored_since(end_of(&timeline), local.committed),
+            _ => {}
         }
     }
     match doubt {
         // The newest timeline may be the one that another member has just begun for this history.
         Some(error) => Err(error),
-        None if has_branched || is_restored || root.timelines.is_empty() => Ok(None),
+        None if has_branched || root.timelines.is_empty() => Ok(None),
         None => Err(ArchiveError::Foreign),
     }
 }

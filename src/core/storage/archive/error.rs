@@ -32,6 +32,9 @@ pub enum ArchiveError {
         /// Its name in the archive.
         object: String,
     },
+    /// The archive could restore this zxid earlier.
+    #[error("the archive no longer restores {0}, because it has lost objects or awaits a snapshot")]
+    Lost(Zxid),
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]
     OutOfReach(String),
@@ -70,6 +73,7 @@ impl ArchiveError {
             Self::Source(_) => "the server's own files cannot be read",
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
+            Self::Lost(_) => "the archive no longer restores the newest state",
             Self::OutOfReach(_) | Self::Ambiguous(..) => "the archive does not cover the target",
             Self::Foreign => "the archive belongs to another ensemble",
             Self::Unproven(_) => "the archive may belong to another ensemble",
@@ -81,13 +85,18 @@ impl ArchiveError {
     pub const fn advice(&self) -> &'static str {
         match self {
             Self::Store(_) => {
-                "check the address, that the store can be reached and has space, and that this user may use it"
+                "check the address, that the store can be reached and has space, and that this user may use it; \
+                 `zoo-server backup prune` frees space"
             }
             Self::Source(_) => "check the data folder with `zoo-server log verify` and `zoo-server snapshot verify`",
             Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",
             Self::Damaged { .. } | Self::Missing { .. } => {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
                  restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
+            }
+            Self::Lost(_) => {
+                "the servers archive their present data again; check that the store is mounted, and that nothing else \
+                 removes its objects. `zoo-server backup list` shows what can be restored"
             }
             Self::OutOfReach(_) => "`zoo-server backup list` shows what can be restored",
             Self::Ambiguous(..) => "choose one with --timeline; `zoo-server backup list` shows them",

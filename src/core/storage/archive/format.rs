@@ -6,7 +6,10 @@
 //! N/log/ZXID                   the link that follows ZXID: records, or a gap
 //! N/snapshot/ZXID              the manifest of a snapshot; it is written after its parts
 //! N/part/ZXID.UPLOAD.NUMBER    whole frames of a snapshot file, as it lies on the writer's disk
+//! N/spare/start, N/spare/ZXID  copies of the first link and of the manifests
 //! ```
+//!
+//! Readers do without the marker, and take a spare if its original is lost. So only objects with data are needed.
 //!
 //! Every object but the first is a header and a body. The body is one block of snappy, or empty.
 //!
@@ -55,6 +58,11 @@ pub(super) fn start_name(timeline: u32) -> String {
     format!("timeline.{timeline}")
 }
 
+/// The names of a timeline's first link and of its spare.
+pub(super) fn start_names(timeline: u32) -> [String; 2] {
+    [start_name(timeline), format!("{timeline}/spare/start")]
+}
+
 /// Parses the number of a timeline from the name of its folder.
 pub(super) fn timeline_number(name: &str) -> Option<u32> {
     name.parse().ok().filter(|number: &u32| number.to_string() == name && *number < u32::MAX)
@@ -66,6 +74,11 @@ pub(super) fn log_name(timeline: u32, before: Zxid) -> String {
 
 pub(super) fn manifest_name(timeline: u32, zxid: Zxid) -> String {
     format!("{timeline}/snapshot/{:016x}", zxid.0)
+}
+
+/// The names of a manifest and of its spare.
+pub(super) fn manifest_names(timeline: u32, zxid: Zxid) -> [String; 2] {
+    [manifest_name(timeline, zxid), format!("{timeline}/spare/{:016x}", zxid.0)]
 }
 
 /// Parses the name of a log object or a manifest within its folder.
@@ -300,7 +313,7 @@ impl Manifest {
 
 /// Keeps apart the parts of two members that upload a snapshot of the same zxid, because their files differ. It is the
 /// time at which the upload began, in milliseconds, and 20 random bits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct UploadId(u64);
 
 impl UploadId {
@@ -314,7 +327,7 @@ impl UploadId {
 }
 
 /// Identifies a part of a snapshot within its timeline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part {
     pub(super) zxid: Zxid,
     pub(super) upload: UploadId,
@@ -342,13 +355,16 @@ impl Part {
         seal(Kind::Part, timeline, self.fields(), frames)
     }
 
+    /// Checks that `object` begins with the header of this part.
+    pub(super) fn check_header(&self, timeline: u64, object: &[u8]) -> Result<(), &'static str> {
+        let header = header(object)?;
+        let is_here = (header.kind, header.timeline, header.fields) == (Kind::Part, timeline, self.fields());
+        if is_here { Ok(()) } else { Err(MISPLACED) }
+    }
+
     /// Checks that `object` is this part, and returns its frames.
     pub(super) fn open(&self, timeline: u64, object: &[u8]) -> Result<Vec<u8>, &'static str> {
-        let header = header(object)?;
-        if (header.kind, header.timeline, header.fields) != (Kind::Part, timeline, self.fields()) {
-            return Err(MISPLACED);
-        }
-        body(object)
+        self.check_header(timeline, object).and_then(|()| body(object))
     }
 }
 

@@ -13,7 +13,7 @@
 //! | `load`, `verify` | the tree at a target; the check of a whole archive |
 //! | `source` | reading the server's own files |
 //! | `attach` | the rule that says which timeline a server's history continues |
-//! | `archiver`, `upload`, `retention` | the state machine that writes, and its two background jobs |
+//! | `archiver`, `upload`, `retention` | the state machine that writes and audits, and its two background jobs |
 
 mod archiver;
 mod attach;
@@ -35,6 +35,7 @@ pub use archiver::{Archiver, Mode, Options, Status};
 pub use error::ArchiveError;
 pub use format::Stamp;
 pub use load::{Loaded, Target, load};
+pub use retention::{Keep, Retention};
 pub use source::{Committed, Source, end_of_files};
 pub use store::{Created, Entry, MemoryStore, Store, StoreError};
 pub use timeline::{Span, Timeline, timelines};

@@ -13,7 +13,7 @@ use crate::time::WallTime;
 use crate::wire::trust::Trust;
 
 /// How much of a server's history may be archived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Committed {
     /// Everything up to here is committed, and is in the server's own files.
     pub zxid: Zxid,

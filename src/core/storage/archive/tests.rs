@@ -1,5 +1,6 @@
 //! Tests the archive with real logs and snapshots on simulated disks, and a store in memory.
 
+mod audit;
 mod busy;
 mod damage;
 mod histories;
@@ -30,12 +31,18 @@ struct Server {
     archiver: Archiver,
     /// Milliseconds on both clocks. A write takes one, and a round takes an interval.
     clock: Arc<AtomicI64>,
+    /// How far the wall clock of the archiver is ahead, in milliseconds.
+    skew_ms: i64,
     /// The time and the digest after each transaction that this process has written.
     states: BTreeMap<Zxid, (WallTime, u64)>,
 }
 
 fn archiver(mode: Mode, is_alone: bool, seed: u64) -> Archiver {
-    Archiver::new(Options { interval: INTERVAL, object_len: 2000, log_len_min: 6000, mode, is_alone }, seed)
+    Archiver::new(options(mode, is_alone), Vec::new(), seed)
+}
+
+const fn options(mode: Mode, is_alone: bool) -> Options {
+    Options { interval: INTERVAL, object_len: 2000, log_len_min: 6000, mode, is_alone }
 }
 
 impl Server {
@@ -56,7 +63,7 @@ impl Server {
         let tick = Box::new(move || WallTime(ticks.fetch_add(1, Ordering::Relaxed) + 1));
         let tree = DurableTree::over(Box::new(disk.clone()), options, tick).expect("valid files");
         let archiver = archiver(FOREVER, true, log_id ^ now_ms.cast_unsigned());
-        Self { disk, tree, origin: HistoryId::UNKNOWN, archiver, clock, states: BTreeMap::new() }
+        Self { disk, tree, origin: HistoryId::UNKNOWN, archiver, clock, skew_ms: 0, states: BTreeMap::new() }
     }
 
     fn now(&self) -> WallTime {
@@ -98,7 +105,7 @@ impl Server {
         let committed = Some(Committed { zxid, origin: self.origin });
         let source = Source { log: &mut self.disk.clone(), snapshots: &mut self.disk.clone(), committed };
         let now = self.now();
-        self.archiver.step(store, source, Instant(1000 * now.0.cast_unsigned()), now)
+        self.archiver.step(store, source, Instant(1000 * now.0.cast_unsigned()), WallTime(now.0 + self.skew_ms))
     }
 
     /// Lets an interval pass, and runs the archiver until it rests. Returns its first error.
@@ -201,6 +208,34 @@ impl Store for Faulty {
 
     fn remove(&self, names: &[String]) -> Result<(), StoreError> {
         names.chunks(1).try_for_each(|name| self.request(|store| store.remove(name)))
+    }
+}
+
+/// A store that refuses to write the objects whose names contain `refused`, and removes others.
+#[derive(Debug)]
+struct Refusing {
+    store: MemoryStore,
+    refused: &'static str,
+}
+
+impl Store for Refusing {
+    fn list(&self, folder: &str) -> Result<Vec<Entry>, StoreError> {
+        self.store.list(folder)
+    }
+
+    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+        self.store.read(name, len_max)
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
+        if name.contains(self.refused) {
+            return Err(StoreError { operation: "write", name: name.to_owned(), message: "no space".to_owned() });
+        }
+        self.store.create(name, bytes)
+    }
+
+    fn remove(&self, names: &[String]) -> Result<(), StoreError> {
+        self.store.remove(names)
     }
 }
 

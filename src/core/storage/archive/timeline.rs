@@ -1,13 +1,14 @@
 //! What the listings and a few headers say about a timeline. Reading it takes no time per log object.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
 use super::error::ArchiveError;
 use super::format::{
-    self, HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, MISPLACED, Manifest, Part, Stamp, log_name, manifest_name,
-    start_name, timeline_number, zxid_of,
+    self, HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, MISPLACED, Manifest, Part, Stamp, log_name, manifest_names,
+    start_names, timeline_number, zxid_of,
 };
 use super::store::Store;
 use crate::ids::Zxid;
@@ -16,7 +17,7 @@ use crate::time::WallTime;
 /// The top level of a store.
 pub(super) struct Root {
     pub(super) has_marker: bool,
-    /// The timelines that have their first link, in ascending order.
+    /// The timelines that have their first link or its spare, in ascending order.
     pub(super) timelines: Vec<u32>,
     /// The numbers of the timelines' folders. A folder may be empty.
     pub(super) folders: Vec<u32>,
@@ -26,33 +27,44 @@ impl Root {
     /// Fails if the store has files but is not an archive.
     pub(super) fn read(store: &dyn Store) -> Result<Self, ArchiveError> {
         let (files, folders): (Vec<_>, Vec<_>) = store.list("")?.into_iter().partition(|entry| entry.len.is_some());
-        // The marker is the first object. So it can be read now if the listing has shown any other object.
-        let marker = store.read(MARKER_NAME, MARKER.len() + 1)?;
-        match (&marker, files.iter().map(|file| &file.name).min()) {
-            (Some(marker), _) if marker != MARKER => {
-                return Err(ArchiveError::damaged(
-                    MARKER_NAME,
-                    "it has another content, or the format of a later release",
-                ));
-            }
-            (None, Some(name)) => return Err(ArchiveError::NoArchive(format!("it has {name}, but no {MARKER_NAME}"))),
-            _ => {}
-        }
         let mut timelines: Vec<_> =
             files.iter().filter_map(|file| timeline_number(file.name.strip_prefix("timeline.")?)).collect();
+        let folders: Vec<_> = folders.iter().filter_map(|folder| timeline_number(&folder.name)).collect();
+        for &number in &folders {
+            if !timelines.contains(&number) && store.read(&start_names(number)[1], HEADER_LEN)?.is_some() {
+                timelines.push(number);
+            }
+        }
         timelines.sort_unstable();
-        let folders = folders.iter().filter_map(|folder| timeline_number(&folder.name)).collect();
-        Ok(Self { has_marker: marker.is_some(), timelines, folders })
+        // The marker is the first object. So it can be read now if the listing has shown any other object.
+        let marker = check_marker(store);
+        match (&marker, files.iter().map(|file| &file.name).min()) {
+            (Ok(()), _) | (Err(ArchiveError::Missing { .. }), None) => {}
+            (Err(error), _) if error.is_damage() && !timelines.is_empty() => {}
+            (Err(ArchiveError::Missing { .. }), Some(name)) => {
+                return Err(ArchiveError::NoArchive(format!("it has {name}, but no {MARKER_NAME}")));
+            }
+            (Err(error), _) => return Err(error.clone()),
+        }
+        Ok(Self { has_marker: !matches!(marker, Err(ArchiveError::Missing { .. })), timelines, folders })
     }
 
     /// Like `read`, but also fails if the store is empty.
     fn existing(store: &dyn Store) -> Result<Self, ArchiveError> {
         let root = Self::read(store)?;
-        if root.has_marker {
+        if root.has_marker || !root.timelines.is_empty() {
             Ok(root)
         } else {
             Err(ArchiveError::NoArchive(format!("it does not exist, or has no {MARKER_NAME}")))
         }
+    }
+}
+
+pub(super) fn check_marker(store: &dyn Store) -> Result<(), ArchiveError> {
+    if read(store, MARKER_NAME, MARKER.len() + 1)? == MARKER {
+        Ok(())
+    } else {
+        Err(ArchiveError::damaged(MARKER_NAME, "it has another content, or the format of a later release"))
     }
 }
 
@@ -75,6 +87,19 @@ pub fn timelines(store: &dyn Store) -> Result<Vec<u32>, ArchiveError> {
 /// Reads an object that must exist.
 pub(super) fn read(store: &dyn Store, name: &str, len_max: usize) -> Result<Bytes, ArchiveError> {
     store.read(name, len_max)?.ok_or_else(|| ArchiveError::Missing { object: name.to_owned() })
+}
+
+/// Reads an object without a body, or else its spare. If both fail, the error is that of the original.
+fn read_either<T>(
+    store: &dyn Store,
+    [original, spare]: &[String; 2],
+    decode: impl Fn(&[u8]) -> Result<T, &'static str>,
+) -> Result<T, ArchiveError> {
+    let read = |name| decode(&read(store, name, HEADER_LEN + 1)?).map_err(|what| ArchiveError::damaged(name, what));
+    match read(original) {
+        Err(error) if error.is_damage() => read(spare).map_err(|other| if other.is_damage() { error } else { other }),
+        result => result,
+    }
 }
 
 /// A log object as the listing shows it.
@@ -124,12 +149,7 @@ impl Timeline {
     /// # Errors
     /// If the store fails, or the timeline's first link is missing or damaged.
     pub fn read(store: &dyn Store, number: u32) -> Result<Self, ArchiveError> {
-        let name = start_name(number);
-        let object = read(store, &name, HEADER_LEN + 1)?;
-        let start = format::body(&object)
-            .and_then(|_| Link::decode(&object))
-            .and_then(|link| if link.kind == Kind::Start { Ok(link) } else { Err(MISPLACED) });
-        let mut timeline = Self::new(number, start.map_err(|what| ArchiveError::damaged(&name, what))?);
+        let mut timeline = Self::new(number, Self::read_start(store, number)?);
         // The snapshots come first, so that the log reaches all of them although a writer goes on.
         timeline.list_snapshots(store)?;
         let entries = store.list(&format!("{number}/log"))?.into_iter();
@@ -148,15 +168,26 @@ impl Timeline {
         Ok(timeline)
     }
 
+    pub(super) fn read_start(store: &dyn Store, number: u32) -> Result<Link, ArchiveError> {
+        read_either(store, &start_names(number), |object| {
+            let link = format::body(object).and_then(|_| Link::decode(object))?;
+            if link.kind == Kind::Start { Ok(link) } else { Err(MISPLACED) }
+        })
+    }
+
     pub(super) fn list_snapshots(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
-        let entries = store.list(&format!("{}/snapshot", self.number))?;
+        let mut entries = store.list(&format!("{}/snapshot", self.number))?;
+        entries.extend(store.list(&format!("{}/spare", self.number))?);
         self.snapshots = entries.iter().filter_map(|entry| zxid_of(&entry.name)).collect();
         self.snapshots.sort_unstable();
+        self.snapshots.dedup();
         Ok(())
     }
 
-    pub(super) fn list_parts(&self, store: &dyn Store) -> Result<Vec<Part>, ArchiveError> {
-        Ok(store.list(&format!("{}/part", self.number))?.iter().filter_map(|entry| Part::parse(&entry.name)).collect())
+    /// The parts, with their lengths in bytes.
+    pub(super) fn list_parts(&self, store: &dyn Store) -> Result<BTreeMap<Part, u64>, ArchiveError> {
+        let entries = store.list(&format!("{}/part", self.number))?;
+        Ok(entries.iter().filter_map(|entry| Part::parse(&entry.name).zip(entry.len)).collect())
     }
 
     /// Decodes the header of the log object that follows `before`.
@@ -166,7 +197,7 @@ impl Timeline {
         link.map_err(|what| ArchiveError::damaged(&log_name(self.number, before), what))
     }
 
-    fn read_link(&self, store: &dyn Store, before: Zxid) -> Result<Link, ArchiveError> {
+    pub(super) fn read_link(&self, store: &dyn Store, before: Zxid) -> Result<Link, ArchiveError> {
         self.decode_link(before, &read(store, &log_name(self.number, before), HEADER_LEN)?)
     }
 
@@ -185,11 +216,10 @@ impl Timeline {
     }
 
     pub(super) fn manifest(&self, store: &dyn Store, zxid: Zxid) -> Result<Manifest, ArchiveError> {
-        let name = manifest_name(self.number, zxid);
-        let is_here = |manifest: &Manifest| manifest.timeline == self.id() && manifest.stamp.zxid == zxid;
-        let manifest = Manifest::decode(&read(store, &name, HEADER_LEN + 1)?);
-        let manifest = manifest.and_then(|manifest| if is_here(&manifest) { Ok(manifest) } else { Err(MISPLACED) });
-        manifest.map_err(|what| ArchiveError::damaged(&name, what))
+        read_either(store, &manifest_names(self.number, zxid), |object| {
+            let manifest = Manifest::decode(object)?;
+            if manifest.timeline == self.id() && manifest.stamp.zxid == zxid { Ok(manifest) } else { Err(MISPLACED) }
+        })
     }
 
     /// The first of these snapshots whose manifest is whole.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::chain::{Chain, LogObject};
 use super::error::ArchiveError;
-use super::format::{Kind, log_name, manifest_name, start_name};
+use super::format::{Kind, log_name, manifest_name, manifest_names, start_name, start_names};
 use super::snapshot;
 use super::store::Store;
-use super::timeline::{Timeline, timelines};
+use super::timeline::{Timeline, check_marker, timelines};
 use crate::ids::Zxid;
 use crate::storage::recovery::{self, Applied};
 use crate::storage::validate::validate;
@@ -39,8 +39,10 @@ pub fn verify(
     progress: &mut dyn FnMut(&Verified),
 ) -> Result<Verified, ArchiveError> {
     let (numbers, mut found) = (timelines(store)?, Verified::default());
+    found.unless_damaged(check_marker(store))?;
     for &number in &numbers {
         let Some(timeline) = found.unless_damaged(Timeline::read(store, number))? else { continue };
+        found.check_spares(store, &timeline)?;
         let snapshots = &timeline.snapshots;
         Replay { store, timeline: &timeline, options, progress, found: &mut found, snapshots, applied: None }.run()?;
         found.check_snapshots(store, &timeline, numbers.last() == Some(&number))?;
@@ -62,6 +64,29 @@ impl Verified {
         }
     }
 
+    /// Reports an original whose spare has to stand in, and a damaged spare. Earlier releases wrote no spares.
+    fn check_spares(&mut self, store: &dyn Store, timeline: &Timeline) -> Result<(), ArchiveError> {
+        let mut start = timeline.start;
+        let mut pairs = vec![(start_names(timeline.number), start.seal(&[]))];
+        for &zxid in &timeline.snapshots {
+            // The replay reports a manifest that cannot be read at all.
+            let manifest = timeline.first_manifest(store, &[zxid])?;
+            pairs.extend(manifest.map(|manifest| (manifest_names(timeline.number, zxid), manifest.seal())));
+        }
+        for (names, expected) in pairs {
+            for (index, name) in names.into_iter().enumerate() {
+                match store.read(&name, expected.len() + 1)? {
+                    None if index == 0 => self.problems.push(ArchiveError::Missing { object: name }),
+                    Some(found) if found != expected => {
+                        self.problems.push(ArchiveError::damaged(&name, "only its copy can be used"));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that the snapshots and the log cover each other.
     fn check_snapshots(&mut self, store: &dyn Store, timeline: &Timeline, is_last: bool) -> Result<(), ArchiveError> {
         let (number, end) = (timeline.number, timeline.end().zxid);
@@ -80,7 +105,7 @@ impl Verified {
                 }
             }
         }
-        let unfinished: BTreeSet<_> = timeline.list_parts(store)?.iter().map(|part| part.zxid).collect();
+        let unfinished: BTreeSet<_> = timeline.list_parts(store)?.keys().map(|part| part.zxid).collect();
         for zxid in unfinished.into_iter().filter(|zxid| !timeline.snapshots.contains(zxid)) {
             let name = manifest_name(number, zxid);
             self.notes.push(format!("{name} has parts but no manifest: its upload or its removal is unfinished"));

@@ -192,9 +192,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The archive lacks recent writes of {{ $labels.instance }}."
+          summary: "The archive of {{ $labels.instance }} lacks recent writes, is damaged or cannot be used."
           description: >-
-            The loss of all servers would lose these writes. `zoo-server status` on the admin port shows the lag and the
+            The loss of all servers could lose writes. `zoo-server status` on the admin port shows the lag and the
             last error. Once the held log exceeds zoo.backup.hold, the archive gets a gap.
 
       - alert: ZooDiskSpaceLow

@@ -26,7 +26,7 @@ pub enum Warning {
     TreeDiffered,
     /// On a leader: a follower lags by more than [`LAG_MAX`].
     FollowerLagging,
-    /// The archive [lacks recent writes](crate::admin::backup::BackupStatus::is_late).
+    /// The archive [lacks recent writes, or fails](crate::admin::backup::BackupStatus::is_late).
     BackupLate,
     /// The scrub has found damage that it has not repaired.
     DataDamaged,
@@ -99,7 +99,7 @@ impl Warning {
             ),
             Self::BackupLate => (
                 "backup_late",
-                "the archive lacks recent writes",
+                "the archive lacks recent writes, is damaged or cannot be used",
                 "Check that the server can write to zoo.backup.store. Its log gives the error and the remedy.",
             ),
             Self::DataDamaged => (

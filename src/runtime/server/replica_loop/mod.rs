@@ -104,7 +104,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
         if event_loop.advance_shutdown(now.instant).is_break() {
-            event_loop.meet_archiver();
+            event_loop.meet_archiver(true);
             event_loop.replica.prepare_to_stop(now);
             event_loop.output.perform(&mut event_loop.replica).await;
             break LogCommand::Core(Command::Close);
@@ -351,12 +351,12 @@ impl EventLoop {
             && self.output.shared.health_monitor.try_publish(self.replica.condition(), now)
         {
             self.published = (serving_state, now + self.tick / 2);
-            self.meet_archiver();
+            self.meet_archiver(false);
         }
     }
 
-    fn meet_archiver(&mut self) {
-        self.archiver.iter().for_each(|archiver| archiver.meet_replica(&mut self.replica));
+    fn meet_archiver(&mut self, is_last: bool) {
+        self.archiver.iter().for_each(|archiver| archiver.meet_replica(&mut self.replica, is_last));
     }
 
     /// Lets the replica start its next batch, and performs the actions of this turn.

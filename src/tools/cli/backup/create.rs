@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
-use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, Status};
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, Source, Status};
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::srvr::Srvr;
@@ -18,7 +18,7 @@ use zoo_runtime::client::{HostPort, four_letter_command};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::ring::LOCK_FILE;
 use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::archiver;
+use zoo_runtime::server::archived;
 use zoo_runtime::server::options::Options;
 
 use super::common::{ProgressLine, failure, mebibytes, stamp_text};
@@ -75,10 +75,19 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
             Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
         })?;
     }
+    // A busy server purges its files sooner than a slow store takes them. Its snapshots are held before it is asked, so
+    // that one of them is committed. Its log is held afterwards too, so that it has all that is committed.
+    let mut folders = [&options.log_folder, &options.snapshot_folder].map(|folder| ReadOnlyFolder::uncached(folder));
+    let mut hold =
+        || folders.iter_mut().try_for_each(ReadOnlyFolder::hold).map_err(|error| unreadable(&options, &error));
+    hold()?;
     let (committed, end) = find_committed(args, &options)?;
+    hold()?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
-    let status = write(&store, mode, &options, committed).map_err(|error| failure(&store, &error))?;
+    let status = write(&store, mode, &options, &mut folders, committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
+    // The backup is complete without this, and the folder may be read-only.
+    let _ = status.timeline_id.map(|id| archived::note(&options.snapshot_folder, id));
     let written = mebibytes(status.written_bytes);
     print_text(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
     if end > committed.zxid.max(last.zxid) {
@@ -89,12 +98,17 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn unreadable(options: &Options, problem: &dyn std::fmt::Display) -> Failure {
+    let advice = "run this as the server's user, on a server that has run";
+    Failure::new(EXIT_DATA, problem, Some(&options.log_folder.display()), Some(advice))
+}
+
 /// Returns what may be archived, and how far the backup would have to reach to have all of the server's data.
 fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zxid), Failure> {
     let unusable = |problem: &dyn std::fmt::Display, advice| {
         Failure::new(EXIT_DATA, problem, Some(&options.log_folder.display()), Some(advice))
     };
-    let unreadable = |error: StorageError| unusable(&error, "run this as the server's user, on a server that has run");
+    let unreadable = |error: StorageError| unreadable(options, &error);
     let shown = ask_server(args, options)?;
     let mut log = ReadOnlyFolder::new(&options.log_folder);
     let mut snapshots = ReadOnlyFolder::new(&options.snapshot_folder);
@@ -149,13 +163,20 @@ fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Fail
     Ok(Srvr::parse(&answer).filter(|srvr| srvr.mode != "read-only").and_then(|srvr| srvr.zxid))
 }
 
-fn write(location: &Location, mode: Mode, options: &Options, committed: Committed) -> Result<Status, ArchiveError> {
+fn write(
+    location: &Location,
+    mode: Mode,
+    options: &Options,
+    [log, snapshots]: &mut [ReadOnlyFolder; 2],
+    committed: Committed,
+) -> Result<Status, ArchiveError> {
     let how = archive::Options { interval: ROUND_PAUSE, ..archive::Options::new(mode, options.ensemble.is_none()) };
-    let (store, mut archiver) = (location.open(), Archiver::new(how, process::random()));
+    let (store, mut archiver) =
+        (location.open(), Archiver::new(how, archived::timelines(&options.snapshot_folder), process::random()));
     let (mut line, mut fruitless, mut written) = (ProgressLine::new(), 0, 0);
     loop {
-        let result =
-            archiver::step(&mut archiver, &*store, (&options.log_folder, &options.snapshot_folder), Some(committed));
+        let source = Source { log, snapshots, committed: Some(committed) };
+        let result = archiver.step(&*store, source, clock::now(), clock::wall());
         let status = archiver.status();
         line.show(|| format!("archiving: {} written", mebibytes(status.written_bytes)));
         if archiver.due() == Instant(0) {
@@ -165,14 +186,13 @@ fn write(location: &Location, mode: Mode, options: &Options, committed: Committe
         fruitless = if written > before { 0 } else { fruitless + 1 };
         match result {
             Ok(()) if status.complete_at.is_some() => return Ok(status.clone()),
-            // A running server may have purged a file meanwhile, and a store may recover. The archiver would skip a
+            // A read may have met a write of the server, and a store may recover. The archiver would skip a
             // log that stays unreadable, but the operator must learn of that.
             Err(ArchiveError::Source(_) | ArchiveError::Store(_)) if fruitless < 2 => {}
             Err(error) => return Err(error),
             Ok(()) if fruitless < FRUITLESS_ROUNDS_MAX => {}
             Ok(()) => {
-                let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline, or \
-                               set zoo.backup.store if the server is so busy that it has purged the snapshot meanwhile";
+                let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline";
                 return Err(ArchiveError::OutOfReach(problem.to_owned()));
             }
         }

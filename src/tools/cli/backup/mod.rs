@@ -5,6 +5,7 @@ mod create;
 mod extract;
 mod history;
 mod inspect;
+mod prune;
 mod restore;
 
 use std::process::ExitCode;
@@ -22,6 +23,8 @@ pub(super) enum BackupCommand {
     List(inspect::InspectArgs),
     /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
     Verify(inspect::InspectArgs),
+    /// Remove the old part of an archive, or a timeline.
+    Prune(prune::PruneArgs),
     /// Show when a subtree was changed, and the zxid to go back to.
     History(history::HistoryArgs),
     /// Write the state at some time into the empty data folder of a stopped server.
@@ -35,6 +38,7 @@ pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List(args) => inspect::list(args),
         BackupCommand::Verify(args) => inspect::verify(args),
+        BackupCommand::Prune(args) => prune::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::History(args) => history::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Restore(args) => restore::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Extract(args) => extract::run(args).map(|()| ExitCode::SUCCESS),

@@ -1,38 +1,28 @@
-//! Schedules the background jobs. One runs at a time. After an error, the jobs rest until the next round.
-
-use std::time::Duration;
+//! Schedules the uploads of snapshots. After an error, they rest until the next round.
 
 use super::round::Attachment;
 use super::{Archiver, Mode, Now};
 use crate::ids::Zxid;
 use crate::storage::archive::error::ArchiveError;
 use crate::storage::archive::format::UploadId;
-use crate::storage::archive::retention::Retention;
+use crate::storage::archive::retention::snapshot_period;
 use crate::storage::archive::source::Local;
 use crate::storage::archive::store::Store;
 use crate::storage::archive::upload::Upload;
 use crate::storage::disk::DiskError;
 use crate::storage::error::StorageError;
-use crate::time::{Instant, WallTime};
+use crate::time::WallTime;
 
-/// The age at which the newest snapshot is due for a successor, unless `keep` is shorter than twice this.
-const SNAPSHOT_PERIOD: Duration = Duration::from_hours(24);
 /// A snapshot is also due when the log since the last one is this many times its size.
 const LOG_PER_SNAPSHOT: u64 = 4;
 
-enum Job {
-    Upload(Upload),
-    Retention(Retention),
-}
-
 #[derive(Default)]
 pub(super) struct Jobs {
-    running: Option<Job>,
+    running: Option<Upload>,
     /// Whether there may be something to do in this round.
     is_awake: bool,
-    is_retention_due: bool,
-    /// Retention does not become due again before this time.
-    next_retention: Instant,
+    /// Whether the small objects are to be checked, because the archive was listed again.
+    is_mending_due: bool,
     /// The server's newest snapshot that was found damaged.
     damaged: Option<Zxid>,
     /// The archive waits for the first snapshot at or after this zxid. Without a hold, a busy server would purge each
@@ -51,7 +41,7 @@ impl Jobs {
     }
 
     pub(super) const fn needs_snapshot(&self) -> Option<Zxid> {
-        if let Some(Job::Upload(upload)) = &self.running { Some(upload.manifest().stamp.zxid) } else { self.awaited }
+        if let Some(upload) = &self.running { Some(upload.manifest().stamp.zxid) } else { self.awaited }
     }
 
     /// The snapshot with which a timeline begins or a gap ends. If there is none, the next one is held.
@@ -60,23 +50,27 @@ impl Jobs {
         local.base()
     }
 
-    pub(super) fn request_retention(&mut self, now: Instant, period: Duration) {
-        if now >= self.next_retention {
-            (self.is_retention_due, self.next_retention) = (true, now + period);
-        }
+    pub(super) const fn rest(&mut self) {
+        self.is_awake = false;
     }
 
-    /// An upload goes on even if another member takes over the log, unless the timeline has no use for it any more.
-    pub(super) fn begin_round(&mut self, attachment: &Attachment, now: WallTime) {
+    pub(super) const fn request_mending(&mut self) {
+        self.is_mending_due = true;
+    }
+
+    /// An upload goes on even if another member takes over the log, unless the timeline has no use for it any more. A
+    /// server that stops uploads only what the log cannot do without.
+    pub(super) fn begin_round(&mut self, attachment: &Attachment, is_stopping: bool, now: WallTime) {
         let timeline = &attachment.timeline;
-        self.running.take_if(|job| match job {
-            Job::Upload(upload) => {
-                let is_current = timeline.ranges().last().is_some_and(|it| it.contains(&upload.manifest().stamp.zxid));
-                upload.manifest().timeline != timeline.id() || !is_current || upload.is_overdue(now)
-            }
-            Job::Retention(retention) => retention.timeline() != timeline.id(),
+        self.running.take_if(|upload| {
+            let is_current = timeline.ranges().last().is_some_and(|it| it.contains(&upload.manifest().stamp.zxid));
+            upload.manifest().timeline != timeline.id() || !is_current || upload.is_overdue(now)
         });
-        self.is_awake = attachment.is_in_charge || self.running.is_some();
+        self.is_awake = if is_stopping {
+            attachment.newest_snapshot.is_none()
+        } else {
+            attachment.is_in_charge || self.running.is_some()
+        };
         if !self.is_awake {
             (self.error, self.awaited) = (None, None);
         }
@@ -107,36 +101,24 @@ impl Archiver {
         attachment: &mut Attachment,
         now: Now,
     ) -> Result<(), ArchiveError> {
-        let number = attachment.timeline.number;
-        match self.jobs.running.take() {
-            None => self.jobs.running = self.plan(store, local, attachment, now)?,
-            Some(Job::Upload(mut upload)) => {
-                let (zxid, written) = (upload.manifest().stamp.zxid, upload.manifest().stored_len);
-                let result = upload.step(store, number, local.snapshots, self.options.object_len);
-                self.status.written_bytes += upload.manifest().stored_len - written;
-                match &result {
-                    Ok(true) => {
-                        tracing::info!(target: "backup", %zxid, bytes = written, "archived a snapshot");
-                        self.jobs.awaited = None;
-                        return attachment.read_snapshots(store);
-                    }
-                    // The server has purged the snapshot, so it has a newer one.
-                    Err(ArchiveError::Source(StorageError::Disk(DiskError::NotFound { .. }))) => return Ok(()),
-                    Err(ArchiveError::Source(StorageError::Damaged { .. })) => self.jobs.damaged = Some(zxid),
-                    _ => self.jobs.running = Some(Job::Upload(upload)),
-                }
-                result?;
+        let Some(mut upload) = self.jobs.running.take() else { return self.plan(store, local, attachment, now) };
+        let (zxid, written) = (upload.manifest().stamp.zxid, upload.manifest().stored_len);
+        let result = upload.step(store, attachment.timeline.number, local.snapshots, self.options.object_len);
+        self.status.written_bytes += upload.manifest().stored_len - written;
+        match &result {
+            Ok(true) => {
+                tracing::info!(target: "backup", %zxid, bytes = written, "archived a snapshot");
+                self.jobs.awaited = None;
+                self.jobs.request_mending();
+                attachment.read_snapshots(store, &self.audit)?;
+                self.sightings.note(&attachment.timeline, now.instant);
             }
-            Some(Job::Retention(mut retention)) => {
-                if retention.step(store)? {
-                    tracing::info!(target: "backup", "removed old objects from the archive");
-                    (attachment.expires, self.jobs.is_awake) = (Instant(0), false);
-                    return attachment.read_snapshots(store);
-                }
-                self.jobs.running = Some(Job::Retention(retention));
-            }
+            // The server has purged the snapshot, so it has a newer one.
+            Err(ArchiveError::Source(StorageError::Disk(DiskError::NotFound { .. }))) => return Ok(()),
+            Err(ArchiveError::Source(StorageError::Damaged { .. })) => self.jobs.damaged = Some(zxid),
+            _ => self.jobs.running = Some(upload),
         }
-        Ok(())
+        result.map(drop)
     }
 
     fn plan(
@@ -145,24 +127,18 @@ impl Archiver {
         local: &mut Local<'_>,
         attachment: &mut Attachment,
         now: Now,
-    ) -> Result<Option<Job>, ArchiveError> {
-        if attachment.is_in_charge {
-            if let Some(upload) = self.plan_upload(store, local, attachment, now)? {
-                return Ok(Some(Job::Upload(upload)));
+    ) -> Result<(), ArchiveError> {
+        if attachment.is_in_charge || self.is_stopping {
+            if self.jobs.is_mending_due {
+                self.prepare_to_write(store)?;
+                attachment.mend(store)?;
+                self.jobs.is_mending_due = false;
             }
-            if let Mode::Continuous { keep: Some(keep) } = self.options.mode
-                && std::mem::take(&mut self.jobs.is_retention_due)
-            {
-                attachment.read_snapshots(store)?;
-                let retention = Retention::plan(store, &attachment.timeline, keep, now.wall)?;
-                if retention.is_some() {
-                    return Ok(retention.map(Job::Retention));
-                }
-            }
+            self.jobs.running = self.plan_upload(store, local, attachment, now)?;
         }
         // The log may yet reach a snapshot that is due.
-        self.jobs.is_awake = attachment.goal.is_some();
-        Ok(None)
+        self.jobs.is_awake = self.jobs.running.is_some() || attachment.goal.is_some();
+        Ok(())
     }
 
     fn plan_upload(
@@ -177,12 +153,12 @@ impl Archiver {
             return Ok(None);
         }
         self.jobs.awaited = None;
-        if !self.is_snapshot_due(attachment, now.wall) {
+        if !self.is_snapshot_due(attachment, now) {
             return Ok(None);
         }
         // Another member may have written one since.
-        attachment.read_snapshots(store)?;
-        if !self.is_snapshot_due(attachment, now.wall) {
+        attachment.read_snapshots(store, &self.audit)?;
+        if !self.is_snapshot_due(attachment, now) {
             return Ok(None);
         }
         let timeline = &attachment.timeline;
@@ -199,13 +175,14 @@ impl Archiver {
         Ok(Some(Upload::new(timeline, stamp, UploadId::new(now.wall, self.random.next_u64()))))
     }
 
-    fn is_snapshot_due(&self, attachment: &Attachment, now: WallTime) -> bool {
+    fn is_snapshot_due(&self, attachment: &Attachment, now: Now) -> bool {
         let Some(newest) = attachment.newest_snapshot else { return true };
         let Mode::Continuous { keep } = self.options.mode else { return true };
-        let period = keep.map_or(SNAPSHOT_PERIOD, |keep| SNAPSHOT_PERIOD.min(keep / 2));
+        // The second clock helps if the upload's time lies in the future.
+        let age = now.wall.since(newest.upload.began()).max(self.sightings.age(newest.stamp.zxid, now.instant));
         let log_len = attachment.timeline.log_len(newest.stamp.zxid);
         let log_len_max = newest.stored_len.saturating_mul(LOG_PER_SNAPSHOT).max(self.options.log_len_min);
-        let is_old = now.since(newest.stamp.time) >= period && attachment.timeline.end().zxid > newest.stamp.zxid;
+        let is_old = age >= snapshot_period(keep) && attachment.timeline.end().zxid > newest.stamp.zxid;
         is_old || log_len >= log_len_max
     }
 }

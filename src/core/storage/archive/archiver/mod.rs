@@ -4,21 +4,27 @@
 //! wrote the last link continues. Another takes over when the archive has lacked something for three rounds. If two
 //! write at once, the store accepts one object, and the other server only watches from then on.
 //!
-//! A *step* writes at most one log object, and does a slice of a background job: an upload or a removal.
+//! A *step* writes at most one log object, and does a slice of each background job: a removal and an upload.
 
+mod audit;
+mod cleaner;
 mod jobs;
 mod lag;
 mod round;
 
 use std::time::Duration;
 
+use self::audit::Audit;
+use self::cleaner::Cleaner;
 use self::jobs::Jobs;
 use self::lag::Lag;
 use self::round::{Attachment, Silence};
 use super::error::ArchiveError;
 use super::format::{Fingerprint, Kind, Link, Stamp, log_name, push_record};
-use super::source::{Local, Source};
+use super::retention::Sightings;
+use super::source::{Committed, Local, Source};
 use super::store::{Created, Store};
+use super::timeline::Timeline;
 use crate::ids::Zxid;
 use crate::random::Random;
 use crate::storage::disk::DiskError;
@@ -76,11 +82,13 @@ pub struct Status {
     pub complete_at: Option<Instant>,
     /// The number of the server's timeline.
     pub timeline: Option<u32>,
+    /// Its [id](super::Timeline::id).
+    pub timeline_id: Option<u64>,
     /// Its last transaction.
     pub archived: Option<Stamp>,
-    /// The first snapshot after its last gap.
+    /// The first snapshot after its last gap or damage.
     pub first_snapshot: Option<Stamp>,
-    /// The newest snapshot after its last gap.
+    /// The newest such snapshot.
     pub newest_snapshot: Option<Stamp>,
     /// The number of its gaps.
     pub gaps: u64,
@@ -90,6 +98,10 @@ pub struct Status {
     pub failures: u64,
     /// The last failure, until the work that failed succeeds.
     pub error: Option<ArchiveError>,
+    /// Since when there has been an error without a break.
+    pub failing_since: Option<Instant>,
+    /// Whether the last step has read the timeline. If not, the figures above are those of an earlier step.
+    pub is_checked: bool,
     /// The server should keep its first snapshot at or after this zxid. The archiver reads it, or waits for it.
     pub needs_snapshot: Option<Zxid>,
 }
@@ -116,10 +128,16 @@ pub struct Archiver {
     attachment: Option<Attachment>,
     /// The id of the last timeline that this server was attached to.
     known: Option<u64>,
+    former: Vec<u64>,
     /// What was committed when a round last could not tell the timeline, unless a later round could.
     unproven_at: Option<Zxid>,
     /// Whether the store has passed the test of conditional writes.
     is_probed: bool,
+    /// Whether the store had its marker when it was last listed, or has it since.
+    has_marker: bool,
+    is_stopping: bool,
+    /// The furthest that the archive was seen to restore.
+    reached: Option<Zxid>,
     next_round: Instant,
     /// The pause after the last failure, or zero after a success.
     pause: Duration,
@@ -127,6 +145,9 @@ pub struct Archiver {
     failed_reads: u32,
     hint: Option<Position>,
     jobs: Jobs,
+    cleaner: Cleaner,
+    audit: Audit,
+    sightings: Sightings,
     lag: Lag,
     wants_snapshot: bool,
     status: Status,
@@ -134,20 +155,30 @@ pub struct Archiver {
 
 impl Archiver {
     /// `seed` must be random, because the ids of timelines come from it.
-    pub fn new(options: Options, seed: u64) -> Self {
+    ///
+    /// `former` has the ids of the timelines that this server has continued in earlier runs, or was restored from. After a
+    /// restore, nothing else tells its own archive from another ensemble's.
+    pub fn new(options: Options, former: Vec<u64>, seed: u64) -> Self {
         Self {
             options,
             random: Random::split_mix(seed),
             attachment: None,
             known: None,
+            former,
             unproven_at: None,
             is_probed: false,
+            has_marker: false,
+            is_stopping: false,
+            reached: None,
             next_round: Instant(0),
             pause: Duration::ZERO,
             silence: Silence::default(),
             failed_reads: 0,
             hint: None,
             jobs: Jobs::default(),
+            cleaner: Cleaner::default(),
+            audit: Audit::default(),
+            sightings: Sightings::default(),
             lag: Lag::default(),
             wants_snapshot: false,
             status: Status::default(),
@@ -161,13 +192,25 @@ impl Archiver {
 
     /// When the next step has work. It is in the past while the archiver is busy.
     pub fn due(&self) -> Instant {
-        let is_busy = self.attachment.as_ref().is_some_and(|it| it.goal.is_some() || self.jobs.is_busy());
+        let has_job = self.jobs.is_busy() || self.cleaner.is_busy();
+        let is_busy = self.attachment.as_ref().is_some_and(|it| it.goal.is_some() || has_job);
         if is_busy { Instant(0) } else { self.next_round }
     }
 
-    /// Makes the next step begin a round, for example because the server stops.
+    /// Makes the next step begin a round.
     pub const fn hurry(&mut self) {
         self.next_round = Instant(0);
+    }
+
+    /// Call this when the server stops. From now on, the archiver writes what the archive lacks without waiting for
+    /// another member, and does nothing else.
+    pub const fn begin_stop(&mut self) {
+        (self.is_stopping, self.next_round) = (true, Instant(0));
+    }
+
+    /// Whether the last step has seen that everything up to `committed` can be restored.
+    pub fn has_archived(&self, committed: Zxid) -> bool {
+        self.attachment.as_ref().is_some_and(|it| it.newest_snapshot.is_some() && it.verified >= committed)
     }
 
     /// Whether the server should write a snapshot, because the archive needs a newer one than it has. Asks only once.
@@ -190,17 +233,10 @@ impl Archiver {
             return Ok(());
         }
         let mut hint = self.hint.take();
+        let committed = source.committed.unwrap_or_default().zxid;
         let result = self.try_step(store, source, &mut hint, Now { instant, wall });
         self.hint = hint;
-        if let Some(attachment) = &self.attachment {
-            attachment.report(&mut self.status);
-            if attachment.newest_snapshot.is_some() {
-                self.lag.confirm(attachment.verified);
-            }
-        }
-        self.status.complete_at = self.lag.complete_at();
-        self.status.needs_snapshot = self.jobs.needs_snapshot();
-        self.status.error = result.as_ref().err().cloned().or_else(|| self.jobs.error().cloned());
+        self.update_status(result.as_ref().err(), committed, instant);
         let job_result = match result {
             Ok(job_result) => {
                 self.pause = Duration::ZERO;
@@ -212,6 +248,25 @@ impl Archiver {
             }
         };
         job_result.inspect_err(|_| self.status.failures += 1)
+    }
+
+    fn update_status(&mut self, error: Option<&ArchiveError>, committed: Zxid, now: Instant) {
+        let mut loss = None;
+        if let Some(attachment) = &self.attachment {
+            attachment.report(&mut self.status);
+            let restorable = attachment.newest_snapshot.map(|_| attachment.timeline.end().zxid.min(committed));
+            if restorable.is_some() {
+                self.lag.confirm(attachment.verified);
+            }
+            self.reached = self.reached.max(restorable);
+            loss = self.reached.filter(|_| restorable < self.reached).map(ArchiveError::Lost);
+        }
+        self.status.is_checked = self.attachment.is_some();
+        self.status.complete_at = self.lag.complete_at();
+        self.status.needs_snapshot = self.jobs.needs_snapshot();
+        let lasting = [error, self.jobs.error(), self.cleaner.error(), self.audit.damage(), loss.as_ref()];
+        self.status.error = lasting.into_iter().flatten().next().cloned();
+        self.status.failing_since = self.status.error.as_ref().map(|_| self.status.failing_since.unwrap_or(now));
     }
 
     /// The outer error is that of the log. The inner one is that of a job, which does not hold up the log.
@@ -227,12 +282,9 @@ impl Archiver {
             self.next_round = now.instant + self.options.interval;
             source.committed.inspect(|committed| self.lag.note(now.instant, committed.zxid));
         }
+        let attachment = self.attachment.take();
         let Some(committed) = source.committed.filter(|committed| committed.zxid > Zxid::ZERO) else {
-            // There is nothing to archive yet, but the operator should learn of a wrong address now.
-            self.attachment = None;
-            self.open(store)?;
-            self.lag.confirm(Zxid::ZERO);
-            return Ok(Ok(()));
+            return self.check_without_data(store, source.committed).map(Ok);
         };
         let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
         if self.failed_reads >= FAILED_READS_MAX {
@@ -240,22 +292,39 @@ impl Archiver {
             local.reach = local.reach.max(local.newest_snapshot(Zxid::MAX)?.unwrap_or_default());
         }
         // A leader's snapshot begins a new log, which may have another history.
-        let attachment = self.attachment.take().filter(|attachment| attachment.log_id == local.log_id);
-        let attachment = match attachment {
+        let attachment = match attachment.filter(|attachment| attachment.log_id == local.log_id) {
             Some(attachment) if !is_round => Some(attachment),
             attachment => self.round(store, &mut local, attachment, now)?,
         };
         let Some(mut attachment) = attachment else { return Ok(Ok(())) };
-        if let Some(goal) = attachment.goal {
-            self.append(store, &mut local, &mut attachment, goal, now)?;
-        }
-        let job_result = self.step_job(store, &mut local, &mut attachment, now);
+        let cleaned = self.clean(store, &mut attachment, is_round, now);
+        let appended =
+            attachment.goal.map_or(Ok(()), |goal| self.append(store, &mut local, &mut attachment, goal, now));
+        let result = appended.map(|()| cleaned.and(self.step_job(store, &mut local, &mut attachment, now)));
         self.attachment = Some(attachment);
-        Ok(job_result)
+        result
+    }
+
+    /// There is nothing to archive yet, but the operator should learn of a wrong address or of lost data now.
+    fn check_without_data(&mut self, store: &dyn Store, committed: Option<Committed>) -> Result<(), ArchiveError> {
+        match (self.read_root(store)?.timelines.last(), committed) {
+            (None, _) => self.prepare_to_write(store)?,
+            // A member of the archive's own ensemble may just have missed the first write.
+            (Some(&last), Some(own))
+                if self.options.is_alone || Timeline::read_start(store, last)?.origin != own.origin =>
+            {
+                return Err(ArchiveError::Foreign);
+            }
+            _ => {}
+        }
+        self.lag.confirm(Zxid::ZERO);
+        Ok(())
     }
 
     fn back_off(&mut self, error: &ArchiveError, now: Instant) {
-        self.attachment = None;
+        // A removal goes on, because the store may have refused the write for lack of space.
+        self.attachment.take_if(|_| !self.cleaner.is_busy());
+        self.jobs.rest();
         let intervals =
             if matches!(error, ArchiveError::Store(_) | ArchiveError::Source(_)) { 1 } else { REFUSAL_INTERVALS };
         self.pause = (2 * self.pause).max(PAUSE_MIN).min(intervals * self.options.interval);
@@ -302,7 +371,10 @@ impl Archiver {
         } else {
             return Ok(());
         };
-        let (writer, origin) = (local.log_id, local.committed.origin);
+        self.prepare_to_write(store)?;
+        // A member that stops must not take over, or the writer would wait three rounds for it.
+        let (writer, origin) =
+            (if attachment.is_in_charge { local.log_id } else { tip.writer }, local.committed.origin);
         let mut link =
             Link { kind, before, last, fingerprint, previous: tip.crc, writer, origin, written: now.wall, ..tip };
         let object = link.seal(&body);
@@ -322,7 +394,7 @@ impl Archiver {
                 "the archive has a gap, because this server's log no longer has these transactions; no time within it \
                  can be restored"
             );
-            attachment.read_snapshots(store)?;
+            attachment.read_snapshots(store, &self.audit)?;
         }
         Ok(())
     }

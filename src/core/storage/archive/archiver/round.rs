@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::audit::Audit;
 use super::{Archiver, Mode, Now, Status};
 use crate::ids::Zxid;
 use crate::storage::archive::attach::{self, Comparison, Memory};
 use crate::storage::archive::error::ArchiveError;
-use crate::storage::archive::format::{HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, Manifest, Stamp, start_name};
+use crate::storage::archive::format::{
+    HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, Manifest, Stamp, log_name, manifest_names, start_name, start_names,
+};
 use crate::storage::archive::source::Local;
 use crate::storage::archive::store::{Created, Store};
 use crate::storage::archive::timeline::{Root, Timeline};
@@ -32,6 +35,7 @@ pub(super) struct Attachment {
     pub(super) is_in_charge: bool,
     /// How far the log is still to be written in this round.
     pub(super) goal: Option<Zxid>,
+    /// The first and the last snapshot that lead to the timeline's end.
     pub(super) first_snapshot: Option<Stamp>,
     pub(super) newest_snapshot: Option<Manifest>,
     /// When to list the archive again. Retention may have removed objects that the chain would lead through.
@@ -42,16 +46,17 @@ pub(super) struct Attachment {
 
 impl Attachment {
     /// Reads the manifests that the status and the jobs need.
-    pub(super) fn read_snapshots(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
+    pub(super) fn read_snapshots(&mut self, store: &dyn Store, audit: &Audit) -> Result<(), ArchiveError> {
         self.timeline.list_snapshots(store)?;
-        let current = self.timeline.current_snapshots();
-        self.first_snapshot = self.timeline.first_manifest(store, current)?.map(|manifest| manifest.stamp);
-        self.newest_snapshot = self.timeline.first_manifest(store, current.iter().rev())?;
+        let timeline = &self.timeline;
+        let current = || timeline.current_snapshots().iter().filter(|&&zxid| audit.leads_to_end(timeline, zxid));
+        self.first_snapshot = timeline.first_manifest(store, current())?.map(|manifest| manifest.stamp);
+        self.newest_snapshot = timeline.first_manifest(store, current().rev())?;
         Ok(())
     }
 
     pub(super) fn report(&self, status: &mut Status) {
-        status.timeline = Some(self.timeline.number);
+        (status.timeline, status.timeline_id) = (Some(self.timeline.number), Some(self.timeline.id()));
         status.archived = Some(self.timeline.end());
         status.first_snapshot = self.first_snapshot;
         status.newest_snapshot = self.newest_snapshot.map(|manifest| manifest.stamp);
@@ -66,9 +71,7 @@ impl Attachment {
         if is_suspect || now >= self.expires {
             return Ok(false);
         }
-        let start = store.read(&start_name(self.timeline.number), HEADER_LEN)?;
-        let is_there = start.is_some_and(|start| Link::decode(&start) == Ok(self.timeline.start));
-        if !is_there || store.read(&start_name(self.next_number), HEADER_LEN)?.is_some() {
+        if !self.is_there(store)? || store.read(&start_name(self.next_number), HEADER_LEN)?.is_some() {
             return Ok(false);
         }
         self.timeline.follow(store)?;
@@ -79,10 +82,33 @@ impl Attachment {
             }
             self.verified = end;
         }
-        if self.timeline.current_snapshots().is_empty() {
-            self.read_snapshots(store)?;
-        }
         Ok(true)
+    }
+
+    /// Whether the store still has the last link, and the manifests with which the restorable span begins and ends.
+    fn is_there(&self, store: &dyn Store) -> Result<bool, ArchiveError> {
+        let Timeline { number, tip, .. } = self.timeline;
+        let name = if tip.kind == Kind::Start { start_name(number) } else { log_name(number, tip.before) };
+        let mut is_there = store.read(&name, HEADER_LEN)?.is_some_and(|link| Link::decode(&link) == Ok(tip));
+        for stamp in self.first_snapshot.into_iter().chain(self.newest_snapshot.map(|manifest| manifest.stamp)) {
+            is_there = is_there && self.timeline.first_manifest(store, &[stamp.zxid])?.is_some();
+        }
+        Ok(is_there)
+    }
+
+    /// Writes the first link, the newest manifest and their spares where they are missing. Retention removes none of them.
+    pub(super) fn mend(&self, store: &dyn Store) -> Result<(), ArchiveError> {
+        let Timeline { number, mut start, .. } = self.timeline;
+        let manifest =
+            self.newest_snapshot.map(|manifest| (manifest_names(number, manifest.stamp.zxid), manifest.seal()));
+        for (names, object) in manifest.into_iter().chain([(start_names(number), start.seal(&[]))]) {
+            for name in names {
+                if store.read(&name, HEADER_LEN)?.is_none() {
+                    store.create(&name, object.clone())?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -108,13 +134,17 @@ impl Archiver {
         {
             attachment = None;
         }
+        let is_fresh = attachment.is_none();
         let mut attachment = match attachment.map_or_else(|| self.attach(store, local, now), Ok) {
-            // The member that has begun the timeline will soon write a record that this one can compare.
-            Err(ArchiveError::Unproven(_)) if !self.is_urgent() && self.count_silence(None, true) < TAKEOVER_ROUNDS => {
+            Err(error) if self.may_become_known(&error, local) && self.count_silence(None, true) < TAKEOVER_ROUNDS => {
                 return Ok(None);
             }
             attachment => attachment?,
         };
+        if !self.is_stopping {
+            self.inspect(store, &mut attachment, is_fresh)?;
+        }
+        self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
         let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();
         let at = Some((tip.timeline, tip.last.zxid));
@@ -126,9 +156,30 @@ impl Archiver {
         let is_current = committed >= tip.last.zxid;
         attachment.is_in_charge =
             is_current && (self.is_urgent() || tip.writer == local.log_id || rounds >= TAKEOVER_ROUNDS);
-        attachment.goal = (attachment.is_in_charge && committed > attachment.verified).then_some(committed);
-        self.jobs.begin_round(&attachment, now.wall);
+        // The writer may have stopped already, or may never learn of this member's last writes.
+        let writes = attachment.is_in_charge || is_current && self.is_stopping;
+        attachment.goal = (writes && committed > attachment.verified).then_some(committed);
+        self.jobs.begin_round(&attachment, self.is_stopping, now.wall);
         Ok(Some(attachment))
+    }
+
+    /// Whether another member may soon write what proves that the archive is this ensemble's: a record to compare, or
+    /// the timeline of a restore that only that member has seen.
+    fn may_become_known(&self, error: &ArchiveError, local: &Local<'_>) -> bool {
+        let is_restored = *error == ArchiveError::Foreign && local.committed.origin.is_restored();
+        !self.is_urgent() && (is_restored || matches!(error, ArchiveError::Unproven(_)))
+    }
+
+    /// Continues the audit, and then finds the snapshots that can be restored if that may have changed.
+    fn inspect(&mut self, store: &dyn Store, attachment: &mut Attachment, is_fresh: bool) -> Result<(), ArchiveError> {
+        let was_damaged = self.audit.damage().is_some();
+        if !self.audit.step(store, &attachment.timeline, is_fresh)? {
+            attachment.expires = Instant(0);
+        }
+        if attachment.newest_snapshot.is_none() || was_damaged || self.audit.damage().is_some() {
+            attachment.read_snapshots(store, &self.audit)?;
+        }
+        Ok(())
     }
 
     /// Whether there is no other writer to wait for.
@@ -149,28 +200,32 @@ impl Archiver {
         self.silence.rounds
     }
 
-    /// Makes an empty store an archive, and tests once that the store refuses to overwrite an object.
-    pub(super) fn open(&mut self, store: &dyn Store) -> Result<Root, ArchiveError> {
-        let root = Root::read(store)?;
+    /// Call this before a write. Makes an empty store an archive, and tests that the store refuses to overwrite an object.
+    pub(super) fn prepare_to_write(&mut self, store: &dyn Store) -> Result<(), ArchiveError> {
         let create = || store.create(MARKER_NAME, Bytes::from_static(MARKER));
-        if !root.has_marker {
+        if !self.has_marker {
             create()?;
+            self.has_marker = true;
         }
         if !self.is_probed && !self.options.is_alone && create()? == Created::New {
             return Err(ArchiveError::Unconditional);
         }
         self.is_probed = true;
-        Ok(root)
+        Ok(())
+    }
+
+    pub(super) fn read_root(&mut self, store: &dyn Store) -> Result<Root, ArchiveError> {
+        Root::read(store).inspect(|root| self.has_marker = root.has_marker)
     }
 
     fn attach(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Now) -> Result<Attachment, ArchiveError> {
-        let root = self.open(store)?;
+        let root = self.read_root(store)?;
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
         let is_forced = self.options.mode == Mode::NewTimeline && self.known.is_none();
         let committed = local.committed.zxid;
         let is_current = self.is_urgent() || self.unproven_at.is_some_and(|before| before < committed);
-        let memory = Memory { timeline: self.known, is_current };
+        let memory = Memory { timeline: self.known, former: &self.former, is_current };
         let chosen = if is_forced { Ok(None) } else { attach::choose(store, &root, local, memory) };
         self.unproven_at = matches!(chosen, Err(ArchiveError::Unproven(_))).then_some(committed);
         let timeline = match chosen? {
@@ -199,8 +254,10 @@ impl Archiver {
             expires: now.instant + renewal,
             next_number,
         };
-        attachment.read_snapshots(store)?;
-        self.jobs.request_retention(now.instant, renewal);
+        self.audit.adopt(&attachment.timeline);
+        attachment.read_snapshots(store, &self.audit)?;
+        self.jobs.request_mending();
+        self.cleaner.request(now.instant, renewal);
         Ok(attachment)
     }
 
@@ -212,6 +269,7 @@ impl Archiver {
         number: u32,
         now: Now,
     ) -> Result<Timeline, ArchiveError> {
+        self.prepare_to_write(store)?;
         let before = self.jobs.base(local)?;
         let (last, fingerprint) = local.describe(before, now.wall)?;
         let (timeline, writer, origin) = (self.random.next_u64(), local.log_id, local.committed.origin);

@@ -61,9 +61,9 @@ fn every_damage_to_every_object_is_found_and_never_restored() {
             store.objects().remove(name);
             store.objects().extend(bytes.map(|bytes| (name.clone(), bytes)));
             let found = verify(&store, &single_threaded(), &mut |_| {});
-            let (problems, notes) = found.map_or_else(|error| (vec![error], vec![]), |it| (it.problems, it.notes));
-            // Nothing names the last link. A missing manifest looks like retention at work, which gets a note.
-            let is_excused = is_removed && (*name == last_link || name.contains("snapshot/") && !notes.is_empty());
+            let problems = found.map_or_else(|error| vec![error], |it| it.problems);
+            // Nothing names the last link. Earlier releases wrote no spares.
+            let is_excused = is_removed && (*name == last_link || name.contains("spare/"));
             assert!(!problems.is_empty() || is_excused, "{name} {what} goes unnoticed");
             for zxid in targets {
                 if let Ok(loaded) = restore(&store, None, Target::Zxid(zxid)) {

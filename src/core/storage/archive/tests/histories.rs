@@ -108,17 +108,34 @@ fn two_living_histories_keep_a_timeline_each() {
     }
 }
 
+/// A member that was restored from the timeline with the id `source`.
+fn restored(original: &Server, log_id: u64, source: u64) -> Server {
+    let mut member = Server::over(SimDisk::new(1), log_id, original.now().0);
+    member.origin = HistoryId::UNKNOWN.after_restore(9, true);
+    member.archiver = Archiver::new(options(FOREVER, false), vec![source], log_id);
+    member.write(3);
+    member
+}
+
+#[test]
+fn an_ensemble_that_was_restored_from_elsewhere_is_refused() {
+    let store = MemoryStore::default();
+    let mut foreign = restored(&archived_server(&store), 2, 77);
+    let before = store.objects().clone();
+    let results: Vec<_> = (0..5).map(|_| foreign.try_round(&store)).collect();
+    assert_eq!(results[4], Err(ArchiveError::Foreign));
+    assert!(*store.objects() == before);
+}
+
 #[test]
 fn restored_members_begin_one_timeline_together() {
     let store = MemoryStore::default();
     let original = archived_server(&store);
-    let mut members = [2, 3].map(|log_id| Server {
-        origin: HistoryId::UNKNOWN.after_restore(9, true),
-        archiver: archiver(FOREVER, false, log_id),
-        ..Server::over(SimDisk::new(1), log_id, original.now().0)
-    });
+    let source = original.archiver.status().timeline_id.unwrap();
+    // The last member has joined without a restore, and so has no note of the archive.
+    let mut members = [(2, source), (3, source), (4, 0)].map(|(log_id, source)| restored(&original, log_id, source));
+    members[2].round(&store);
     for member in &mut members {
-        member.write(3);
         member.round(&store);
         assert!(member.is_complete() && member.archiver.status().timeline == Some(2));
     }

@@ -73,10 +73,11 @@ fn nothing_is_removed_while_the_anchor_is_damaged() {
 fn an_interrupted_removal_leaves_a_whole_archive() {
     let whole = MemoryStore::default();
     let mut server = keeping(8, &whole);
-    server.clock.fetch_add(2 * DAY_MS, Ordering::Relaxed);
     for request in 0.. {
         let store = Faulty { store: whole.copy(), left: request.into(), is_lasting: true, takes_effect: true };
-        server.archiver = archiver(Mode::Continuous { keep: Some(KEEP) }, true, 1);
+        restart(&mut server);
+        server.round(&store.store);
+        server.clock.fetch_add(3 * DAY_MS, Ordering::Relaxed);
         let is_done = server.try_round(&store).is_ok();
         assert_keeps_its_promise(&server, &store.store);
         if is_done {
@@ -87,12 +88,13 @@ fn an_interrupted_removal_leaves_a_whole_archive() {
 }
 
 #[test]
-fn old_timelines_and_abandoned_uploads_go_too() {
+fn abandoned_uploads_go_too_but_other_timelines_stay() {
     let store = MemoryStore::default();
     let mut server = keeping(3, &store);
     let running = std::mem::replace(&mut server.archiver, archiver(Mode::NewTimeline, true, 2));
     server.round(&store);
     server.archiver = running;
+    let first = names(&store, "1/");
     let abandoned = names(&store, "2/part/")[0].split('.').next().unwrap().to_owned();
     let abandoned = format!("{abandoned}.{:016x}.0", server.now().0 << 20);
     store.create(&abandoned, Bytes::new()).unwrap();
@@ -100,8 +102,84 @@ fn old_timelines_and_abandoned_uploads_go_too() {
     server.round(&store);
     assert!(store.objects().contains_key(&abandoned), "its upload may still run");
     (0..2).for_each(|_| day(&mut server, &store).unwrap());
-    assert!(!store.objects().contains_key(&abandoned) && timelines(&store) == Ok(vec![1, 2]));
-    (0..2).for_each(|_| day(&mut server, &store).unwrap());
+    assert!(!store.objects().contains_key(&abandoned));
+    (0..6).for_each(|_| day(&mut server, &store).unwrap());
+    assert_eq!(names(&store, "1/"), first, "another ensemble may still need it");
+    prune(&store, 1, Keep::Nothing, server.now());
     assert!(timelines(&store) == Ok(vec![2]) && names(&store, "1/").is_empty());
     assert_keeps_its_promise(&server, &store);
+}
+
+fn prune(store: &dyn Store, number: u32, keep: Keep, now: WallTime) {
+    let mut retention = Retention::for_operator(store, &Timeline::read(store, number).unwrap(), keep, now).unwrap();
+    while !retention.step(store).unwrap() {}
+}
+
+fn restart(server: &mut Server) {
+    server.archiver = archiver(Mode::Continuous { keep: Some(KEEP) }, true, 1);
+}
+
+#[test]
+fn a_wrong_clock_removes_nothing_that_is_needed() {
+    for skew_days in [-300, -4, 2, 4, 300] {
+        for (days_before, days_wrong, restarts) in [(2, 1, true), (8, 1, true), (8, 2, false), (8, 6, true)] {
+            let (store, mut server) = (MemoryStore::default(), Server::over(SimDisk::new(1), 1, 400 * DAY_MS));
+            restart(&mut server);
+            let mut oldest = None;
+            for today in 0..days_before + days_wrong + 8 {
+                let is_wrong = (days_before..days_before + days_wrong).contains(&today);
+                server.skew_ms = if is_wrong { skew_days * DAY_MS } else { 0 };
+                if restarts && is_wrong {
+                    restart(&mut server);
+                    server.round(&store);
+                }
+                day(&mut server, &store).unwrap();
+                prune(&store, 1, Keep::Last(KEEP), WallTime(server.now().0 + 300 * DAY_MS));
+                let first = *oldest.get_or_insert(server.last());
+                let mut needed =
+                    server.states.range(first..).filter(|(_, (time, _))| server.now().since(*time) <= KEEP);
+                let zxid = *needed.next().unwrap().0;
+                server.assert_restores(&store, None, Target::Zxid(zxid), zxid);
+            }
+            assert!(names(&store, "snapshot/").len() <= 7, "{skew_days}: {:?}", names(&store, "snapshot/"));
+        }
+    }
+}
+
+#[test]
+fn a_server_that_restarts_every_day_still_removes_old_objects() {
+    let store = MemoryStore::default();
+    let mut server = keeping(4, &store);
+    for _ in 0..12 {
+        restart(&mut server);
+        day(&mut server, &store).unwrap();
+        assert_keeps_its_promise(&server, &store);
+    }
+    assert!(names(&store, "snapshot/").len() <= 7, "{:?}", names(&store, "snapshot/"));
+}
+
+#[test]
+fn a_full_store_gets_its_space_back() {
+    for restarts in [false, true] {
+        let store = MemoryStore::default();
+        let mut server = keeping(4, &store);
+        if restarts {
+            server.archiver = archiver(Mode::Continuous { keep: Some(KEEP) }, false, 1);
+        }
+        let full = Refusing { store: store.clone(), refused: "" };
+        (0..5).for_each(|_| assert!(day(&mut server, &full).is_err()));
+        assert_eq!(names(&store, "snapshot/").len(), 2);
+        server.round(&store);
+        server.assert_restores_newest(&store);
+    }
+}
+
+#[test]
+fn the_operator_can_name_a_time() {
+    let store = MemoryStore::default();
+    let server = archived_server(&store);
+    prune(&store, 1, Keep::Since(server.states[&Zxid(90)].0), WallTime(0));
+    assert_eq!(names(&store, "snapshot/").len(), 2);
+    server.assert_restores(&store, None, Target::Zxid(Zxid(85)), Zxid(85));
+    server.assert_restores_newest(&store);
 }

@@ -40,6 +40,18 @@ fn one_member_writes_until_it_is_silent_for_three_rounds() {
 }
 
 #[test]
+fn a_member_that_stops_archives_its_writes_and_leaves_the_writer_in_charge() {
+    let (store, mut members) = (MemoryStore::default(), members());
+    (0..2).for_each(|_| turn(&mut members, &store, 2, &[0, 1, 2]));
+    members[1].archiver.begin_stop();
+    turn(&mut members, &store, 2, &[1]);
+    assert!(members[1].archiver.has_archived(members[1].last()));
+    members[1].assert_restores_newest(&store);
+    turn(&mut members, &store, 2, &[0, 2]);
+    assert!(members[0].is_complete() && written(&members) == [true, true, false]);
+}
+
+#[test]
 fn members_that_write_at_the_same_time_leave_one_chain() {
     let (store, mut members) = (MemoryStore::default(), members());
     let mut random = crate::random::Random::new(5);

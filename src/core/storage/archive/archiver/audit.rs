@@ -1,0 +1,145 @@
+//! Checks that the store still has what it was given, so that the status is no mere memory.
+//!
+//! Each round reads a few objects, from the newest to the oldest, and then begins again. A small archive is thus checked
+//! every few rounds, and a large one within hours. Of a long object, only the header is read.
+
+use std::collections::BTreeMap;
+
+use crate::ids::Zxid;
+use crate::storage::archive::error::ArchiveError;
+use crate::storage::archive::format::{self, HEADER_LEN, Manifest, log_name};
+use crate::storage::archive::store::Store;
+use crate::storage::archive::timeline::{Timeline, read};
+
+/// The objects that one round reads.
+const READS_MAX: usize = 16;
+/// An object up to this length is read whole, because that costs no more than its header.
+const WHOLE_LEN_MAX: usize = 64 << 10;
+
+/// A place in a timeline. The order is that of the history.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Item {
+    zxid: Zxid,
+    object: Object,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Object {
+    /// A part of the snapshot at that zxid.
+    Part(u64),
+    Manifest,
+    /// The link that follows that zxid.
+    Log,
+}
+
+#[derive(Default)]
+pub(super) struct Audit {
+    timeline: u64,
+    /// The item that was checked last, or `None` before a pass.
+    position: Option<Item>,
+    /// The manifest whose parts are being checked.
+    manifest: Option<Manifest>,
+    findings: BTreeMap<Item, ArchiveError>,
+}
+
+impl Audit {
+    /// The newest damage.
+    pub(super) fn damage(&self) -> Option<&ArchiveError> {
+        self.findings.values().next_back()
+    }
+
+    /// Whether no known damage lies in this snapshot or in the log after it.
+    pub(super) fn leads_to_end(&self, timeline: &Timeline, snapshot: Zxid) -> bool {
+        let first = timeline.log.iter().rfind(|listed| listed.before <= snapshot);
+        let first = first.filter(|_| snapshot < timeline.end().zxid).map_or(snapshot, |listed| listed.before);
+        !self
+            .findings
+            .keys()
+            .any(|item| if item.object == Object::Log { item.zxid >= first } else { item.zxid == snapshot })
+    }
+
+    /// Forgets the findings that a new listing no longer has.
+    pub(super) fn adopt(&mut self, timeline: &Timeline) {
+        if self.timeline != timeline.id() {
+            *self = Self { timeline: timeline.id(), ..Self::default() };
+        }
+        self.findings.retain(|item, _| match item.object {
+            Object::Log => timeline.log.binary_search_by_key(&item.zxid, |listed| listed.before).is_ok(),
+            Object::Manifest | Object::Part(_) => timeline.snapshots.contains(&item.zxid),
+        });
+    }
+
+    /// Checks the next objects. Returns `false` if one seems damaged, but the listing is not `fresh`: a removal by
+    /// somebody else looks the same.
+    pub(super) fn step(
+        &mut self,
+        store: &dyn Store,
+        timeline: &Timeline,
+        is_fresh: bool,
+    ) -> Result<bool, ArchiveError> {
+        for _ in 0..READS_MAX {
+            let Some(item) = self.next(timeline) else {
+                self.position = None;
+                break;
+            };
+            match self.check(store, timeline, item) {
+                Ok(()) => _ = self.findings.remove(&item),
+                Err(error) if !error.is_damage() => return Err(error),
+                Err(_) if !is_fresh => return Ok(false),
+                Err(error) => _ = self.findings.insert(item, error),
+            }
+            self.position = Some(item);
+        }
+        Ok(true)
+    }
+
+    fn next(&self, timeline: &Timeline) -> Option<Item> {
+        let is_earlier = |item: &Item| self.position.is_none_or(|position| *item < position);
+        let link = |before| Item { zxid: before, object: Object::Log };
+        let links = &timeline.log[..timeline.log.partition_point(|listed| is_earlier(&link(listed.before)))];
+        let manifests = timeline.snapshots.iter().map(|&zxid| Item { zxid, object: Object::Manifest });
+        let part = self.position.zip(self.manifest).and_then(|(Item { zxid, object }, manifest)| {
+            let end = if let Object::Part(number) = object { number } else { manifest.parts };
+            let is_current = object != Object::Log && zxid == manifest.stamp.zxid && timeline.snapshots.contains(&zxid);
+            Some(Item { zxid, object: Object::Part(end.checked_sub(1).filter(|_| is_current)?) })
+        });
+        links.last().map(|listed| link(listed.before)).max(manifests.rev().find(is_earlier)).max(part)
+    }
+
+    fn check(
+        &mut self,
+        store: &dyn Store,
+        timeline: &Timeline,
+        Item { zxid, object }: Item,
+    ) -> Result<(), ArchiveError> {
+        match object {
+            Object::Manifest if zxid < timeline.first_zxid() => {
+                return Err(ArchiveError::Missing { object: log_name(timeline.number, zxid) });
+            }
+            Object::Manifest => self.manifest = Some(timeline.manifest(store, zxid)?),
+            Object::Part(number) => {
+                let part = self.manifest.expect("parts follow their manifest").part(number);
+                let name = part.name(timeline.number);
+                let checked = part.check_header(timeline.id(), &read_start(store, &name)?);
+                checked.map_err(|what| ArchiveError::damaged(&name, what))?;
+            }
+            Object::Log => {
+                let end = timeline.decode_link(zxid, &read_start(store, &log_name(timeline.number, zxid))?)?.last.zxid;
+                // A listing may lack an object that was written while it ran.
+                if timeline.log_after(zxid).get(1).is_some_and(|next| next.before != end) {
+                    timeline.read_link(store, end)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads the first bytes of an object. If that is all of it, checks its body.
+fn read_start(store: &dyn Store, name: &str) -> Result<bytes::Bytes, ArchiveError> {
+    let object = read(store, name, WHOLE_LEN_MAX)?;
+    if object.len() < WHOLE_LEN_MAX {
+        format::body(&object).map_err(|what| ArchiveError::damaged(name, what))?;
+    }
+    Ok(object.slice(..HEADER_LEN))
+}

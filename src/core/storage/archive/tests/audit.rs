@@ -1,0 +1,95 @@
+//! Objects get lost, and the status must say what the store still has.
+
+use super::*;
+
+/// Whether the states from the reported snapshot on can be restored, and the one before it cannot.
+fn assert_status_is_exact(server: &Server, store: &MemoryStore, what: &str) {
+    let first = server.archiver.status().first_snapshot.map_or(Zxid::MAX, |first| first.zxid);
+    let restores = |zxid: &Zxid| restore(store, None, Target::Zxid(*zxid)).is_ok();
+    let snapshots = [25, 55, 85, 115].map(Zxid);
+    assert!(snapshots.iter().chain([&server.last()]).filter(|zxid| **zxid >= first).all(restores), "{what}");
+    if first == Zxid::MAX {
+        assert!(!restores(&server.last()), "{what}");
+    }
+}
+
+#[test]
+fn the_loss_of_any_object_shows_in_the_status_or_is_mended() {
+    let whole = MemoryStore::default();
+    let mut server = archived_server(&whole);
+    for name in names(&whole, "") {
+        let store = whole.copy();
+        server.archiver = archiver(FOREVER, true, 1);
+        server.round(&store);
+        store.objects().remove(&name);
+        (0..8).for_each(|_| server.round(&store));
+        assert_status_is_exact(&server, &store, &name);
+        let has_data = name.contains("/log/") || name.contains("/part/");
+        let error = &server.archiver.status().error;
+        assert_eq!(error.is_some(), has_data && !check(&store).problems.is_empty(), "{name}: {error:?}");
+    }
+}
+
+#[test]
+fn only_objects_with_data_are_needed() {
+    let whole = MemoryStore::default();
+    let server = archived_server(&whole);
+    for name in names(&whole, "").iter().filter(|name| !name.contains("/log/") && !name.contains("/part/")) {
+        for bytes in [None, Some(Bytes::from("junk"))] {
+            let store = whole.copy();
+            store.objects().remove(name);
+            store.objects().extend(bytes.map(|bytes| (name.clone(), bytes)));
+            server.assert_restores(&store, None, Target::Newest, server.last());
+            server.assert_restores(&store, None, Target::Zxid(Zxid(26)), Zxid(26));
+        }
+    }
+}
+
+#[test]
+fn a_hole_in_the_log_brings_a_new_snapshot() {
+    let store = MemoryStore::default();
+    let mut server = archived_server(&store);
+    for _ in 0..2 {
+        server.archiver = archiver(FOREVER, true, 1);
+        server.write(1);
+        server.round(&store);
+    }
+    let hole = names(&store, "/log/").into_iter().nth_back(1).unwrap();
+    store.objects().remove(&hole);
+    server.archiver = archiver(FOREVER, true, 1);
+    server.round(&store);
+    let status = server.archiver.status();
+    assert_eq!((status.first_snapshot, &status.error), (None, &Some(ArchiveError::Missing { object: hole })));
+    assert!(server.archiver.take_snapshot_request());
+    server.snapshot();
+    server.round(&store);
+    assert_eq!(server.archiver.status().first_snapshot.map(|first| first.zxid), Some(server.last()));
+    server.assert_restores(&store, None, Target::Newest, server.last());
+}
+
+#[test]
+fn a_vanished_archive_is_reported_until_it_is_back() {
+    for refused in ["", "part/"] {
+        let store = MemoryStore::default();
+        let mut server = archived_server(&store);
+        store.objects().clear();
+        let refusing = Refusing { store: store.clone(), refused };
+        assert!(server.try_round(&refusing).is_err());
+        let since = server.archiver.status().failing_since;
+        assert!(server.try_round(&refusing).is_err());
+        let status = server.archiver.status();
+        assert!(since.is_some() && status.failing_since == since);
+        assert!(!status.is_checked || status.first_snapshot.is_none());
+        server.round(&store);
+        assert_eq!(server.archiver.status().failing_since, None);
+        server.assert_restores_newest(&store);
+    }
+}
+
+#[test]
+fn an_empty_server_reports_an_archive_with_data() {
+    let store = MemoryStore::default();
+    archived_server(&store);
+    assert_eq!(Server::standalone(2).try_round(&store), Err(ArchiveError::Foreign));
+    assert_eq!(Server::member(2).try_round(&store), Err(ArchiveError::Foreign));
+}

@@ -1,0 +1,98 @@
+//! `zoo-server backup prune`: removes the old part of a timeline, or a whole one. It needs no space in the store.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use zoo_core::storage::archive::{self, ArchiveError, Keep, Retention, Store, Timeline};
+use zoo_core::time::WallTime;
+use zoo_runtime::rt::clock;
+
+use super::common::{ProgressLine, failure, mebibytes, parse_time, stamp_text};
+use crate::cli::failure::Failure;
+use crate::cli::logging::print_text;
+use crate::store::Location;
+
+/// Options of `backup prune`.
+#[derive(Args, Clone, Debug)]
+#[command(group = ArgGroup::new("extent").required(true), after_help = "\
+Servers may be archiving meanwhile. The snapshot that the remaining states need is read back before anything is removed.
+
+Examples:
+  zoo-server backup prune /backup/zk --keep 7d --dry-run
+  zoo-server backup prune s3://bucket/zk --before 2026-12-18T20:00:00Z
+  zoo-server backup prune s3://bucket/zk --timeline 1 --all")]
+pub(in crate::cli) struct PruneArgs {
+    /// The archive: a directory, or s3://BUCKET/PREFIX.
+    #[arg(value_name = "STORE")]
+    store: Location,
+
+    /// Keep the states of this last period, such as 14d or 12h. A wrong clock does not shorten it, so more may stay.
+    #[arg(long, value_name = "PERIOD", value_parser = humantime::parse_duration, group = "extent")]
+    keep: Option<Duration>,
+
+    /// Remove what only the states before this time need, such as 2026-12-18T20:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, group = "extent")]
+    before: Option<WallTime>,
+
+    /// Remove the whole timeline. Another one must remain.
+    #[arg(long, requires = "timeline", group = "extent")]
+    all: bool,
+
+    /// The timeline, as `backup list` shows it. Default: the last one.
+    #[arg(long, value_name = "NUMBER")]
+    timeline: Option<u32>,
+
+    /// List the objects, and remove nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn run(args: &PruneArgs) -> Result<(), Failure> {
+    prune(args, &*args.store.open()).map_err(|error| failure(&args.store, &error))
+}
+
+fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
+    let mut others = archive::timelines(store)?;
+    let Some(number) = args.timeline.or(others.last().copied()) else {
+        return Err(ArchiveError::OutOfReach("the archive has no data yet".to_owned()));
+    };
+    let position = others.iter().position(|&other| other == number);
+    others.remove(position.ok_or_else(|| ArchiveError::OutOfReach(format!("the archive has no timeline {number}")))?);
+    if args.all && !can_restore_any(store, &others)? {
+        return Err(ArchiveError::OutOfReach(format!("only timeline {number} can be restored, so it must stay")));
+    }
+    let keep = args.keep.map(Keep::Last).or_else(|| args.before.map(Keep::Since)).unwrap_or(Keep::Nothing);
+    let mut retention = Retention::for_operator(store, &Timeline::read(store, number)?, keep, clock::wall())?;
+    let (count, bytes) = (retention.objects().len(), retention.objects().map(|(_, len)| len).sum());
+    let rest = retention.anchor().map(|anchor| format!("; it restores from {} on", stamp_text(anchor)));
+    if args.dry_run {
+        retention.objects().for_each(|(name, _)| print_text(&format!("remove {name}\n")));
+    } else {
+        let mut line = ProgressLine::new();
+        while !retention.step(store)? {
+            line.show(|| format!("pruning: {} of {count} objects are left", retention.objects().len()));
+        }
+    }
+    let (verb, bytes) = (if args.dry_run { "would remove" } else { "removed" }, mebibytes(bytes));
+    print_text(&format!("timeline {number}: {verb} {count} objects, {bytes}{}\n", rest.unwrap_or_default()));
+    if count == 0 && args.keep.is_some() {
+        print_text("No later snapshot is proven to be that old. To remove more, name a time with --before.\n");
+    }
+    if args.timeline.is_none() {
+        for other in others {
+            print_text(&format!("timeline {other} is unchanged; `--timeline {other} --all` removes it\n"));
+        }
+    }
+    Ok(())
+}
+
+fn can_restore_any(store: &dyn Store, numbers: &[u32]) -> Result<bool, ArchiveError> {
+    for &number in numbers {
+        match Timeline::read(store, number).and_then(|timeline| timeline.spans(store)) {
+            Ok(spans) if spans.last().is_some_and(|span| span.from.is_some()) => return Ok(true),
+            Err(error) if !error.is_damage() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(false)
+}
