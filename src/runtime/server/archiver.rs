@@ -13,7 +13,7 @@ use std::{io, thread};
 use flume::{Receiver, RecvTimeoutError, Sender};
 use zoo_core::ids::Zxid;
 use zoo_core::replica::Replica;
-use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source, Status, Store};
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source, Status};
 use zoo_core::storage::core::{Command, Hold, LogCore};
 use zoo_core::time::Instant;
 
