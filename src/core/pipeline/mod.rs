@@ -59,7 +59,7 @@ use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
 pub use self::path::CONFIG_PATH;
-pub use self::prep::multi_cost;
+pub use self::prep::{COUNTING_CHILD, multi_cost};
 use self::prep::{FailedMulti, Prep, SessionState};
 use self::quota::Exceeded;
 pub use self::reconfig::QuorumView;

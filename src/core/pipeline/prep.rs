@@ -7,12 +7,14 @@
 //! overlay of pending znodes, not in the tree. So even a multi that fails at its last operation leaves the tree
 //! unchanged.
 
+mod counter;
 mod keeper;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::counter::COUNTING_CHILD;
 use self::keeper::Descendants;
 pub(super) use self::keeper::descendants_bytes_max;
 pub use self::keeper::multi_cost;
@@ -151,7 +153,11 @@ impl<'p> Prep<'p> {
         self.pending = Some(BTreeMap::new());
         let mut subs = Vec::with_capacity(ops.len());
         let mut descendants = Descendants::new(self.options, request_len);
-        for op in ops {
+        while let Some(op) = ops.get(subs.len()) {
+            if let Some(parts) = self.raise_counter(&ops[subs.len()..]) {
+                subs.extend(parts);
+                continue;
+            }
             let as_sent = |txn| SubTxn { op: op.op(), txn };
             let sub = match op {
                 MultiOp::Create(op, request) => self.create(*op, request).map(as_sent),

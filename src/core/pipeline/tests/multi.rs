@@ -211,3 +211,54 @@ fn zookeeper_710_a_moved_session_gets_no_answer_inside_a_multi_either() {
     assert_eq!(outcome.done.err, ErrorCode::SESSION_MOVED);
     assert!(!bench.exists("/a"));
 }
+
+/// The request with which `backup extract` raises a counter.
+fn counting<'a>(child: &'a str, value: &'a str) -> [MultiOp<'a>; 2] {
+    let (data, acl) = (Some(value.as_bytes()), AclList::OPEN);
+    let request = CreateRequest { path: child.into(), data, acl, flags: 0, ttl_ms: -1 };
+    [MultiOp::Create(OpCode::CREATE, request), delete(child, -1)]
+}
+
+fn with_perms(perms: Perms) -> AclList<'static> {
+    AclList::from_entries([Acl { perms, id: crate::wire::acl::Id::anyone() }].iter())
+}
+
+fn counter(bench: &Bench, path: &str) -> i32 {
+    bench.pipeline.tree.view().znode(path).expect("the parent").persisted().cversion
+}
+
+#[test]
+fn a_counter_rises_in_one_step_and_never_falls() {
+    let (mut bench, child) = (Bench::new(), format!("/a/{COUNTING_CHILD}"));
+    let ops = [&[create("/a", 0)][..], &counting(&child, "1000"), &[create("/a/n-", 2)]].concat();
+    assert_eq!(results(&bench.multi(&ops)), [0; 4]);
+    assert!(bench.exists("/a/n-0000001000") && !bench.exists(&child));
+    for (value, expected) in [("5", 1002), ("-1", 1003), ("many", 1004), ("2147483648", 1005), ("2147483647", i32::MAX)]
+    {
+        assert_eq!(results(&bench.multi(&counting(&child, value))), [0; 2]);
+        assert_eq!(counter(&bench, "/a"), expected, "{value}");
+    }
+    assert_eq!(results(&bench.multi(&counting(&child, "7"))), [0; 2]);
+    assert_eq!(counter(&bench, "/a"), i32::MAX);
+}
+
+#[test]
+fn only_an_administrator_or_the_creator_raises_a_counter_in_one_step() {
+    let (mut bench, child) = (Bench::new(), format!("/a/{COUNTING_CHILD}"));
+    let without_admin = Perms(Perms::ALL.0 & !Perms::ADMIN.0);
+    for (perms, err, expected) in [(Perms::READ, ErrorCode::NO_AUTH.0, 0), (without_admin, 0, 1), (Perms::ADMIN, 0, 50)]
+    {
+        bench.create_as(OpCode::CREATE, "/a", 0, -1, with_perms(perms));
+        assert_eq!((results(&bench.multi(&counting(&child, "50")))[0], counter(&bench, "/a")), (err, expected));
+        bench.delete("/a", -1);
+    }
+    let parent = CreateRequest { path: "/a".into(), data: None, acl: with_perms(Perms::READ), flags: 0, ttl_ms: -1 };
+    bench.multi(&[&[MultiOp::Create(OpCode::CREATE, parent)][..], &counting(&child, "50")].concat());
+    assert_eq!(counter(&bench, "/a"), 50);
+
+    bench.create("/b", 0);
+    bench.multi(&counting("/b/other", "50"));
+    bench.create("/e", 1);
+    let refused = results(&bench.multi(&counting(&format!("/e/{COUNTING_CHILD}"), "50")));
+    assert_eq!((counter(&bench, "/b"), refused[0]), (1, ErrorCode::NO_CHILDREN_FOR_EPHEMERALS.0));
+}
