@@ -16,6 +16,7 @@ import pytest
 from tests.lib import reconfig
 from tests.lib.client import OK, Client
 from tests.lib.ensemble import APACHE_CLASS_PATH
+from tests.lib.commands import zoo_server
 from tests.lib.frames import (ALL, OPEN, READ, WRITE, Op, Socket, auth_body, connect_request, create_body, create_ttl_body,
                               digest_id, frame, multi_body, path_version, set_acl_body, set_data_body)
 from tests.lib.servers import BANNER, JVM_FLAGS, Server
@@ -248,6 +249,11 @@ def test_json_lines(start_server, tmp_path):
     records = [json.loads(line) for line in read(f"{tmp_path}/logs/a.json").splitlines()]
     for record in records:
         assert re.fullmatch(r"[\d-]{10}T[\d:.]{12}Z", record.pop("timestamp")) and record.pop("target") == "audit"
+    logs = [json.loads(line) for line in zoo_server("log", "dump", "--json", server.data_folder).stdout.splitlines()]
+    logs = {item["zxid"]: json.dumps(item) for item in logs if item["item"] == "record"}
+    for record in records:
+        is_change = record["result"] == "success" and "znode" in record
+        assert ("zxid" in record) == is_change and (not is_change or json.dumps(record["znode"]) in logs[record.pop("zxid")]), record
     assert [record.get("znode_type") or record["result"] for record in records[-4:-1]] == [
         "persistent_with_ttl", "persistent_sequential_with_ttl", "failure"], records[-4:]
     assert not logged(server) and os.stat(f"{tmp_path}/logs/a.json").st_mode & 0o137 == 0

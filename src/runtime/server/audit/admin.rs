@@ -46,6 +46,6 @@ impl AdminRecorder {
     fn record(&self, outcome: Outcome) {
         let Some(queue) = &self.queue else { return };
         let (actor, operation) = (Actor::Client(self.client.clone()), Operation::Admin(self.command));
-        queue.offer(std::iter::once(Record { time: clock::wall(), actor, operation, outcome }));
+        queue.offer(std::iter::once(Record { time: clock::wall(), actor, operation, outcome, zxid: None }));
     }
 }

@@ -26,7 +26,7 @@ const PERMISSIONS: [(Perms, char); 5] =
 pub enum Format {
     /// Time and level, then Apache's `key=value` fields, separated by tabs.
     Text,
-    /// One JSON object per line, with the same fields as the text format.
+    /// One JSON object per line, with the same fields as the text format, and the zxid of a change.
     Json,
 }
 
@@ -34,7 +34,7 @@ impl Format {
     /// Appends a record and a newline. `server_user` is the user name that is logged for operations of the server
     /// itself.
     pub(super) fn append(self, record: &Record, server_user: &str, out: &mut String) {
-        let Record { time, actor, operation, outcome } = record;
+        let Record { time, actor, operation, outcome, zxid } = record;
         let (time, level) = (iso_time(*time), if *outcome == Outcome::Failure { "ERROR" } else { "INFO" });
         let _ = match self {
             Self::Text => write!(out, "{time} {level} audit:"),
@@ -52,6 +52,7 @@ impl Format {
         let count = if let Operation::Dropped(count) = operation { Some(count.to_string()) } else { None };
         let (session, acl) = (session.map(|session| session.to_string()), operation.acl().map(acl_text));
         let address = address.map(|address| auth::ip_identity(address).id);
+        let zxid = zxid.filter(|_| self == Self::Json).map(|zxid| zxid.to_string());
         let fields = [
             ("session", session.as_deref()),
             ("user", Some(user)),
@@ -62,6 +63,7 @@ impl Format {
             ("acl", acl.as_deref()),
             ("count", count.as_deref()),
             ("result", Some(outcome.name())),
+            ("zxid", zxid.as_deref()),
         ];
         self.append_fields(fields.into_iter().filter_map(|(key, value)| Some((key, value?))), out);
     }

@@ -48,7 +48,7 @@ impl Audited {
         let mut first = Some(first);
         operations.into_iter().map(move |operation| {
             let actor = Actor::Client(first.take().unwrap_or_else(|| further.clone()));
-            Record { time, actor, operation, outcome }
+            Record { time, actor, operation, outcome, zxid: None }
         })
     }
 }

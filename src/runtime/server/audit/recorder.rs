@@ -90,11 +90,16 @@ impl Recorder {
             for change in sub_batch.changes.iter().filter(|change| change.ended_session != SessionId::NONE) {
                 let actor = Actor::SessionEnd(change.ended_session);
                 let operation = Operation::EphemeralDeletion((*change.path).into());
-                let record = Record { time: self.now.wall, actor, operation, outcome: Outcome::Success };
+                let record = Record { time: self.now.wall, actor, operation, outcome: Outcome::Success, zxid: None };
                 self.unsorted.push((change.zxid, record));
             }
             self.unsorted.sort_by_key(|(zxid, _)| *zxid);
-            self.records.extend(self.unsorted.drain(..).map(|(_, record)| record));
+            // The zxid in the response to a failed request need not be its own.
+            let with_zxid = |(zxid, record): (Zxid, Record)| Record {
+                zxid: (record.outcome == Outcome::Success).then_some(zxid),
+                ..record
+            };
+            self.records.extend(self.unsorted.drain(..).map(with_zxid));
         }
     }
 

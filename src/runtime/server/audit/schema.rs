@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use zoo_core::ids::SessionId;
+use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::time::WallTime;
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::create_mode::CreateMode;
@@ -15,6 +15,8 @@ pub(super) struct Record {
     pub(super) actor: Actor,
     pub(super) operation: Operation,
     pub(super) outcome: Outcome,
+    /// The transaction of a successful change.
+    pub(super) zxid: Option<Zxid>,
 }
 
 impl Record {

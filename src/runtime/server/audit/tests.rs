@@ -29,7 +29,13 @@ const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1
 fn record(address: &str, session: i64, path: &str) -> Record {
     let client = Client { session: SessionId(session), address: address.parse().ok(), users: "bob".to_owned() };
     let operation = Operation::Delete(Some(path.into()));
-    Record { time: WallTime(0), actor: Actor::Client(Arc::new(client)), operation, outcome: Outcome::Failure }
+    Record {
+        time: WallTime(0),
+        actor: Actor::Client(Arc::new(client)),
+        operation,
+        outcome: Outcome::Failure,
+        zxid: None,
+    }
 }
 
 fn line(format: Format, record: &Record) -> String {

@@ -115,7 +115,7 @@ impl Drop for AuditLog {
 }
 
 fn own_record(operation: Operation, outcome: Outcome) -> Record {
-    Record { time: clock::wall(), actor: Actor::Server, operation, outcome }
+    Record { time: clock::wall(), actor: Actor::Server, operation, outcome, zxid: None }
 }
 
 struct Writer {
