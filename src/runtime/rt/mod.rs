@@ -20,6 +20,7 @@
 //! | [`kerberos`], `gssapi` | the SASL mechanism GSSAPI; MIT Kerberos, loaded at run time |
 //! | [`ring`] | the data folder with O_DIRECT, for the log thread |
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
+//! | [`live_folder`] | a running server's data folder as of one moment, for commands that inspect it |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`archive_folder`] | a directory as the store of an archive |
@@ -48,6 +49,7 @@ pub mod interrupts;
 pub mod kerberos;
 pub mod limits;
 pub mod listener;
+pub mod live_folder;
 pub mod log_file;
 pub mod memory;
 mod open_sockets;

@@ -11,6 +11,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
 use zoo_core::storage::log::format::segment_name;
 use zoo_core::storage::snapshot::snapshot_name;
+use zoo_runtime::rt::live_folder::LiveFolder;
 
 use crate::config::{self, APACHE_FOLDER};
 
@@ -93,6 +94,11 @@ impl Target {
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }
 
+    /// The folder as it is now, although a server may be running.
+    pub(super) fn open(&self) -> Result<LiveFolder, String> {
+        LiveFolder::open(&self.folder).map_err(|error| error.to_string())
+    }
+
     /// The log files to inspect, oldest first.
     pub(super) fn logs(&self, disk: &mut dyn Disk) -> Result<Vec<LogFile>, String> {
         let own = dump::segments(disk).map_err(|error| error.to_string())?;
@@ -128,7 +134,7 @@ impl Target {
 }
 
 /// Whether a folder has snapshots or a log.
-fn has_data(folder: &Path) -> bool {
+pub(super) fn has_data(folder: &Path) -> bool {
     let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let mut names = names.map(|name| name.to_string_lossy().into_owned());
     names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))

@@ -12,6 +12,7 @@ use zoo_core::storage::dump::{self, LogItem};
 use zoo_core::storage::log::LogIndex;
 use zoo_core::storage::recovery;
 use zoo_core::wire::txn::TxnRecord;
+use zoo_runtime::rt::live_folder::LiveFolder;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::args::{InspectArgs, LogCommand, LogDumpArgs};
@@ -69,7 +70,7 @@ impl From<io::Error> for Problem {
 
 fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.inspect.path)?;
-    let mut disk = ReadOnlyFolder::new(&target.folder);
+    let mut disk = target.open()?;
     let data = if args.data { Data::Whole } else { Data::Length };
     let (from, to) = (args.from.unwrap_or(Zxid::ZERO), args.to.unwrap_or(Zxid::MAX));
     let mut is_valid = true;
@@ -175,7 +176,7 @@ struct Found {
 
 fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.path)?;
-    let mut disk = ReadOnlyFolder::new(&target.folder);
+    let mut disk = target.open()?;
     let mut is_valid = true;
     let logs = target.logs(&mut disk)?;
     for log in &logs {
@@ -283,7 +284,7 @@ impl fmt::Display for Verified {
 /// Verifies a log in this server's format, in two steps. The first step reads the whole log as recovery does. It checks
 /// the file `log.marker`, and checks that each segment continues the previous one. The second step rebuilds the tree,
 /// and compares the tree's digest with the digest stored in each record.
-fn verify_own(disk: &mut ReadOnlyFolder) -> Result<Verified, String> {
+fn verify_own(disk: &mut LiveFolder) -> Result<Verified, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut replay = index.replay(from).map_err(|error| error.to_string())?;

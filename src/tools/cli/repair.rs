@@ -1,6 +1,7 @@
 //! `zoo-server repair`: fills the gaps in a stopped server's log from other copies.
 
 use std::fmt::{Display, Write as _};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -52,7 +53,7 @@ fn open(location: &Location) -> Result<Vec<Box<dyn Source>>, Failure> {
     let mut sources: Vec<Box<dyn Source>> = Vec::new();
     if let Location::Folder(path) = location {
         for folder in [config::folder(path), path.clone()].into_iter().filter(|folder| folder.is_dir()) {
-            let copies = LogCopy::find(&folder.display().to_string(), || ReadOnlyFolder::new(&folder));
+            let copies = LogCopy::find(&folder.display().to_string(), || held(&folder));
             sources.extend(copies.map_err(|error| unusable(&error))?.into_iter().map(|copy| Box::new(copy) as _));
         }
     }
@@ -64,6 +65,14 @@ fn open(location: &Location) -> Result<Vec<Box<dyn Source>>, Failure> {
         }
     }
     Ok(sources)
+}
+
+/// A folder whose files stay readable, although its server may purge them.
+fn held(folder: &Path) -> ReadOnlyFolder {
+    let mut disk = ReadOnlyFolder::uncached(folder);
+    // The next listing reports the error.
+    let _ = disk.hold();
+    disk
 }
 
 /// One timeline of an archive. If it cannot be read, another one may still fill the gap.

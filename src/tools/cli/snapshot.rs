@@ -8,7 +8,6 @@ use zoo_core::storage::dump::SnapshotItem;
 use zoo_core::storage::image::ImageRecord;
 use zoo_core::storage::snapshot::SnapshotInfo;
 use zoo_core::wire::session_key::SessionKey;
-use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::args::{InspectArgs, SnapshotCommand, SnapshotDumpArgs};
 use super::describe::{self, Data};
@@ -29,7 +28,7 @@ pub(super) fn run(command: &SnapshotCommand) -> ExitCode {
 
 pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.inspect.path)?;
-    let mut disk = ReadOnlyFolder::new(&target.folder);
+    let mut disk = target.open()?;
     let data = if args.data { Data::Whole } else { Data::Length };
     // All snapshots are versions of the same tree, so dump only the newest unless a file is given.
     let snapshots = target.snapshots(&mut disk)?;
@@ -128,7 +127,7 @@ fn item_json(file: &str, item: &SnapshotItem<'_>, data: Data) -> Value {
 
 pub(super) fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.path)?;
-    let mut disk = ReadOnlyFolder::new(&target.folder);
+    let mut disk = target.open()?;
     let mut all_whole = true;
     for snapshot in target.snapshots(&mut disk)? {
         let file = snapshot.name();
