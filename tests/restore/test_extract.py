@@ -1,13 +1,20 @@
 """`zoo-server backup extract`: a subtree comes back while clients work, and no other znode changes."""
 
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from tests.backup.helpers import wait_archived
+from tests.ensemble.writes import QUICK
 from tests.faults.helpers import Bystander
-from tests.lib.client import OK, Client
+from tests.lib.client import NO_AUTH, NO_NODE, OK, Client
 from tests.lib.commands import zoo_server
-from tests.lib.frames import ALL, OPEN, READ, Op, auth_body, create_body, create_ttl_body, digest_id, set_acl_body
-from tests.restore.archives import archiving, fails, succeeds, znodes
+from tests.lib.frames import ALL, OPEN, READ, Op, auth_body, create_body, create_ttl_body, digest_id, set_acl_body, string
+from tests.lib.servers import zoo_binary
+from tests.lib.wait import wait_for
+from tests.restore.archives import archiving, fails, put_snapshot, succeeds, znodes
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL = 1, 2, 4, 5
 SUPER = ("--auth", "digest:super:secret")
@@ -132,3 +139,162 @@ def test_history_names_the_state_before_a_recursive_delete(site, tmp_path):
     succeeds(*command("/app", *lines[-1].split()[-2:]))
     assert contents(znodes(client)) == contents(then)
     assert succeeds("backup", "history", tmp_path, "/app", "--since", "2999-01-01T00:00:00Z").startswith("no change")
+
+
+def draw(client, parent):
+    """Takes the next number of `parent`, and leaves no child."""
+    err, path = client.create(f"{parent}/n-", flags=SEQUENTIAL)
+    assert err == OK and client.delete(path) == OK
+    return int(path[-10:])
+
+
+def counters(tree):
+    return {path: (stat["cversion"] + stat["numChildren"]) % 2**32 // 2 for path, (_, _, stat) in tree.items()}
+
+
+@pytest.fixture
+def archive_of(new_server, tmp_path):
+    """Makes an archive with these znodes, as `put_snapshot` takes them. Returns the first words of the command."""
+    def make(content):
+        source = new_server({"preAllocSize": 64})
+        put_snapshot(source, content)
+        source.start()
+        assert Client(source).sync() == OK
+        source.stop()
+        succeeds("backup", "create", source.config_file, "--to", tmp_path / "archive")
+        return lambda path, server: ("backup", "extract", str(tmp_path / "archive"), path, "--into", server.address)
+    return make
+
+
+def test_no_number_is_given_out_twice(site):
+    """Also those of ancestors, of znodes that were created again, and from between the target and the deletion"""
+    server, client, command = site
+    parents = "/up", "/up/app", "/up/app/blocks", "/up/app/again"
+    assert {client.create(path).err for path in parents} == {OK}
+    for path in parents * 20:
+        draw(client, path)
+    point = mark(server, client)
+    last = {path: draw(client, path) for path in parents}
+    delete_all(client, "/up")
+    mark(server, client)
+    succeeds(*command("/up/app/blocks", *point))
+    assert client.create("/up/app/again").err == OK and draw(client, "/up/app/again") == 0
+    assert "sequence /up/app/again (the next sequential child gets 21" in succeeds(*command("/up/app", *point, "--dry-run"))
+    succeeds(*command("/up/app", *point))
+    assert draw(client, "/up/app/blocks") == 21 and all(draw(client, path) > last[path] for path in parents)
+    before = znodes(client)
+    succeeds(*command("/up/app", *point))
+    assert znodes(client) == before, "no counter is lowered"
+
+
+def test_high_counters_beside_a_producer(archive_of, server):
+    """The cost does not depend on the counter. A znode's own ACL is no obstacle"""
+    high, secret = 2**31 - 10_000, [(ALL, "digest", digest_id("app:pw"))]
+    content = {"/a": {}, "/a/secret": {"counter": 7, "acl": secret}, "/a/queue": {"counter": high}}
+    command = archive_of(content | {f"/a/queue/n-{number:010}": {"data": b"old"} for number in range(3000)})
+
+    def produce():
+        producer = Client(server)
+        return wait_for("the queue is back", lambda: producer.create("/a/queue/n-", flags=SEQUENTIAL).path, every=0)
+
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(produce)
+        succeeds(*command("/a/secret", server))
+        fails(1, "1 znodes are conflicts", *command("/a", server))
+        assert int(first.result()[-10:]) >= high
+    client = Client(server)
+    assert client.ask(Op.AUTH, auth_body("digest", b"app:pw"), xid=-4).err == OK
+    assert draw(client, "/a/secret") == 7 and client.exists("/a/queue")["numChildren"] == 3001
+
+
+@pytest.mark.apache
+@pytest.mark.parametrize("count", [5000, pytest.param(1_000_000, marks=pytest.mark.full)])
+def test_counters_on_apache(archive_of, start_server, count):
+    content = {"/a": {"counter": count}, "/a/endless": {"counter": 2**31 - 1}, "/a/read": {"counter": 3, "acl": [(READ, "world", "anyone")]}}
+    command, apache = archive_of(content | {"/a/z": {}}), start_server(kind="apache")
+    begin = time.monotonic()
+    done = zoo_server(*command("/a", apache))
+    print(f"FIGURE extract: Apache's counter raised by {count} in {time.monotonic() - begin:.1f} s")
+    assert done.returncode == 1 and "/a/endless is too low by more" in done.stderr and "/a/read is too low" in done.stderr, done
+    client = Client(apache)
+    assert count <= draw(client, "/a") <= count + 3 and sorted(client.children("/a")) == ["endless", "read", "z"]
+
+
+@pytest.mark.apache
+@pytest.mark.full
+def test_apache_members_take_the_counter(archive_of, new_ensemble):
+    """The request goes through Apache's follower to our leader"""
+    command = archive_of({"/a": {"counter": 2_000_000_000}})
+    ensemble = new_ensemble(["apache", "zoo", "zoo"], config=QUICK)
+    ensemble.start([2, 3])
+    ensemble.start([1])
+    succeeds(*command("/a", ensemble[1]))
+    assert draw(Client(ensemble[1]), "/a") == 2_000_000_000
+    trees = [znodes(Client(member)) for member in ensemble.members.values()]
+    assert trees[0] == trees[1] == trees[2] and ensemble[1].mntr()["zk_digest_mismatches_count"] == "0"
+
+
+def test_newer_data_stays(site):
+    server, client, command = site
+    for name in "", "/again", "/acl", "/equal", "/gone", "/lock", "/updated":
+        assert client.create(f"/app{name}", b"then").err == OK
+    then, point = contents(znodes(client)), mark(server, client)
+    assert {client.delete(f"/app/{name}") for name in ("again", "acl", "equal", "gone", "lock")} == {OK}
+    assert client.create("/app/again", b"now").err == client.create("/app/equal", b"then").err == OK
+    assert client.create("/app/acl", b"then", acls=[(READ, "world", "anyone")]).err == OK
+    assert client.create("/app/lock", b"mine", flags=EPHEMERAL).err == client.set("/app/updated", b"now").err == OK
+    now = contents(znodes(client))
+    mark(server, client)
+    for options, code in (("--dry-run",), 0), ((), 1), ((), 1):
+        done = zoo_server(*command("/app", *point, *options))
+        conflicts = [line.split()[1] for line in done.stdout.splitlines() if line.startswith("conflict")]
+        assert (done.returncode, conflicts) == (code, ["/app/acl:", "/app/again:", "/app/lock:", "/app/updated:"]), done
+    assert contents(znodes(client)) == then | now and "--overwrite" in done.stderr
+    succeeds(*command("/app", *point, "--only-missing"))
+    fails(1, "1 znodes are conflicts", *command("/app", *point, "--overwrite", *SUPER))
+    assert contents(znodes(client)) == then | {"/app/lock": now["/app/lock"]}
+
+
+def test_a_wrong_set_is_undone(site):
+    server, client, command = site
+    assert client.create("/app", b"good").err == OK
+    point = mark(server, client)
+    assert client.set("/app", b"bad").err == OK
+    mark(server, client)
+    succeeds(*command("/app", *point))
+    assert client.get("/app").data == b"good"
+
+
+def test_odd_znodes_do_not_stop_the_others(archive_of, start_server):
+    odd = {"/a/auth": {"acl": [(ALL, "auth", "")]}, "/a/both": {"acl": [(ALL, "world", "me"), *OPEN, *OPEN]}, "/a/odd\x7f": {}}
+    command = archive_of({"/a": {}, "/a/large": {"data": bytes(20_000)}, "/a/z": {}} | odd)
+    server = start_server({"jute.maxbuffer": 10_000})
+    fails(1, "2 of 6 changes were refused", *command("/a", server))
+    client = Client(server)
+    assert [client.get(f"/a/{name}").err for name in ("auth", "both", "large", "z")] == [NO_AUTH, OK, NO_NODE, OK]
+
+
+def test_a_killed_run_is_repeated(archive_of, server):
+    """Each attempt dies after a further write, and the result is that of an undisturbed run, including the counters"""
+    masked = [(READ | 4, "world", "anyone"), (ALL, "digest", digest_id("app:pw"))]
+    content = {"/a": {"counter": 40}}
+    for parent in range(4):
+        content[f"/a/{parent}"] = {"counter": 1000 * parent, "acl": masked}
+        content |= {f"/a/{parent}/n-{number:010}": {"data": bytes(3000), "acl": masked} for number in range(50)}
+    command, client = archive_of(content), Client(server)
+    assert client.create("/calm").err == client.create("/killed").err == OK
+    *words, address = command("/a", server)
+    succeeds(*words, address + "/calm")
+    count, kills = lambda: client.ask(Op.GET_ALL_CHILDREN_NUMBER, string("/killed")).body, 0
+    while True:
+        before = count()
+        with subprocess.Popen([zoo_binary(), *words, address + "/killed"], stdout=subprocess.DEVNULL) as run:
+            wait_for("the command writes or ends", lambda: count() != before or run.poll() is not None, every=0)
+            run.kill()
+        if run.returncode >= 0:
+            break
+        kills += 1
+    assert run.returncode == 0 and kills > 0
+    tree = znodes(client)
+    calm, killed = ({path.removeprefix(top): it for path, it in tree.items() if path.startswith(top)} for top in ("/calm", "/killed"))
+    assert contents(calm) == contents(killed) and counters(calm) == counters(killed) and len(calm) == len(content) + 1

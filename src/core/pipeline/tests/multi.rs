@@ -220,7 +220,7 @@ fn counting<'a>(child: &'a str, value: &'a str) -> [MultiOp<'a>; 2] {
 }
 
 fn with_perms(perms: Perms) -> AclList<'static> {
-    AclList::from_entries([Acl { perms, id: crate::wire::acl::Id::anyone() }].iter())
+    AclList::from_entries([Acl { perms, id: Id::anyone() }].iter())
 }
 
 fn counter(bench: &Bench, path: &str) -> i32 {

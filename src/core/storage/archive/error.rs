@@ -38,6 +38,9 @@ pub enum ArchiveError {
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]
     OutOfReach(String),
+    /// The times of the transactions around the target do not ascend. The text says where.
+    #[error("the time does not select one state: {0}")]
+    UnclearTime(String),
     /// Each of these timelines has a state at the target.
     #[error("the timelines {0} and {1} both cover the target")]
     Ambiguous(u32, u32),
@@ -74,7 +77,7 @@ impl ArchiveError {
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
             Self::Lost(_) => "the archive no longer restores the newest state",
-            Self::OutOfReach(_) | Self::Ambiguous(..) => "the archive does not cover the target",
+            Self::OutOfReach(_) | Self::UnclearTime(_) | Self::Ambiguous(..) => "the archive does not cover the target",
             Self::Foreign => "the archive belongs to another ensemble",
             Self::Unproven(_) => "the archive may belong to another ensemble",
             Self::Unconditional => "the store ignores conditional writes",
@@ -99,6 +102,7 @@ impl ArchiveError {
                  removes its objects. `zoo-server backup list` shows what can be restored"
             }
             Self::OutOfReach(_) => "`zoo-server backup list` shows what can be restored",
+            Self::UnclearTime(_) => "find the transaction with `zoo-server backup history`, and use --to-zxid",
             Self::Ambiguous(..) => "choose one with --timeline; `zoo-server backup list` shows them",
             Self::Foreign | Self::Unproven(_) => {
                 "if this server has lost its data, stop all members and run `zoo-server backup restore`. Otherwise give \

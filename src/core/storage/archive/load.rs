@@ -8,6 +8,7 @@ use super::format::{Kind, Stamp};
 use super::snapshot;
 use super::store::Store;
 use super::timeline::{Timeline, timelines};
+use super::times::{in_gap, no_snapshot};
 use crate::ids::{SessionId, Zxid};
 use crate::storage::recovery::{self, Applied, Progress};
 use crate::time::WallTime;
@@ -20,7 +21,8 @@ pub enum Target {
     Newest,
     /// The state after this transaction.
     Zxid(Zxid),
-    /// The state before the first transaction that is later than this time. If there is none, the newest state.
+    /// The state before the first transaction that is later than this time. If there is none, the newest state. It is
+    /// an error if a clock has gone back near that transaction.
     Time(WallTime),
 }
 
@@ -71,13 +73,18 @@ pub fn load(
     }
     let newest = all.iter().map(|timeline| timeline.end().zxid).max().unwrap_or_default();
     let timeline = match timeline {
-        None => choose(&all, target)?,
+        None => choose(store, &all, target, progress)?,
         Some(number) => (all.iter().find(|timeline| timeline.number == number))
             .ok_or_else(|| ArchiveError::OutOfReach(format!("the archive has no timeline {number}")))?,
     };
+    let target = match target {
+        Target::Newest => None,
+        Target::Zxid(zxid) => Some(zxid),
+        Target::Time(time) => Some(timeline.split(store, time, progress)?.last()?),
+    };
     let (mut applied, mut last, skipped) = load_snapshot(store, timeline, target, options, progress)?;
     let next = replay(store, timeline, target, &mut applied, &mut last, progress)?;
-    if let Target::Zxid(zxid) = target
+    if let Some(zxid) = target
         && last.zxid != zxid
     {
         let (number, last) = (timeline.number, last.zxid);
@@ -90,7 +97,12 @@ pub fn load(
     Ok(Loaded { tree, sessions, timeline, timeline_id, last, next, newest, transactions, digest_mismatches, skipped })
 }
 
-fn choose(all: &[Timeline], target: Target) -> Result<&Timeline, ArchiveError> {
+fn choose<'a>(
+    store: &dyn Store,
+    all: &'a [Timeline],
+    target: Target,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<&'a Timeline, ArchiveError> {
     let Some(last) = all.last() else { return Err(ArchiveError::OutOfReach("the archive has no data yet".to_owned())) };
     let (chosen, rival) = match target {
         Target::Zxid(zxid) => {
@@ -108,7 +120,14 @@ fn choose(all: &[Timeline], target: Target) -> Result<&Timeline, ArchiveError> {
                 std::cmp::Ordering::Greater => chosen.end().time < time && other.start.last.time <= time,
                 std::cmp::Ordering::Equal => false,
             };
-            (chosen, all.iter().find(is_rival))
+            let mut rival = all.iter().find(is_rival);
+            // A later timeline may have begun with a clock that was ahead.
+            for other in all.iter().filter(|other| other.number > chosen.number && chosen.end().time < time) {
+                if rival.is_none() && other.split(store, time, progress)?.is_reached() {
+                    rival = Some(other);
+                }
+            }
+            (chosen, rival)
         }
     };
     match rival {
@@ -117,19 +136,15 @@ fn choose(all: &[Timeline], target: Target) -> Result<&Timeline, ArchiveError> {
     }
 }
 
-/// Loads the newest whole snapshot from which the log leads to `target`. Also returns the problems of newer ones.
+/// Loads the newest whole snapshot from which the log leads to `target`, or to the end. Also returns the problems of newer ones.
 fn load_snapshot(
     store: &dyn Store,
     timeline: &Timeline,
-    target: Target,
+    target: Option<Zxid>,
     options: &recovery::Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(Applied, Stamp, Vec<ArchiveError>), ArchiveError> {
-    let count = match target {
-        Target::Newest => timeline.snapshots.len(),
-        Target::Zxid(target) => timeline.snapshots.partition_point(|&zxid| zxid <= target),
-        Target::Time(time) => timeline.count_snapshots(store, |manifest| manifest.stamp.time <= time)?,
-    };
+    let count = timeline.snapshots.partition_point(|&zxid| target.is_none_or(|target| zxid <= target));
     let candidates = &timeline.snapshots[..count];
     let ranges = timeline.ranges();
     let range_of = |zxid: &Zxid| ranges.iter().position(|range| range.contains(zxid));
@@ -144,42 +159,31 @@ fn load_snapshot(
             Err(error) => return Err(error),
         }
     }
-    Err(skipped.into_iter().next().unwrap_or_else(|| {
-        ArchiveError::OutOfReach(format!("timeline {} has no snapshot at or before the target", timeline.number))
-    }))
+    Err(skipped.into_iter().next().unwrap_or_else(|| no_snapshot(timeline.number)))
 }
 
 /// Applies the records after `last` up to `target`, and moves `last` along. Returns the first record left out.
 fn replay(
     store: &dyn Store,
     timeline: &Timeline,
-    target: Target,
+    target: Option<Zxid>,
     applied: &mut Applied,
     last: &mut Stamp,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Option<Stamp>, ArchiveError> {
     let snapshot = last.zxid;
     for object in Chain::new(store, timeline, snapshot) {
-        let is_reached = target == Target::Zxid(last.zxid);
+        let is_reached = target == Some(last.zxid);
         let object = match object {
             Ok(object) if object.link.kind != Kind::Gap => object,
             _ if is_reached => break,
-            Ok(_) if target == Target::Time(last.time) => break,
-            Ok(gap) => {
-                let (number, before, next) = (timeline.number, gap.link.before, gap.link.last.zxid);
-                return Err(ArchiveError::OutOfReach(format!(
-                    "timeline {number} has a gap from {before} to {next}, and no snapshot between it and the target; \
-                     the last state before the gap is --to-zxid {before}"
-                )));
-            }
+            Ok(gap) => return Err(in_gap(timeline.number, &gap.link)),
             Err(error) => return Err(error),
         };
         for (zxid, payload) in object.records().filter(|(zxid, _)| *zxid > snapshot) {
             let stamp = Stamp::of(zxid, payload);
-            match target {
-                Target::Zxid(target) if zxid > target => return Ok(Some(stamp)),
-                Target::Time(target) if stamp.time > target => return Ok(Some(stamp)),
-                _ => {}
+            if target.is_some_and(|target| zxid > target) {
+                return Ok(Some(stamp));
             }
             let unusable = |what| format!("transaction {zxid} cannot be applied: {what}");
             applied.record(zxid, payload).map_err(|what| ArchiveError::damaged(&object.name, unusable(what)))?;

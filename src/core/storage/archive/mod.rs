@@ -11,6 +11,7 @@
 //! | `format` | the names and bytes of the objects |
 //! | `timeline`, `chain`, `snapshot` | reading a timeline, its log objects and its snapshots |
 //! | `load`, `verify` | the tree at a target; the check of a whole archive |
+//! | `times` | the transaction that a time stands for, although clocks step |
 //! | `source` | reading the server's own files |
 //! | `attach` | the rule that says which timeline a server's history continues |
 //! | `archiver`, `upload`, `retention` | the state machine that writes and audits, and its two background jobs |
@@ -28,6 +29,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod times;
 mod upload;
 mod verify;
 
@@ -39,4 +41,5 @@ pub use retention::{Keep, Retention};
 pub use source::{Committed, Source, end_of_files};
 pub use store::{Created, Entry, MemoryStore, Store, StoreError};
 pub use timeline::{Span, Timeline, timelines};
+pub use times::CLOCK_SKEW_MAX;
 pub use verify::{Verified, verify};

@@ -2,6 +2,7 @@
 
 mod audit;
 mod busy;
+mod clocks;
 mod damage;
 mod histories;
 mod retention;

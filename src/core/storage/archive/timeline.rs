@@ -12,7 +12,6 @@ use super::format::{
 };
 use super::store::Store;
 use crate::ids::Zxid;
-use crate::time::WallTime;
 
 /// The top level of a store.
 pub(super) struct Root {
@@ -230,32 +229,6 @@ impl Timeline {
     ) -> Result<Option<Manifest>, ArchiveError> {
         let mut manifests = zxids.into_iter().map(|&zxid| self.manifest(store, zxid));
         manifests.find(|manifest| !manifest.as_ref().is_err_and(ArchiveError::is_damage)).transpose()
-    }
-
-    /// Counts the snapshots up to the last one that is `is_early`, with a binary search. It skips damaged manifests.
-    pub(super) fn count_snapshots(
-        &self,
-        store: &dyn Store,
-        is_early: impl Fn(&Manifest) -> bool,
-    ) -> Result<usize, ArchiveError> {
-        let (mut low, mut high) = (0, self.snapshots.len());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.first_manifest(store, &self.snapshots[middle..high])?.filter(&is_early) {
-                Some(early) => low = self.snapshots.partition_point(|&zxid| zxid <= early.stamp.zxid),
-                None => high = middle,
-            }
-        }
-        Ok(low)
-    }
-
-    /// The zxid of the newest snapshot at or before `time`, or zero.
-    ///
-    /// # Errors
-    /// If the store fails.
-    pub fn snapshot_at(&self, store: &dyn Store, time: WallTime) -> Result<Zxid, ArchiveError> {
-        let count = self.count_snapshots(store, |manifest| manifest.stamp.time <= time)?;
-        Ok(self.snapshots[..count].last().copied().unwrap_or_default())
     }
 
     /// The zxid before the oldest record. Retention moves it on from the start of the timeline.

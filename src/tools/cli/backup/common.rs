@@ -4,11 +4,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::Args;
 use zoo_core::ids::Zxid;
-use zoo_core::storage::archive::{self, ArchiveError, Loaded, Stamp, Target};
+use zoo_core::storage::archive::{self, ArchiveError, CLOCK_SKEW_MAX, Loaded, Stamp, Target};
 use zoo_core::storage::recovery::{self, Progress};
 use zoo_core::time::WallTime;
 use zoo_core::tree;
-use zoo_runtime::rt::{clock, limits};
+use zoo_core::tree::ephemeral_type::OwnerOptions;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{Txn, TxnRecord};
+use zoo_runtime::rt::{clock, limits, process};
 
 use crate::cli::EXIT_FAILED;
 use crate::cli::args::parse_zxid;
@@ -94,20 +97,61 @@ pub(super) fn recovery_options(tree: tree::Options) -> recovery::Options {
     recovery::Options { tree, threads, ..recovery::Options::default() }
 }
 
-/// Loads a state with progress, and prints where it ends.
-pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Options) -> Result<Loaded, Failure> {
-    let target = args.to_zxid.map(Target::Zxid).or_else(|| args.to_time.map(Target::Time)).unwrap_or(Target::Newest);
+/// The options of a tree that no server will use.
+pub(super) fn tree_options() -> tree::Options {
+    // Without extended types, a TTL znode would look like an ephemeral.
+    let owners = OwnerOptions { extended_types: true, emulate_353: false };
+    tree::Options { hash_seed: process::random(), digest_enabled: true, owners }
+}
+
+/// Whether `path` is `top` or below it.
+pub(super) fn is_within(top: &str, path: &str) -> bool {
+    path.strip_prefix(top.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The transaction, or the parts of a `multi`. A `multi` with an error has changed nothing, and has none.
+pub(super) fn operations<'a, 'b>(record: &'a TxnRecord<'b>) -> impl Iterator<Item = (OpCode, &'a Txn<'b>)> {
+    let (single, parts) = match &record.txn {
+        Txn::Multi(parts) if parts.iter().any(|part| matches!(part.txn, Txn::Error { .. })) => (None, &[][..]),
+        Txn::Multi(parts) => (None, &parts[..]),
+        txn => (Some((record.header.op, txn)), &[][..]),
+    };
+    single.into_iter().chain(parts.iter().map(|part| (part.op, &part.txn)))
+}
+
+/// Shows the progress of loading a state.
+pub(super) fn progress() -> impl FnMut(Progress) {
     let mut line = ProgressLine::new();
-    let mut show = |progress| {
+    move |progress| {
         line.show(|| match progress {
             Progress::Snapshot { zxid, read, len } => {
                 format!("loading snapshot {zxid}: {} of {}", mebibytes(read), mebibytes(len))
             }
             Progress::Log { zxid, transactions, .. } => format!("replaying: {transactions} transactions, at {zxid}"),
         });
-    };
-    let loaded = archive::load(&*store.open(), args.timeline, target, &recovery_options(tree), &mut show);
+    }
+}
+
+/// A transaction from the future may really be earlier than a target in the past.
+fn check_clock(target: Target, loaded: &Loaded) -> Result<(), ArchiveError> {
+    let now = clock::wall();
+    match (target, loaded.next) {
+        (Target::Time(time), Some(next)) if time <= now && next.time.since(now) > CLOCK_SKEW_MAX => {
+            let (next, now) = (stamp_text(next), utc(now));
+            Err(ArchiveError::UnclearTime(format!(
+                "the next transaction is {next}, but this machine's time is only {now}"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Loads a state with progress, and prints where it ends.
+pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Options) -> Result<Loaded, Failure> {
+    let target = args.to_zxid.map(Target::Zxid).or_else(|| args.to_time.map(Target::Time)).unwrap_or(Target::Newest);
+    let loaded = archive::load(&*store.open(), args.timeline, target, &recovery_options(tree), &mut progress());
     let loaded = loaded.map_err(|error| failure(store, &error))?;
+    check_clock(target, &loaded).map_err(|error| failure(store, &error))?;
     for problem in &loaded.skipped {
         print_error(format_args!("zoo-server: warning: used an older snapshot, because {problem}"));
     }

@@ -1,52 +1,75 @@
 //! Makes the changes of a plan, while other clients keep working.
+//!
+//! A new znode and its counter come in one `multi`, so that no producer draws an old number in between. A leader of ours
+//! takes the counter from that request (`pipeline::COUNTING_CHILD`). Under Apache's leader, the counter is then counted up.
 
+use std::collections::{HashMap, VecDeque};
+
+use zoo_core::pipeline::COUNTING_CHILD;
 use zoo_core::tree::ephemeral_type::OwnerKind;
 use zoo_core::tree::{View, Znode};
-use zoo_runtime::client::{Client, CreateMode, Error, ErrorCode, Op};
+use zoo_runtime::client::{Client, CreateMode, Error, ErrorCode, ErrorKind, Op, Stat};
 
-use super::plan::{Action, Change, Plan, next_sequence};
+use super::plan::{self, Action, Change, Plan, SMALL_DATA_MAX};
 use crate::cli::backup::common::ProgressLine;
 
 /// The limits of one `multi`. Small ones delay no other client, and stay far below `jute.maxbuffer`.
-const BATCH_OPS_MAX: usize = 200;
+const BATCH_CHANGES_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 64 << 10;
+
+/// The bytes of a `create` and a `delete` in a `multi`, without their paths.
+const COUNTING_BYTES: usize = 75;
+
+/// The number of `multi`s in flight while a counter is counted up.
+const IN_FLIGHT_MAX: usize = 4;
+
+/// A counter is not counted up by more than this. It would take an hour or more, and write 10 GB of log.
+const COUNTED_MAX: i32 = 100_000_000;
 
 /// How often a write is sent. A change of the leader cuts the connection.
 const TRIES_MAX: usize = 5;
 
-/// The child that raises its parent's sequence number. It exists only within a `multi`.
-const COUNTING_CHILD: &str = "zoo-server-extract";
+/// Why one change was not made.
+pub(super) enum Refusal {
+    Request(Error),
+    /// The counter of the znode at this path, and why it stays too low.
+    Counter(String, Option<Error>),
+}
 
-/// Returns the errors of the changes that the servers have refused. All other changes are made.
+impl Refusal {
+    pub(super) const fn error(&self) -> Option<&Error> {
+        match self {
+            Self::Request(error) => Some(error),
+            Self::Counter(_, error) => error.as_ref(),
+        }
+    }
+
+    pub(super) fn line(&self) -> String {
+        match self {
+            Self::Request(error) => error.to_string(),
+            Self::Counter(path, Some(error)) => format!("the counter of {path} is too low: {error}"),
+            Self::Counter(path, None) => format!(
+                "the counter of {path} is too low by more than {COUNTED_MAX}; that needs ADMIN on the znode, and a leader \
+                 that is not Apache's"
+            ),
+        }
+    }
+}
+
+/// Returns the changes that the servers have refused. All other changes are made.
 ///
 /// # Errors
 /// If the connection is lost for long, or the session ends.
-pub(super) fn apply(plan: &Plan<'_>, archived: &View, client: &Client) -> Result<Vec<Error>, Error> {
-    let (writer, mut refused) = (Writer { archived, client }, Vec::new());
+pub(super) fn apply(plan: &Plan<'_>, archived: &View, client: &Client) -> Result<Vec<Refusal>, Error> {
+    let mut writer = Writer { archived, client, refused: Vec::new() };
     let (mut line, mut rest) = (ProgressLine::new(), &plan.changes[..]);
     while !rest.is_empty() {
         let batch;
         (batch, rest) = rest.split_at(writer.batch_len(rest));
-        // One by one, the rest of a failed batch can succeed.
-        if batch.len() == 1 || !writer.create_all(batch) {
-            for change in batch {
-                match writer.make(change) {
-                    Err(error) if is_refusal(&error) => refused.push(error),
-                    made => made?,
-                }
-            }
-        }
+        writer.make_all(batch)?;
         line.show(|| format!("writing: {} of {} changes", plan.changes.len() - rest.len(), plan.changes.len()));
     }
-    Ok(refused)
-}
-
-/// Whether the error concerns only one znode.
-fn is_refusal(error: &Error) -> bool {
-    use ErrorCode as Code;
-    let general =
-        [Code::CONNECTION_LOSS, Code::OPERATION_TIMEOUT, Code::SESSION_EXPIRED, Code::AUTH_FAILED, Code::SYSTEM_ERROR];
-    error.code().is_some_and(|code| !general.contains(&code))
+    Ok(writer.refused)
 }
 
 fn mode_of(znode: &Znode) -> CreateMode {
@@ -57,9 +80,30 @@ fn mode_of(znode: &Znode) -> CreateMode {
     }
 }
 
+fn counting_child(parent: &str) -> String {
+    format!("{}/{COUNTING_CHILD}", parent.trim_end_matches('/'))
+}
+
+/// The operations that raise a counter: to the decimal number `value` if the leader can, and otherwise by one.
+fn counting<'a>(child: &'a str, value: &'a str) -> [Op<'a>; 2] {
+    [Op::create(child, value), Op::delete(child, None)]
+}
+
+/// Repeats `write` while the connection gets lost. Its argument counts the tries.
+fn retried<T>(mut write: impl FnMut(usize) -> Result<T, Error>) -> Result<T, Error> {
+    let mut tries = 1;
+    loop {
+        match write(tries) {
+            Err(error) if error.code() == Some(ErrorCode::CONNECTION_LOSS) && tries < TRIES_MAX => tries += 1,
+            result => return result,
+        }
+    }
+}
+
 struct Writer<'a> {
     archived: &'a View,
     client: &'a Client,
+    refused: Vec<Refusal>,
 }
 
 impl Writer<'_> {
@@ -67,76 +111,166 @@ impl Writer<'_> {
     fn batch_len(&self, changes: &[Change<'_>]) -> usize {
         let mut bytes = 0;
         let fits = |&&Change { znode, action }: &&Change<'_>| {
-            let acl = self.archived.acl(znode.acl_id()).list.as_bytes();
-            bytes += znode.path().len() + znode.data().map_or(0, <[u8]>::len) + acl.len();
-            action == Action::Create && bytes <= BATCH_BYTES_MAX
+            let Action::Create { counter } = action else { return false };
+            let (path, acl) = (znode.path(), self.archived.acl(znode.acl_id()).list.as_bytes());
+            bytes += path.len() + znode.data().map_or(0, <[u8]>::len) + acl.len();
+            bytes += if counter > 0 { COUNTING_BYTES + 2 * counting_child(path).len() } else { 0 };
+            bytes <= BATCH_BYTES_MAX
         };
-        changes.iter().take(BATCH_OPS_MAX).take_while(fits).count().max(1)
+        changes.iter().take(BATCH_CHANGES_MAX).take_while(fits).count().max(1)
     }
 
-    fn create_all(&self, batch: &[Change<'_>]) -> bool {
-        let ops = batch.iter().map(|&Change { znode, .. }| {
-            Op::create_nullable(znode.path(), znode.data(), mode_of(znode), &self.archived.acl(znode.acl_id()).list)
+    fn make_all(&mut self, batch: &[Change<'_>]) -> Result<(), Error> {
+        let is_small = batch[0].znode.data().is_none_or(|data| data.len() <= SMALL_DATA_MAX);
+        let is_made = match batch[0].action {
+            Action::Create { counter } if is_small || counter > 0 => self.create_all(batch).is_ok(),
+            _ => false,
+        };
+        // In halves, the rest of a failed batch can succeed.
+        if !is_made && batch.len() > 1 {
+            let (first, second) = batch.split_at(batch.len() / 2);
+            return self.make_all(first).and_then(|()| self.make_all(second));
+        }
+        for change in batch {
+            if !is_made && let Err(error) = self.make(change) {
+                // Another client may have created the znode, whose counter is then too low as well.
+                let exists = error.code() == Some(ErrorCode::NODE_EXISTS);
+                self.refused.push(Refusal::Request(self.concerning_one(error)?));
+                if !exists {
+                    continue;
+                }
+            }
+            if let Some(to) = change.counter() {
+                let path = &**change.znode.path();
+                match retried(|_| self.raise_counter(path, to)) {
+                    Ok(true) => {}
+                    // The new ACL hides the stat, and only a leader that takes the counter ignores that ACL.
+                    Err(error) if is_made && error.code() == Some(ErrorCode::NO_AUTH) => {}
+                    Ok(false) => self.refused.push(Refusal::Counter(path.to_owned(), None)),
+                    Err(error) => {
+                        self.refused.push(Refusal::Counter(path.to_owned(), Some(self.concerning_one(error)?)))
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the error as a value if it concerns only one znode.
+    fn concerning_one(&self, error: Error) -> Result<Error, Error> {
+        use ErrorCode as Code;
+        match error.code() {
+            // A server closes the connection if a request exceeds its `jute.maxbuffer`.
+            Some(Code::CONNECTION_LOSS) if retried(|_| self.client.sync("/")).is_ok() => Ok(error),
+            Some(Code::CONNECTION_LOSS | Code::OPERATION_TIMEOUT | Code::SESSION_EXPIRED) => Err(error),
+            Some(Code::AUTH_FAILED | Code::SYSTEM_ERROR) => Err(error),
+            None if !matches!(error.kind(), ErrorKind::InvalidPath(_)) => Err(error),
+            _ => Ok(error),
+        }
+    }
+
+    /// Creates znodes with their counters. The counters come last, so that the children of this batch add nothing to them.
+    fn create_all(&self, batch: &[Change<'_>]) -> Result<(), Error> {
+        let mut children = HashMap::<&str, i32>::new();
+        for Change { znode, .. } in batch {
+            *children.entry(znode.path().rsplit_once('/').unwrap_or_default().0).or_default() += 1;
+        }
+        let low = batch.iter().filter_map(|&Change { znode, action }| {
+            let (path, Action::Create { counter }) = (&**znode.path(), action) else { return None };
+            (counter > children.get(path).copied().unwrap_or(0)).then(|| (counting_child(path), counter.to_string()))
         });
-        self.client.multi(&ops.collect::<Vec<_>>()).is_ok()
+        let (low, acls): (Vec<_>, Vec<_>) =
+            (low.collect(), batch.iter().map(|change| plan::writable_acl(self.archived, change.znode)).collect());
+        let creations = batch
+            .iter()
+            .zip(&acls)
+            .map(|(&Change { znode, .. }, acl)| Op::create_nullable(znode.path(), znode.data(), mode_of(znode), acl));
+        let counters = low.iter().flat_map(|(child, value)| counting(child, value));
+        self.client.multi(&creations.chain(counters).collect::<Vec<_>>()).map(drop)
     }
 
     fn make(&self, change: &Change<'_>) -> Result<(), Error> {
-        let mut tries = 1;
-        loop {
-            match self.try_once(change, tries) {
-                Err(error) if error.code() == Some(ErrorCode::CONNECTION_LOSS) && tries < TRIES_MAX => tries += 1,
-                // The answer to an earlier try may be lost, or another client may have written the same.
-                Err(error) if matches!(error.code(), Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION)) => {
-                    return if self.is_made(change) == Ok(true) { Ok(()) } else { Err(error) };
-                }
-                result => return result,
+        match retried(|tries| self.try_once(change, tries)) {
+            // The answer to an earlier try may be lost, or another client may have written the same.
+            Err(error) if matches!(error.code(), Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION)) => {
+                if self.is_made(change) == Ok(true) { Ok(()) } else { Err(error) }
             }
+            result => result,
         }
     }
 
     fn try_once(&self, &Change { znode, action }: &Change<'_>, tries: usize) -> Result<(), Error> {
-        let (path, acl) = (znode.path(), &self.archived.acl(znode.acl_id()).list);
+        let (path, acl) = (znode.path(), &plan::writable_acl(self.archived, znode));
+        let data = znode.data().unwrap_or_default();
         match action {
             // A server closes the connection if a request is too long. Data that fits into a `setData` may not fit
             // beside an ACL.
-            Action::Create if tries > 2 && znode.data().is_some_and(|data| data.len() > BATCH_BYTES_MAX) => {
-                self.client.create_nullable(path, None, mode_of(znode), acl)?;
-                self.client.set(path, znode.data().unwrap_or_default(), Some(0)).map(drop)
+            Action::Create { .. } if tries > 2 && data.len() > SMALL_DATA_MAX => {
+                match self.client.create_nullable(path, None, mode_of(znode), acl) {
+                    Err(error) if !matches!(self.client.get_nullable(path), Ok((None, _))) => Err(error),
+                    _ => self.client.set(path, data, Some(0)).map(drop),
+                }
             }
-            Action::Create => self.client.create_nullable(path, znode.data(), mode_of(znode), acl).map(drop),
-            Action::SetData { version } => {
-                self.client.set(path, znode.data().unwrap_or_default(), Some(version)).map(drop)
+            Action::Create { .. } => self.client.create_nullable(path, znode.data(), mode_of(znode), acl).map(drop),
+            Action::SetData(live) => {
+                self.check_same(path, &live).and_then(|()| self.client.set(path, data, Some(live.version))).map(drop)
             }
-            Action::SetAcl { version } => self.client.set_acl(path, acl, Some(version)).map(drop),
-            Action::RaiseSequence { to } => self.raise_sequence(path, to),
+            Action::SetAcl(live) => self
+                .check_same(path, &live)
+                .and_then(|()| self.client.set_acl(path, acl, Some(live.aversion)))
+                .map(drop),
+            Action::RaiseCounter(_) => Ok(()),
         }
+    }
+
+    /// A znode that was created again since the plan can have the same version.
+    fn check_same(&self, path: &str, planned: &Stat) -> Result<(), Error> {
+        let is_replaced = self.client.exists(path)?.is_some_and(|live| !plan::is_same_znode(&live, planned));
+        if is_replaced { Err(Error::new("set", Some(path), ErrorCode::NODE_EXISTS)) } else { Ok(()) }
     }
 
     fn is_made(&self, &Change { znode, action }: &Change<'_>) -> Result<bool, Error> {
-        let acl = &self.archived.acl(znode.acl_id()).list;
-        Ok(match action {
-            Action::Create | Action::SetData { .. } => {
-                self.client.get(znode.path())?.0 == znode.data().unwrap_or_default()
-            }
-            Action::SetAcl { .. } => self.client.get_acl(znode.path())?.0.into_iter().eq(acl.iter()),
-            Action::RaiseSequence { .. } => false,
-        })
+        let (path, acl) = (znode.path(), plan::writable_acl(self.archived, znode));
+        let has_data = || Ok(self.client.get(path)?.0 == znode.data().unwrap_or_default());
+        let has_acl = || Ok::<_, Error>(plan::is_same_acl(&self.client.get_acl(path)?.0, &acl));
+        match action {
+            Action::Create { .. } => Ok(has_data()? && has_acl()?),
+            Action::SetData(_) => has_data(),
+            Action::SetAcl(_) | Action::RaiseCounter(_) => has_acl(),
+        }
     }
 
-    /// No request sets the number. Only the creation of a child raises it.
-    fn raise_sequence(&self, path: &str, to: i32) -> Result<(), Error> {
-        let child = format!("{}/{COUNTING_CHILD}", path.trim_end_matches('/'));
-        let mut left =
-            self.client.exists(path)?.map_or(0, |stat| to.saturating_sub(next_sequence(&stat)).max(0) as usize);
-        let (mut line, steps_max) = (ProgressLine::new(), (BATCH_BYTES_MAX / 2 / child.len()).clamp(1, BATCH_OPS_MAX));
+    /// Raises a counter unless it is high enough. Returns `false` if that would take too long.
+    fn raise_counter(&self, path: &str, to: i32) -> Result<bool, Error> {
+        // A container may be gone already.
+        let left = || {
+            let stat = self.client.exists(path)?;
+            Ok::<_, Error>(stat.map_or(0, |stat| to.saturating_sub(plan::counter_of(&stat)).max(0)))
+        };
+        let child = counting_child(path);
+        if left()? == 0 {
+            return Ok(true);
+        }
+        self.client.multi(&counting(&child, &to.to_string()))?;
+        match left()? {
+            left if left > COUNTED_MAX => Ok(false),
+            left => self.count_up(&child, left as usize).map(|()| true),
+        }
+    }
+
+    fn count_up(&self, child: &str, mut left: usize) -> Result<(), Error> {
+        let steps_max = (BATCH_BYTES_MAX / (COUNTING_BYTES + 2 * child.len())).clamp(1, left.max(1));
+        let ops: Vec<_> = (0..steps_max).flat_map(|_| counting(child, "")).collect();
+        let (mut line, mut in_flight) = (ProgressLine::new(), VecDeque::new());
         while left > 0 {
             let steps = left.min(steps_max);
-            let ops: Vec<_> = (0..steps).flat_map(|_| [Op::create(&child, b""), Op::delete(&child, None)]).collect();
-            self.client.multi(&ops)?;
+            in_flight.push_back(self.client.submit_multi(&ops[..2 * steps])?);
             left -= steps;
-            line.show(|| format!("raising the sequence number of {path}: {left} to go"));
+            if in_flight.len() == IN_FLIGHT_MAX {
+                in_flight.pop_front().map(|multi| multi.wait()).transpose()?;
+            }
+            line.show(|| format!("raising the counter with {child}: {left} to go"));
         }
-        Ok(())
+        in_flight.into_iter().try_for_each(|multi| multi.wait().map(drop))
     }
 }

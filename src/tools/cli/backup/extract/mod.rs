@@ -2,25 +2,27 @@
 //!
 //! The command is an ordinary client, so ACLs, quotas and watches apply, and Apache's servers work too. It first compares
 //! the archived subtree with the live one (`plan`), and then writes the difference (`apply`). It deletes nothing. So a
-//! run that was interrupted can simply be repeated.
+//! run that was interrupted can simply be repeated. `later` reads what happened after the target.
 
 mod apply;
+mod later;
 mod plan;
 
 use std::fmt::Write as _;
 
 use clap::Args;
-use zoo_core::tree::ephemeral_type::OwnerOptions;
-use zoo_core::tree::{self, View};
+use zoo_core::storage::validate::validate;
+use zoo_core::tree::View;
 use zoo_core::wire::path;
 use zoo_runtime::client::{Client, Error, ErrorCode};
-use zoo_runtime::rt::process;
 
-use self::plan::{Existing, Plan};
+use self::apply::Refusal;
+use self::later::{Later, Mistake};
+use self::plan::{Action, Conflict, Plan, Planner, Reset};
 use super::common::{self, TargetArgs};
 use crate::cli::client_tls::TlsArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_text;
+use crate::cli::logging::{print_error, print_text};
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::store::Location;
 
@@ -30,11 +32,16 @@ const AUTH_VARIABLE: &str = "ZOO_AUTH";
 /// A failed run lists at most this many znodes.
 const SHOWN_MAX: usize = 20;
 
+const AUTHENTICATE: &str = "give the super user's credentials with --auth, and run the command again";
+const REPEAT: &str = "remove the cause, and run the command again; it continues where it has stopped";
+
 /// Options of `backup extract`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Missing znodes are created with their data and ACL, and so are missing ancestors. Znodes that differ get their archived
-data and ACL back. Nothing is deleted, and ephemeral znodes are left out.
+Missing znodes are created with their data, ACL and sequence counter, and so are missing ancestors. Changed znodes get
+their archived data and ACL back, unless the first change after the target was a deletion. Then they are conflicts, and so
+are znodes that were created again. Conflicts stay as they are, and the command exits with 1. Nothing is deleted, and
+ephemeral znodes are left out.
 
 Examples:
   zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --into zk1:2181 --dry-run
@@ -63,6 +70,10 @@ pub(in crate::cli) struct ExtractArgs {
     #[arg(long)]
     only_missing: bool,
 
+    /// Give the conflicts their archived data and ACL too. Their newer data is lost.
+    #[arg(long, conflicts_with = "only_missing")]
+    overwrite: bool,
+
     /// Authenticate, as in digest:super:secret. The variable ZOO_AUTH does the same, and hides the password from `ps`.
     #[arg(long, value_name = "SCHEME:CREDENTIALS")]
     auth: Option<String>,
@@ -88,23 +99,45 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
         return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&args.into), Some("create it first")));
     }
-    // Without extended types, a TTL znode would look like an ephemeral.
-    let owners = OwnerOptions { extended_types: true, emulate_353: false };
-    let options = tree::Options { hash_seed: process::random(), digest_enabled: true, owners };
-    let loaded = common::load(&args.store, &args.target, options)?;
+    extract(args, &client)
+}
+
+fn extract(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+    let loaded = common::load(&args.store, &args.target, common::tree_options())?;
     let archived = loaded.tree.view();
+    let advice = "choose another target; nothing was changed";
+    validate(archived).map_err(|error| Failure::new(EXIT_FAILED, error, Some(&args.store), Some(advice)))?;
     check_exists(archived, args)?;
-    let existing = if args.only_missing { Existing::Keep } else { Existing::Reset };
-    let plan = Plan::make(archived, &args.path, &client, existing).map_err(|error| failed(&error, args))?;
+    let later = Later::read(&*args.store.open(), loaded.timeline, archived, &args.path);
+    let later = later.map_err(|error| common::failure(&args.store, &error))?;
+    let reset = match later.mistake {
+        _ if args.only_missing => Reset::Skip,
+        _ if args.overwrite => Reset::All,
+        // The application has gone on with the znodes that were not deleted.
+        Some(Mistake::Deletion) => Reset::Nothing,
+        Some(Mistake::Update) | None => Reset::Originals,
+    };
+    let plan = Planner { archived, later: &later, client, reset }.plan(&args.path);
+    let plan = plan.map_err(|error| failed(&error, args))?;
+    if later.mistake.is_none() && plan.count(|action| matches!(action, Action::Create { counter: 1.. })) > 0 {
+        print_error(
+            "zoo-server: warning: the archive does not show the deletion. Sequence numbers from after its end may be given \
+             out again. If it is only late, run the command once more",
+        );
+    }
+    plan.conflicts.iter().for_each(|(path, conflict)| print_text(&format!("{}\n", conflict.line(path))));
     if args.dry_run {
-        plan.changes.iter().for_each(|change| print_text(&format!("{change}\n")));
+        plan.lines().for_each(|line| print_text(&format!("{line}\n")));
         print_text(&format!("dry run, nothing was changed. It would {}\n", plan.summary()));
         return Ok(());
     }
     print_text(&format!("about to {}\n", plan.summary()));
-    let refused = apply::apply(&plan, archived, &client).map_err(|error| failed(&error, args))?;
+    let refused = apply::apply(&plan, archived, client).map_err(|error| failed(&error, args))?;
     if !refused.is_empty() {
         return Err(incomplete(&refused, plan.changes.len(), args));
+    }
+    if !plan.conflicts.is_empty() {
+        return Err(conflicting(&plan, args));
     }
     print_text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
     Ok(())
@@ -124,13 +157,11 @@ fn check_exists(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
 
 fn advice_for(error: &Error) -> &'static str {
     match error.code() {
-        Some(ErrorCode::NO_AUTH | ErrorCode::AUTH_FAILED) => {
-            "give the super user's credentials with --auth, and run the command again"
-        }
+        Some(ErrorCode::NO_AUTH | ErrorCode::AUTH_FAILED) => AUTHENTICATE,
         Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION | ErrorCode::NO_NODE) => {
             "another client has changed the subtree meanwhile; check with --dry-run, and run the command again"
         }
-        _ => "remove the cause, and run the command again; it continues where it has stopped",
+        _ => REPEAT,
     }
 }
 
@@ -138,10 +169,26 @@ fn failed(error: &Error, args: &ExtractArgs) -> Failure {
     Failure::new(EXIT_FAILED, error, Some(&args.into), Some(advice_for(error)))
 }
 
-fn incomplete(refused: &[Error], planned: usize, args: &ExtractArgs) -> Failure {
+fn incomplete(refused: &[Refusal], planned: usize, args: &ExtractArgs) -> Failure {
     let mut problem = format!("{} of {planned} changes were refused:", refused.len());
-    for error in refused.iter().take(SHOWN_MAX) {
-        let _ = write!(problem, "\n    {error}");
+    for refusal in refused.iter().take(SHOWN_MAX) {
+        let _ = write!(problem, "\n    {}", refusal.line());
     }
-    Failure::new(EXIT_FAILED, problem, Some(&args.into), refused.first().map(advice_for))
+    let advice = refused.iter().find_map(Refusal::error).map_or(REPEAT, advice_for);
+    Failure::new(EXIT_FAILED, problem, Some(&args.into), Some(advice))
+}
+
+fn conflicting(plan: &Plan<'_>, args: &ExtractArgs) -> Failure {
+    let problem =
+        format!("{} znodes are conflicts, and were not restored; all other changes are made", plan.conflicts.len());
+    let has = |kinds: &[Conflict]| plan.conflicts.iter().any(|(_, conflict)| kinds.contains(conflict));
+    let advice = if has(&[Conflict::CreatedAgain, Conflict::Changed]) {
+        "to compare them, extract into a copy, as with --into HOST:PORT/copy. --overwrite replaces their newer data, and \
+         --only-missing accepts it"
+    } else if has(&[Conflict::Unreadable]) {
+        AUTHENTICATE
+    } else {
+        "run the command again when those sessions have ended, or accept their znodes with --only-missing"
+    };
+    Failure::new(EXIT_FAILED, problem, Some(&args.into), Some(advice))
 }

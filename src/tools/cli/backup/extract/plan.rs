@@ -1,38 +1,44 @@
 //! Compares an archived subtree with the live one, and lists the writes that would bring it back.
 
-use std::collections::BTreeSet;
-use std::fmt;
+use std::collections::{BTreeSet, HashSet};
 
+use zoo_core::ids::SessionId;
 use zoo_core::tree::{View, Znode};
-use zoo_runtime::client::{AclList, Client, Error, ErrorCode, Stat};
+use zoo_runtime::client::{Acl, AclList, Client, Error, ErrorCode, ErrorKind, Id, Perms, Stat};
 
-use crate::cli::backup::common::ProgressLine;
+use super::later::Later;
+use crate::cli::backup::common::{ProgressLine, is_within};
 
 /// The number of digits at the end of a sequential znode's name.
 const SEQUENCE_DIGITS: usize = 10;
 
-/// What happens to a znode that exists in both trees.
+/// Longer data may not fit into a `create`, and is then set afterwards.
+pub(super) const SMALL_DATA_MAX: usize = 64 << 10;
+
+/// Which of the znodes that exist in both trees, and differ, get their archived data and ACL back.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Existing {
-    Reset,
-    Keep,
+pub(super) enum Reset {
+    /// None, and they are not even compared.
+    Skip,
+    /// None. Each is a conflict.
+    Nothing,
+    /// Those that have not been created again.
+    Originals,
+    /// All but the ephemeral ones.
+    All,
 }
 
-/// A write. The versions are those of the live znode, so that no write of another client is undone unseen.
+/// A write. The stat is that of the live znode, so that no write of another client is undone unseen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    Create,
-    SetData {
-        version: i32,
+    Create {
+        /// The value that the counter must have before other clients see the znode, or 0.
+        counter: i32,
     },
-    SetAcl {
-        version: i32,
-    },
-    /// Raises the number that the next sequential child gets. A new znode counts from 0, so its next sequential children
-    /// would sort before the extracted ones, and then collide with them.
-    RaiseSequence {
-        to: i32,
-    },
+    SetData(Stat),
+    SetAcl(Stat),
+    /// Raises the number that the next sequential child of an existing znode gets.
+    RaiseCounter(i32),
 }
 
 pub(super) struct Change<'a> {
@@ -41,135 +47,299 @@ pub(super) struct Change<'a> {
     pub(super) action: Action,
 }
 
-impl fmt::Display for Change<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, len) = (&**self.znode.path(), self.znode.data().map_or(0, <[u8]>::len));
+impl Change<'_> {
+    /// The value that the znode's counter must reach, if it is too low.
+    pub(super) const fn counter(&self) -> Option<i32> {
         match self.action {
-            Action::Create => write!(f, "create {path} ({len} bytes)"),
-            Action::SetData { .. } => write!(f, "set {path} ({len} bytes)"),
-            Action::SetAcl { .. } => write!(f, "setAcl {path}"),
-            Action::RaiseSequence { to } => write!(f, "sequence {path} (the next sequential child gets {to})"),
+            Action::Create { counter: to @ 1.. } | Action::RaiseCounter(to) => Some(to),
+            _ => None,
         }
+    }
+}
+
+/// Why a live znode stays as it is, although the archive may have another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Conflict {
+    CreatedAgain,
+    Changed,
+    Ephemeral,
+    Unreadable,
+}
+
+impl Conflict {
+    pub(super) fn line(self, path: &str) -> String {
+        let reason = match self {
+            Self::CreatedAgain => "it was created again, with other data or another ACL",
+            Self::Changed => "it was changed, and the first change after the target was a deletion",
+            Self::Ephemeral => "it is now an ephemeral znode of a live session",
+            Self::Unreadable => "its ACL does not let this client compare it",
+        };
+        format!("conflict {path}: {reason}")
     }
 }
 
 #[derive(Default)]
 pub(super) struct Plan<'a> {
-    /// In the order of execution. Parents are created before their children.
+    /// In the order of execution: counters, then data with parents before their children, and then ACLs.
     pub(super) changes: Vec<Change<'a>>,
+    pub(super) conflicts: Vec<(&'a str, Conflict)>,
     /// The archived znodes that are left out because they are ephemeral.
-    pub(super) ephemerals: usize,
+    ephemerals: usize,
     /// The live znodes that the archive lacks, without their descendants. They stay.
-    pub(super) later: usize,
+    later: usize,
+}
+
+impl Plan<'_> {
+    pub(super) fn count(&self, is_kind: fn(Action) -> bool) -> usize {
+        self.changes.iter().filter(|change| is_kind(change.action)).count()
+    }
+
+    /// One line for each write, and then one for each counter.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let writes = self.changes.iter().filter_map(|&Change { znode, action }| {
+            let (path, len) = (&**znode.path(), znode.data().map_or(0, <[u8]>::len));
+            match action {
+                Action::Create { .. } => Some(format!("create {path} ({len} bytes)")),
+                Action::SetData(_) => Some(format!("set {path} ({len} bytes)")),
+                Action::SetAcl(_) => Some(format!("setAcl {path}")),
+                Action::RaiseCounter(_) => None,
+            }
+        });
+        writes.chain(self.changes.iter().filter_map(|change| {
+            let (to, path) = (change.counter()?, &**change.znode.path());
+            Some(format!("sequence {path} (the next sequential child gets {to} or more)"))
+        }))
+    }
+
+    /// The changes as the end of a sentence.
+    pub(super) fn summary(&self) -> String {
+        format!(
+            "create {} znodes, set the data of {} and the ACL of {}. {} ephemeral znodes are left out, and {} later znodes \
+             stay. {} counters are raised, and {} conflicts stay.",
+            self.count(|action| matches!(action, Action::Create { .. })),
+            self.count(|action| matches!(action, Action::SetData(_))),
+            self.count(|action| matches!(action, Action::SetAcl(_))),
+            self.ephemerals,
+            self.later,
+            self.changes.iter().filter_map(Change::counter).count(),
+            self.conflicts.len(),
+        )
+    }
 }
 
 /// Whether the path is `/zookeeper` or below it.
 pub(super) fn is_reserved(path: &str) -> bool {
-    path.strip_prefix("/zookeeper").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    is_within("/zookeeper", path)
 }
 
 /// The number that the next sequential child of a live znode gets. The stat counts creations and deletions together.
-pub(super) fn next_sequence(stat: &Stat) -> i32 {
-    ((i64::from(stat.cversion.cast_unsigned()) + i64::from(stat.num_children)) / 2) as i32
+pub(super) const fn counter_of(stat: &Stat) -> i32 {
+    (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
 }
 
-impl<'a> Plan<'a> {
-    /// Reads the live subtree at `top`, which must exist in `archived`.
+/// A znode's ACL as a client can write it. Old releases have stored entries that match nobody, and no server takes them.
+pub(super) fn writable_acl(archived: &View, znode: &Znode) -> AclList<'static> {
+    let list = &archived.acl(znode.acl_id()).list;
+    let matches_nobody = |id: &Id<'_>| id.scheme == "auth" || id.scheme == "world" && id.id != "anyone";
+    let mut seen = HashSet::new();
+    let mut entries: Vec<_> = (list.iter().filter(|acl| !matches_nobody(&acl.id)))
+        .filter(|acl| seen.insert((acl.perms.0, acl.id.scheme.clone(), acl.id.id.clone())))
+        .collect();
+    if entries.is_empty() {
+        entries.push(Acl { perms: Perms(0), id: Id::anyone() });
+    }
+    AclList::from_entries(entries.iter())
+}
+
+/// Whether a live ACL is the `wanted` one. A client without ADMIN sees `user:x` in place of each digest.
+pub(super) fn is_same_acl(live: &[Acl<'_>], wanted: &AclList<'_>) -> bool {
+    let is_same_id = |live: &Id<'_>, wanted: &Id<'_>| {
+        let is_masked = |user: &str| wanted.scheme == "digest" && wanted.id.split(':').next() == Some(user);
+        live.scheme == wanted.scheme && (live.id == wanted.id || live.id.strip_suffix(":x").is_some_and(is_masked))
+    };
+    live.len() == wanted.iter().count()
+        && live.iter().zip(wanted.iter()).all(|(live, it)| live.perms == it.perms && is_same_id(&live.id, &it.id))
+}
+
+/// What the servers show of a path.
+enum Live {
+    Missing,
+    Listed(BTreeSet<String>, Stat),
+    /// Some servers hide the stat too.
+    Unreadable(Option<Stat>),
+}
+
+/// Makes a [`Plan`].
+pub(super) struct Planner<'a, 'b> {
+    pub(super) archived: &'a View,
+    pub(super) later: &'b Later<'a>,
+    pub(super) client: &'b Client,
+    pub(super) reset: Reset,
+}
+
+impl<'a> Planner<'a, '_> {
+    /// Reads the live subtree at `top`, which must exist in the archived tree.
     ///
     /// # Errors
-    /// If a live znode cannot be read.
-    pub(super) fn make(archived: &'a View, top: &str, client: &Client, existing: Existing) -> Result<Self, Error> {
-        let znode_at = |path: &str| archived.znode(path).expect("the tree has a znode's ancestors and children");
-        let (mut plan, mut last) = (Self::default(), Vec::new());
-        client.sync("/")?;
-        for (end, _) in top.match_indices('/').skip(1) {
-            if client.exists(&top[..end])?.is_none() {
-                plan.changes.push(Change { znode: znode_at(&top[..end]), action: Action::Create });
-            }
+    /// If the servers cannot be asked.
+    pub(super) fn plan(&self, top: &str) -> Result<Plan<'a>, Error> {
+        let znode_at = |path: &str| self.archived.znode(path).expect("the tree has a znode's ancestors and children");
+        let mut plan = Plan::default();
+        self.client.sync("/")?;
+        for znode in top.match_indices('/').skip(1).map(|(end, _)| znode_at(&top[..end])) {
+            let action = match unless_forbidden(self.client.exists(znode.path()))? {
+                Some(None) => Some(Action::Create { counter: self.counter(znode, 0, 1) }),
+                stat => stat.flatten().and_then(|stat| self.raise(znode, &stat, 0)),
+            };
+            plan.changes.extend(action.map(|action| Change { znode, action }));
         }
-        let (mut line, mut count, total) = (ProgressLine::new(), 0, archived.all_children_number(top) + 1);
+        let (mut line, mut count, total) = (ProgressLine::new(), 0, self.archived.all_children_number(top) + 1);
         // The znodes to visit, and whether each may exist.
         let mut stack = vec![(znode_at(top), true)];
         while let Some((znode, may_exist)) = stack.pop() {
             line.show(|| format!("comparing: {count} of {total} znodes"));
             count += 1;
-            let path = &**znode.path();
-            if znode.is_ephemeral() || is_reserved(path) {
-                plan.ephemerals += usize::from(znode.is_ephemeral());
-                continue;
-            }
-            let live = if may_exist { list(client, path)? } else { None };
-            let mut actions = match &live {
-                None => vec![Action::Create],
-                Some(_) if existing == Existing::Keep => Vec::new(),
-                Some((_, stat)) => differences(archived, znode, stat, client)?,
-            };
-            // An ACL may forbid the other writes, so it comes last.
-            last.extend(
-                actions.pop_if(|it| matches!(it, Action::SetAcl { .. })).map(|action| Change { znode, action }),
-            );
-            plan.changes.extend(actions.into_iter().map(|action| Change { znode, action }));
-            let (mut names, mut sequence) = live.map(|(names, stat)| (names, next_sequence(&stat))).unwrap_or_default();
-            let mut children: Vec<_> = znode.children().collect();
+            let mut live = if may_exist { self.look_up(znode.path())? } else { Live::Missing };
+            let mut children: Vec<_> = znode.child_paths().collect();
             children.sort_unstable();
-            let mut wanted = 0;
-            for name in children.into_iter().rev() {
-                let (child, exists) = (znode_at(&format!("{}/{name}", path.trim_end_matches('/'))), names.remove(name));
-                if !exists && !child.is_ephemeral() && !is_reserved(child.path()) {
-                    sequence = sequence.saturating_add(1);
-                    wanted = wanted.max(sequence_of(name, znode).map_or(0, |number| number + 1));
+            let mut missing = 0;
+            for child in children.into_iter().rev().map(znode_at) {
+                let may_exist = match &mut live {
+                    Live::Listed(names, _) => names.remove(child.path().rsplit('/').next().unwrap_or_default()),
+                    other => matches!(other, Live::Unreadable(_)),
+                };
+                plan.ephemerals += usize::from(child.is_ephemeral());
+                if !child.is_ephemeral() && !is_reserved(child.path()) {
+                    missing += i32::from(!may_exist);
+                    stack.push((child, may_exist));
                 }
-                stack.push((child, exists));
             }
-            plan.later += names.len();
-            last.extend((sequence < wanted).then_some(Change { znode, action: Action::RaiseSequence { to: wanted } }));
+            self.visit(&mut plan, znode, &live, missing)?;
         }
-        plan.changes.extend(last.into_iter().rev());
+        // Producers may be drawing old numbers right now. An ACL may forbid the other writes, also those of an ACL below.
+        let first_acl = plan.changes.len() - plan.count(|action| matches!(action, Action::SetAcl(_)));
+        plan.changes.sort_by_key(|change| match change.action {
+            Action::RaiseCounter(_) => 0,
+            Action::Create { .. } | Action::SetData(_) => 1,
+            Action::SetAcl(_) => 2,
+        });
+        plan.changes[first_acl..].reverse();
         Ok(plan)
     }
 
-    /// The changes as the end of a sentence.
-    pub(super) fn summary(&self) -> String {
-        let count = |is_kind: fn(Action) -> bool| self.changes.iter().filter(|change| is_kind(change.action)).count();
-        format!(
-            "create {} znodes, set the data of {} and the ACL of {}. {} ephemeral znodes are left out, and {} later znodes stay.",
-            count(|action| action == Action::Create),
-            count(|action| matches!(action, Action::SetData { .. })),
-            count(|action| matches!(action, Action::SetAcl { .. })),
-            self.ephemerals,
-            self.later,
-        )
+    fn look_up(&self, path: &str) -> Result<Live, Error> {
+        match self.client.children_and_stat(path) {
+            Ok((names, stat)) => Ok(Live::Listed(names.into_iter().collect(), stat)),
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => Ok(Live::Missing),
+            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => {
+                Ok(Live::Unreadable(unless_forbidden(self.client.exists(path))?.flatten()))
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidPath(_)) => Ok(Live::Unreadable(None)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Plans the writes to one znode, of which `missing` children will be created.
+    fn visit(&self, plan: &mut Plan<'a>, znode: &'a Znode, live: &Live, missing: i32) -> Result<(), Error> {
+        let mut add = |action| plan.changes.push(Change { znode, action });
+        let conflict = match live {
+            Live::Missing => {
+                add(Action::Create { counter: self.counter(znode, 0, missing) });
+                None
+            }
+            Live::Unreadable(stat) => {
+                stat.and_then(|stat| self.raise(znode, &stat, missing)).map(&mut add);
+                let versions = |it: &Stat| (it.czxid, it.ctime, it.mzxid, it.aversion);
+                (stat.as_ref().map(versions) != Some(versions(&znode.stat()))).then_some(Conflict::Unreadable)
+            }
+            Live::Listed(_, stat) if stat.ephemeral_owner != SessionId::NONE => Some(Conflict::Ephemeral),
+            Live::Listed(names, stat) => {
+                plan.later += names.len();
+                self.raise(znode, stat, missing).map(&mut add);
+                match self.compare(znode, stat) {
+                    Ok(Ok(actions)) => {
+                        actions.into_iter().for_each(add);
+                        None
+                    }
+                    Ok(Err(conflict)) => Some(conflict),
+                    // Another client has just deleted it.
+                    Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
+                        return self.visit(plan, znode, &Live::Missing, missing);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        plan.conflicts.extend(conflict.filter(|_| self.reset != Reset::Skip).map(|it| (&**znode.path(), it)));
+        Ok(())
+    }
+
+    fn raise(&self, znode: &Znode, live: &Stat, missing: i32) -> Option<Action> {
+        let counter = self.counter(znode, counter_of(live), missing);
+        (counter > 0 && live.ephemeral_owner == SessionId::NONE).then_some(Action::RaiseCounter(counter))
+    }
+
+    /// The value to which a `live` counter must be raised before the `missing` children are created, or 0.
+    fn counter(&self, znode: &Znode, live: i32, missing: i32) -> i32 {
+        let wanted = self.later.counter(znode);
+        // If the znode has never given out a number, nothing can collide while its children raise the counter.
+        let is_unused = || {
+            wanted as usize == znode.num_children()
+                && live.saturating_add(missing) >= wanted
+                && !znode.children().any(is_sequential)
+        };
+        if live >= wanted || is_unused() { 0 } else { wanted }
+    }
+
+    /// The writes that bring a live znode back, or the reason to leave it alone.
+    fn compare(&self, znode: &Znode, live: &Stat) -> Result<Result<Vec<Action>, Conflict>, Error> {
+        let (path, then, mut actions) = (znode.path(), znode.stat(), Vec::new());
+        let (wanted, is_original) = (znode.data().unwrap_or_default(), is_same_znode(&then, live));
+        // A killed run can leave a large znode without its data.
+        let may_be_unfinished = wanted.len() > SMALL_DATA_MAX && (live.version, live.data_length) == (0, 0);
+        if self.reset == Reset::Skip && !may_be_unfinished {
+            return Ok(Ok(actions));
+        }
+        let mut is_unfinished = false;
+        if !is_original || (then.mzxid, then.mtime) != (live.mzxid, live.mtime) {
+            let (data, stat) = self.client.get_nullable(path)?;
+            is_unfinished = may_be_unfinished && data.is_none() && stat.version == 0;
+            actions.extend((data.unwrap_or_default() != wanted).then_some(Action::SetData(stat)));
+        }
+        // A change of the ACL leaves no zxid. After a restore, equal versions can stand for different ACLs.
+        if !is_original || (then.aversion, live.aversion) != (0, 0) {
+            let (entries, stat) = self.client.get_acl(path)?;
+            let lists = [&self.archived.acl(znode.acl_id()).list, &writable_acl(self.archived, znode)];
+            actions.extend((!lists.iter().any(|list| is_same_acl(&entries, list))).then_some(Action::SetAcl(stat)));
+        }
+        let is_replaced = |action: &Action| match action {
+            Action::SetData(stat) | Action::SetAcl(stat) => !is_same_znode(stat, live),
+            _ => false,
+        };
+        Ok(match self.reset {
+            _ if actions.iter().any(is_replaced) => Err(Conflict::CreatedAgain),
+            _ if actions.is_empty() || is_unfinished && actions.len() == 1 => Ok(actions),
+            Reset::All => Ok(actions),
+            Reset::Originals if is_original => Ok(actions),
+            _ if is_original => Err(Conflict::Changed),
+            _ => Err(Conflict::CreatedAgain),
+        })
     }
 }
 
-/// The children and the stat of a live znode, if it exists.
-fn list(client: &Client, path: &str) -> Result<Option<(BTreeSet<String>, Stat)>, Error> {
-    match client.children_and_stat(path) {
-        Ok((names, stat)) => Ok(Some((names.into_iter().collect(), stat))),
-        Err(error) if error.code() == Some(ErrorCode::NO_NODE) => Ok(None),
-        Err(error) => Err(error),
+/// Whether two stats belong to one znode, and not only to one path.
+pub(super) fn is_same_znode(one: &Stat, other: &Stat) -> bool {
+    (one.czxid, one.ctime) == (other.czxid, other.ctime)
+}
+
+/// `None` if an ACL has prevented the read.
+fn unless_forbidden<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => Ok(None),
+        read => read.map(Some),
     }
 }
 
-fn differences(archived: &View, znode: &Znode, live: &Stat, client: &Client) -> Result<Vec<Action>, Error> {
-    let (path, then, mut actions) = (znode.path(), znode.stat(), Vec::new());
-    let is_same_znode = (then.czxid, then.ctime) == (live.czxid, live.ctime);
-    if !is_same_znode || (then.mzxid, then.mtime) != (live.mzxid, live.mtime) {
-        let (data, stat) = client.get(path)?;
-        actions.extend((data != znode.data().unwrap_or_default()).then_some(Action::SetData { version: stat.version }));
-    }
-    // A change of the ACL leaves no zxid. After a restore, equal versions can stand for different ACLs.
-    if !is_same_znode || (then.aversion, live.aversion) != (0, 0) {
-        let (entries, stat) = client.get_acl(path)?;
-        let differs = AclList::from_entries(entries.iter()) != archived.acl(znode.acl_id()).list;
-        actions.extend(differs.then_some(Action::SetAcl { version: stat.aversion }));
-    }
-    Ok(actions)
-}
-
-/// The number at the end of a name, if `parent` can have given it out.
-fn sequence_of(name: &str, parent: &Znode) -> Option<i32> {
-    let digits = name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?;
-    let number = digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())??;
-    (number < parent.persisted().cversion).then_some(number)
+fn is_sequential(name: &str) -> bool {
+    name.bytes().rev().take_while(u8::is_ascii_digit).count() >= SEQUENCE_DIGITS
 }

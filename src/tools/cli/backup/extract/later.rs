@@ -1,0 +1,83 @@
+//! What the archive shows of the time after the target.
+
+use std::collections::HashMap;
+
+use zoo_core::ids::Zxid;
+use zoo_core::storage::archive::{ArchiveError, Store, Timeline};
+use zoo_core::tree::{View, Znode};
+use zoo_core::wire::txn::{Txn, TxnRecord};
+
+use crate::cli::backup::common::{ProgressLine, is_within, operations};
+use crate::cli::logging::print_error;
+
+/// The first change of an archived znode after the target. The operator chose the target to undo it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mistake {
+    Deletion,
+    /// A `set` or a `setAcl`.
+    Update,
+}
+
+#[derive(Default)]
+pub(super) struct Later<'a> {
+    pub(super) mistake: Option<Mistake>,
+    /// Clients draw numbers after the target too, even during a recursive delete.
+    counters: HashMap<&'a str, i32>,
+}
+
+impl<'a> Later<'a> {
+    /// Reads the log from `archived` to the end of its timeline. Warns of damage, which must not prevent an extraction.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub(super) fn read(store: &dyn Store, timeline: u32, archived: &'a View, top: &str) -> Result<Self, ArchiveError> {
+        let mut later = Self::default();
+        match later.read_log(store, timeline, archived, top) {
+            Err(error) if error.is_damage() => print_error(format_args!(
+                "zoo-server: warning: sequence numbers from after the target may be given out again, because {error}"
+            )),
+            read => read?,
+        }
+        Ok(later)
+    }
+
+    fn read_log(&mut self, store: &dyn Store, number: u32, archived: &'a View, top: &str) -> Result<(), ArchiveError> {
+        let (timeline, mut line) = (Timeline::read(store, number)?, ProgressLine::new());
+        let spans = timeline.spans(store)?.into_iter().filter(|span| span.to.zxid > archived.zxid());
+        for from in spans.filter_map(|span| span.from) {
+            timeline.records(store, from.zxid.max(archived.zxid()), &mut |zxid: Zxid, payload| {
+                line.show(|| format!("looking for later sequence numbers: at {zxid} of {}", timeline.end().zxid));
+                if let Ok(record) = TxnRecord::decode(payload) {
+                    operations(&record).for_each(|(_, txn)| self.add(archived, top, txn));
+                }
+                true
+            })?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, archived: &'a View, top: &str, txn: &Txn<'_>) {
+        let (path, mistake) = match txn {
+            Txn::Create(create) => {
+                let parent = &create.path[..create.path.rfind('/').unwrap_or_default().max(1).min(create.path.len())];
+                let is_wanted = is_within(top, parent) || is_within(parent, top);
+                if let Some(znode) = is_wanted.then(|| archived.znode(parent)).flatten() {
+                    let counter = self.counters.entry(znode.path()).or_default();
+                    *counter = create.parent_cversion.max(*counter);
+                }
+                return;
+            }
+            Txn::Delete { path } => (path, Mistake::Deletion),
+            Txn::SetData { path, .. } | Txn::SetAcl { path, .. } => (path, Mistake::Update),
+            _ => return,
+        };
+        if self.mistake.is_none() && is_within(top, path) && archived.znode(path).is_some_and(|it| !it.is_ephemeral()) {
+            self.mistake = Some(mistake);
+        }
+    }
+
+    /// The lowest number that no sequential child at the znode's path has had, as far as the archive knows.
+    pub(super) fn counter(&self, znode: &Znode) -> i32 {
+        znode.persisted().cversion.max(self.counters.get(&**znode.path()).copied().unwrap_or_default())
+    }
+}
