@@ -79,6 +79,7 @@ NEEDS = {
     "libssl": Need(files("/usr/include/openssl/ssl.h"), "install libssl-dev"),
     "go_client": Need(files("/usr/bin/go", "/usr/share/gocode/src/github.com/samuel/go-zookeeper"),
                       "install golang-go and golang-github-samuel-go-zookeeper-dev"),
+    "cc": Need(programs("cc"), "install build-essential"),
     "cargo": Need(programs("cargo"), "install Rust"),
     "micromamba": Need(programs("micromamba"), "install micromamba"),
     "chromium": Need(programs("chromium"), "install chromium"),

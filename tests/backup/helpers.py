@@ -1,5 +1,6 @@
 """Runs `zoo-server backup`, and watches servers that archive."""
 
+import contextlib
 import json
 import os
 from pathlib import Path
@@ -38,6 +39,10 @@ def figure(server, name):
     return int(server.mntr().get(f"zk_backup_{name}", "-1"), 0)
 
 
+def is_warned(server):
+    return "backup_late" in server.mntr().get("zk_health_warnings", "")
+
+
 def wait_archived(server, zxid, **options):
     wait_for(f"{server.name} sees {zxid:#x} in the archive", lambda: figure(server, "archived_zxid") >= zxid, **options)
 
@@ -61,6 +66,18 @@ def restore(store, server, *arguments, **options):
     Path(server.data_folder).mkdir(exist_ok=True)
     server.write_config()
     return backup("restore", store, server.config_file, *arguments, **options)
+
+
+@contextlib.contextmanager
+def away(link):
+    """Makes every request fail. `link` is a symbolic link to the archive."""
+    def point(target):
+        link.with_suffix(".new").symlink_to(target)
+        link.with_suffix(".new").replace(link)
+    target = link.readlink()
+    point("/dev/null")
+    yield
+    point(target)
 
 
 def log_bytes(server):

@@ -53,16 +53,17 @@ class S3:
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """Forwards requests. The test may change the three fields below at any time."""
+    """Forwards requests. The test may change the fields below at any time."""
 
     fault_rate = 0.0            # the share of requests that get one of FAULTS
     is_away = False             # requests get no response until this changes
     drops_conditions = False
+    gate = None                 # is called with the path before each write
 
     def __init__(self, s3, seed=0, tls=False):
         super().__init__(("127.0.0.1", 0), Handler)
         self.s3, self.chance = s3, random.Random(seed)
-        self.seen = collections.Counter()       # faults by name, and "log" for the log objects that were created
+        self.seen = collections.Counter()       # faults by name, "log" for new log objects, and (method, KMS key)
         self.changed = threading.Condition()
         self.environment = {
             "AWS_ENDPOINT_URL": f"http{'s' * tls}://127.0.0.1:{self.server_port}", "AWS_ALLOW_HTTP": str(not tls).lower(),
@@ -95,6 +96,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         proxy = self.server
         length = int(self.headers.get("Content-Length", 0))
         body = self.rfile.read(length)
+        if proxy.gate and self.command == "PUT":
+            proxy.gate(self.path)
         fault = proxy.chance.choice(FAULTS) if proxy.chance.random() < proxy.fault_rate else None
         with proxy.changed:
             if proxy.is_away or len(body) < length:
@@ -109,6 +112,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             headers = {name: value for name, value in self.headers.items()
                        if not (proxy.drops_conditions and name.lower() == "if-none-match")}
             status, headers, body = proxy.s3.send(self.command, self.path, body, headers)
+            proxy.seen[self.command, self.headers.get("x-amz-server-side-encryption-aws-kms-key-id")] += 1
             proxy.seen["log"] += (self.command, status) == ("PUT", 200) and "/log/" in self.path
             if fault != "lost":
                 self.respond(status, headers, body, len(body) // 2 if fault == "cut" else None)

@@ -1,10 +1,9 @@
 """`backup create`, `list` and `verify`, and continuous archiving into a directory."""
 
-import contextlib
 import shutil
 from pathlib import Path
 
-from tests.backup.helpers import archiving, backup, figure, objects, restore, spans, timelines, wait_archived, write
+from tests.backup.helpers import archiving, away, backup, figure, objects, restore, spans, timelines, wait_archived, write
 from tests.lib.client import Client
 from tests.lib.wait import wait_for
 
@@ -115,18 +114,6 @@ def test_a_restored_server_begins_a_new_timeline(start_server, tmp_path):
     (tmp_path / "timeline.2").unlink()
     (tmp_path / "2/spare/start").unlink()
     assert "timeline.2 is missing" in restore(tmp_path, server, code=1), "the abandoned timeline is no substitute"
-
-
-@contextlib.contextmanager
-def away(link):
-    """Makes every request fail. `link` is a symbolic link to the archive."""
-    def point(target):
-        link.with_suffix(".new").symlink_to(target)
-        link.with_suffix(".new").replace(link)
-    target = link.readlink()
-    point("/dev/null")
-    yield
-    point(target)
 
 
 def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, tmp_path):
