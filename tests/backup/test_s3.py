@@ -1,10 +1,13 @@
 """Archives in S3, behind proxies that fail."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.backup.helpers import archiving, backup, spans, timelines, wait_archived, write
 from tests.backup.s3 import FAULTS
 from tests.lib import tls
+from tests.lib.client import Client
 from tests.lib.wait import wait_for
 
 pytestmark = [pytest.mark.moto, pytest.mark.xdist_group("s3")]
@@ -72,3 +75,29 @@ def test_the_store_must_prove_who_it_is(new_proxy, s3, s3_store, server):
     name = s3_store.removeprefix("s3:/") + "/1/snapshot/0000000000000000"
     assert s3.send("PUT", name, headers={"Authorization": "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request"})[0] == 200
     assert "0000000000000000 is damaged" in backup("verify", s3_store, code=1, environment=plain)
+
+
+def test_every_object_is_encrypted_with_the_configured_key(new_proxy, s3_store, server):
+    write(server)
+    proxy = new_proxy()
+    environment = proxy.environment | {"AWS_SERVER_SIDE_ENCRYPTION": "aws:kms", "AWS_SSE_KMS_KEY_ID": "alias/zk"}
+    backup("create", server.config_file, "--to", s3_store, environment=environment)
+    assert proxy.seen["PUT", "alias/zk"] >= 4 and not proxy.seen["PUT", None]
+    backup("verify", s3_store, environment=proxy.environment)
+
+
+def test_create_outlasts_the_purges_of_a_busy_server(new_proxy, s3_store, start_server):
+    server, proxy = start_server({"snapCount": 4, "preAllocSize": 64}), new_proxy()
+    folder = Path(server.data_folder, "zoo-1")
+    wait_for("the server has a snapshot", lambda: write(server, 5) and list(folder.glob("snapshot.0*")))
+    last, files = write(server), [*folder.glob("snapshot.0*"), min(folder.glob("log.0*"))]
+
+    def wait_for_purge(_):
+        with Client(server) as client:
+            client.create("/large")
+            wait_for("the files are purged", lambda: client.set("/large", bytes(1_000_000)) and not any(map(Path.exists, files)))
+        proxy.gate = None
+    proxy.gate = wait_for_purge
+    backup("create", server.config_file, "--to", s3_store, environment=proxy.environment)
+    assert proxy.gate is None and spans(s3_store, environment=proxy.environment)[0][1] == last
+    backup("verify", s3_store, environment=proxy.environment)

@@ -12,6 +12,9 @@ use crate::ids::Zxid;
 use crate::storage::recovery::{self, Applied};
 use crate::storage::validate::validate;
 
+/// How often a timeline is read, if the retention removes its oldest objects each time.
+const ATTEMPTS: u32 = 5;
+
 /// What [`verify`] has found so far.
 #[derive(Debug, Default)]
 pub struct Verified {
@@ -41,16 +44,31 @@ pub fn verify(
     let (numbers, mut found) = (timelines(store)?, Verified::default());
     found.unless_damaged(check_marker(store))?;
     for &number in &numbers {
-        let Some(timeline) = found.unless_damaged(Timeline::read(store, number))? else { continue };
-        found.check_spares(store, &timeline)?;
-        let snapshots = &timeline.snapshots;
-        Replay { store, timeline: &timeline, options, progress, found: &mut found, snapshots, applied: None }.run()?;
-        found.check_snapshots(store, &timeline, numbers.last() == Some(&number))?;
+        let known = (found.problems.len(), found.notes.len());
+        for attempts_left in (0..ATTEMPTS).rev() {
+            let Some(timeline) = found.unless_damaged(Timeline::read(store, number))? else { break };
+            found.check_spares(store, &timeline)?;
+            let snapshots = &timeline.snapshots;
+            Replay { store, timeline: &timeline, options, progress, found: &mut found, snapshots, applied: None }
+                .run()?;
+            found.check_snapshots(store, &timeline, numbers.last() == Some(&number))?;
+            if found.problems.len() == known.0 || attempts_left == 0 || !is_trimmed_since(store, &timeline) {
+                break;
+            }
+            found.problems.truncate(known.0);
+            found.notes.truncate(known.1);
+        }
     }
     if numbers.is_empty() {
         found.problems.push(ArchiveError::Missing { object: start_name(1) });
     }
     Ok(found)
+}
+
+/// Whether the oldest objects of this listing are gone. A removal that ran meanwhile looks like damage.
+fn is_trimmed_since(store: &dyn Store, listed: &Timeline) -> bool {
+    let oldest = |timeline: &Timeline| (timeline.first_zxid(), timeline.snapshots.first().copied());
+    Timeline::read(store, listed.number).is_ok_and(|timeline| oldest(&timeline) != oldest(listed))
 }
 
 impl Verified {

@@ -183,3 +183,12 @@ fn the_operator_can_name_a_time() {
     server.assert_restores(&store, None, Target::Zxid(Zxid(85)), Zxid(85));
     server.assert_restores_newest(&store);
 }
+
+#[test]
+fn a_removal_during_verify_is_no_damage() {
+    let store = MemoryStore::default();
+    let server = archived_server(&store);
+    let mut remove = |_: &Verified| prune(&store, 1, Keep::Since(server.now()), server.now());
+    assert_eq!(verify(&store, &single_threaded(), &mut remove).unwrap().problems, []);
+    assert_eq!(names(&store, "snapshot/").len(), 1);
+}
