@@ -176,13 +176,14 @@ impl Runner {
         let Some(committed) = self.exchange.committed().filter(|committed| committed.zxid > Zxid::ZERO) else {
             return true;
         };
-        (0..FLUSH_ROUNDS).any(|_| {
-            archiver.begin_stop();
-            while archiver.due() == Instant(0) && !flushes.is_disconnected() {
-                self.step(&mut archiver);
-            }
-            archiver.has_archived(committed.zxid)
-        })
+        archiver.has_archived(committed.zxid)
+            || (0..FLUSH_ROUNDS).any(|_| {
+                archiver.begin_stop();
+                while archiver.due() == Instant(0) && !flushes.is_disconnected() {
+                    self.step(&mut archiver);
+                }
+                archiver.has_archived(committed.zxid)
+            })
     }
 
     fn step(&mut self, archiver: &mut Archiver) {

@@ -212,7 +212,7 @@ impl Store for Faulty {
     }
 }
 
-/// A store that refuses to write the objects whose names contain `refused`, and removes others.
+/// A store that refuses to write the objects whose names contain `refused`, and to read the one with that name.
 #[derive(Debug)]
 struct Refusing {
     store: MemoryStore,
@@ -225,6 +225,9 @@ impl Store for Refusing {
     }
 
     fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+        if name == self.refused {
+            return Err(StoreError { operation: "read", name: name.to_owned(), message: "denied".to_owned() });
+        }
         self.store.read(name, len_max)
     }
 

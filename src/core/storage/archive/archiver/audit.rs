@@ -40,9 +40,15 @@ pub(super) struct Audit {
     /// The manifest whose parts are being checked.
     manifest: Option<Manifest>,
     findings: BTreeMap<Item, ArchiveError>,
+    /// Why the last step could not read an object. That must not hold up the log, because it may concern only old ones.
+    failure: Option<ArchiveError>,
 }
 
 impl Audit {
+    pub(super) const fn failure(&self) -> Option<&ArchiveError> {
+        self.failure.as_ref()
+    }
+
     /// The newest damage.
     pub(super) fn damage(&self) -> Option<&ArchiveError> {
         self.findings.values().next_back()
@@ -69,14 +75,10 @@ impl Audit {
         });
     }
 
-    /// Checks the next objects. Returns `false` if one seems damaged, but the listing is not `fresh`: a removal by
+    /// Checks the next objects. Returns `false` if one seems damaged, but the listing is not fresh: a removal by
     /// somebody else looks the same.
-    pub(super) fn step(
-        &mut self,
-        store: &dyn Store,
-        timeline: &Timeline,
-        is_fresh: bool,
-    ) -> Result<bool, ArchiveError> {
+    pub(super) fn step(&mut self, store: &dyn Store, timeline: &Timeline, is_fresh: bool) -> bool {
+        self.failure = None;
         for _ in 0..READS_MAX {
             let Some(item) = self.next(timeline) else {
                 self.position = None;
@@ -84,13 +86,16 @@ impl Audit {
             };
             match self.check(store, timeline, item) {
                 Ok(()) => _ = self.findings.remove(&item),
-                Err(error) if !error.is_damage() => return Err(error),
-                Err(_) if !is_fresh => return Ok(false),
+                Err(error) if !error.is_damage() => {
+                    self.failure = Some(error);
+                    break;
+                }
+                Err(_) if !is_fresh => return false,
                 Err(error) => _ = self.findings.insert(item, error),
             }
             self.position = Some(item);
         }
-        Ok(true)
+        true
     }
 
     fn next(&self, timeline: &Timeline) -> Option<Item> {

@@ -264,7 +264,8 @@ impl Archiver {
         self.status.is_checked = self.attachment.is_some();
         self.status.complete_at = self.lag.complete_at();
         self.status.needs_snapshot = self.jobs.needs_snapshot();
-        let lasting = [error, self.jobs.error(), self.cleaner.error(), self.audit.damage(), loss.as_ref()];
+        let lasting =
+            [error, self.jobs.error(), self.cleaner.error(), self.audit.damage(), self.audit.failure(), loss.as_ref()];
         self.status.error = lasting.into_iter().flatten().next().cloned();
         self.status.failing_since = self.status.error.as_ref().map(|_| self.status.failing_since.unwrap_or(now));
     }
@@ -297,7 +298,8 @@ impl Archiver {
             attachment => self.round(store, &mut local, attachment, now)?,
         };
         let Some(mut attachment) = attachment else { return Ok(Ok(())) };
-        let cleaned = self.clean(store, &mut attachment, is_round, now);
+        let audited = self.audit.failure().filter(|_| is_round).cloned().map_or(Ok(()), Err);
+        let cleaned = self.clean(store, &mut attachment, is_round, now).and(audited);
         let appended =
             attachment.goal.map_or(Ok(()), |goal| self.append(store, &mut local, &mut attachment, goal, now));
         let result = appended.map(|()| cleaned.and(self.step_job(store, &mut local, &mut attachment, now)));

@@ -173,7 +173,7 @@ impl Archiver {
     /// Continues the audit, and then finds the snapshots that can be restored if that may have changed.
     fn inspect(&mut self, store: &dyn Store, attachment: &mut Attachment, is_fresh: bool) -> Result<(), ArchiveError> {
         let was_damaged = self.audit.damage().is_some();
-        if !self.audit.step(store, &attachment.timeline, is_fresh)? {
+        if !self.audit.step(store, &attachment.timeline, is_fresh) {
             attachment.expires = Instant(0);
         }
         if attachment.newest_snapshot.is_none() || was_damaged || self.audit.damage().is_some() {

@@ -93,3 +93,16 @@ fn an_empty_server_reports_an_archive_with_data() {
     assert_eq!(Server::standalone(2).try_round(&store), Err(ArchiveError::Foreign));
     assert_eq!(Server::member(2).try_round(&store), Err(ArchiveError::Foreign));
 }
+
+#[test]
+fn an_old_object_that_cannot_be_read_does_not_hold_up_the_log() {
+    let store = MemoryStore::default();
+    let mut server = archived_server(&store);
+    let refusing = Refusing { store: store.clone(), refused: "1/log/0000000000000019" };
+    for _ in 0..5 {
+        server.write(1);
+        let _ = server.try_round(&refusing);
+        assert_eq!(server.archived(), Some(server.last()));
+    }
+    assert!(matches!(server.archiver.status().error, Some(ArchiveError::Store(_))));
+}
