@@ -197,7 +197,7 @@ pub(super) struct Link {
     pub(super) last: Stamp,
     /// That of the transaction `last`. `None` if the writer had only a snapshot of that state.
     pub(super) fingerprint: Option<Fingerprint>,
-    /// The `crc` of the previous link.
+    /// The `crc` of the previous link. The start of a timeline has that of the last link of the timeline before, or 0.
     pub(super) previous: u32,
     /// The id of the writer's log.
     pub(super) writer: u64,

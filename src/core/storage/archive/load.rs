@@ -115,7 +115,7 @@ fn choose<'a>(
             let chosen = all.iter().rfind(|timeline| timeline.start.written <= time).unwrap_or(&all[0]);
             let is_rival = |other: &&Timeline| match other.number.cmp(&chosen.number) {
                 // Two ensembles have written at the same time, such as the original and a restored copy.
-                std::cmp::Ordering::Less => other.end().time > chosen.start.written,
+                std::cmp::Ordering::Less => other.end().time > chosen.start.written && !has_rested(all, other),
                 // A timeline begins with the snapshot that the server had, so it can reach back before its start.
                 std::cmp::Ordering::Greater => chosen.end().time < time && other.start.last.time <= time,
                 std::cmp::Ordering::Equal => false,
@@ -134,6 +134,11 @@ fn choose<'a>(
         Some(rival) => Err(ArchiveError::Ambiguous(rival.number.min(chosen.number), rival.number.max(chosen.number))),
         None => Ok(chosen),
     }
+}
+
+/// Whether `timeline` still ends where it did when the next one began. Unlike the times, that needs no clock.
+fn has_rested(all: &[Timeline], timeline: &Timeline) -> bool {
+    all.iter().find(|next| next.number > timeline.number).is_some_and(|next| next.start.previous == timeline.tip.crc)
 }
 
 /// Loads the newest whole snapshot from which the log leads to `target`, or to the end. Also returns the problems of newer ones.

@@ -231,7 +231,7 @@ impl Archiver {
         let timeline = match chosen? {
             Some(timeline) => timeline,
             None => {
-                let timeline = self.begin_timeline(store, local, next_number, now)?;
+                let timeline = self.begin_timeline(store, local, next_number, root.timelines.last().copied(), now)?;
                 next_number += 1;
                 timeline
             }
@@ -267,15 +267,20 @@ impl Archiver {
         store: &dyn Store,
         local: &mut Local<'_>,
         number: u32,
+        predecessor: Option<u32>,
         now: Now,
     ) -> Result<Timeline, ArchiveError> {
         self.prepare_to_write(store)?;
         let before = self.jobs.base(local)?;
         let (last, fingerprint) = local.describe(before, now.wall)?;
         let (timeline, writer, origin) = (self.random.next_u64(), local.log_id, local.committed.origin);
+        let previous = match predecessor.map(|predecessor| Timeline::read(store, predecessor)) {
+            Some(Ok(predecessor)) => predecessor.tip.crc,
+            Some(Err(error)) if !error.is_damage() => return Err(error),
+            _ => 0,
+        };
         let (kind, written) = (Kind::Start, now.wall);
-        let mut start =
-            Link { kind, timeline, before, last, fingerprint, previous: 0, writer, origin, written, crc: 0 };
+        let mut start = Link { kind, timeline, before, last, fingerprint, previous, writer, origin, written, crc: 0 };
         if store.create(&start_name(number), start.seal(&[]))? == Created::New {
             return Ok(Timeline::new(number, start));
         }

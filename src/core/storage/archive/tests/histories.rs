@@ -179,3 +179,13 @@ fn the_operator_can_begin_a_timeline_that_a_running_server_continues() {
         server.assert_restores_newest(&store);
     }
 }
+
+#[test]
+fn a_clock_that_was_ahead_does_not_make_an_abandoned_timeline_a_rival() {
+    let store = MemoryStore::default();
+    let original = archived_server(&store);
+    original.clock.store(1_000_000, Ordering::Relaxed);
+    let mut member = restored(&original, 2, original.archiver.status().timeline_id.unwrap());
+    member.round(&store);
+    member.assert_restores_newest(&store);
+}
