@@ -4,6 +4,7 @@
 
 pub mod admin;
 pub mod client;
+pub mod datadir;
 pub mod rt;
 pub mod server;
 #[cfg(test)]

@@ -358,8 +358,10 @@ pub struct HistoryReport {
     pub is_newly_restored: bool,
     /// Whether the tree's digest has differed from a leader's, and no snapshot has replaced the tree yet.
     pub has_wrong_tree: bool,
-    /// Whether the member has set damaged files aside, and no leader has replaced their records yet.
+    /// Whether the member has set damaged files aside or has lost its log, and no leader has replaced those records yet.
     pub has_damaged_files: bool,
+    /// Whether the member is empty although its archive is not, and has seen no server with data.
+    pub awaits_data: bool,
 }
 
 /// Counts what this server, as leader, has done for its learners.

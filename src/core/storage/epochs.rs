@@ -158,7 +158,16 @@ impl Epochs {
         Self { damaged_through, ..self.after_loss(Zxid::ZERO) }
     }
 
-    /// Whether the member has set damaged files aside, and nothing has replaced their records yet.
+    /// Whether other members can be expected to have this member's data.
+    pub fn has_followed(&self) -> bool {
+        match self.trust {
+            Trust::Complete | Trust::Empty => self.current > Epoch(0) && !self.lineage.is_newly_restored(),
+            Trust::Recovering => true,
+            Trust::Diverged => false,
+        }
+    }
+
+    /// Whether the member has set damaged files aside or has lost its log, and nothing has replaced those records yet.
     pub fn has_damaged_files(&self) -> bool {
         self.damaged_through > Zxid::ZERO
     }

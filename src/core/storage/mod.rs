@@ -9,11 +9,13 @@
 //! | [`log`] | log format, write buffers, reading and validation |
 //! | [`snapshot`] | file format of an exact copy of one version of the tree |
 //! | [`image`] | encoding of snapshot records |
+//! | [`startup`] | decides which data a server starts with |
+//! | [`intent`] | the record of an unfinished import, discard, restore or `recover` |
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
 //! | [`salvage`] | after a failed recovery: sets the damaged files aside, or repairs them from another copy |
 //! | [`damaged`] | the names under which damaged files are kept |
 //! | [`epochs`] | accepted and current epoch of an ensemble member |
-//! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
+//! | [`core`] | the only writer while a server runs: a state machine for appends, segments, snapshots and purging |
 //! | [`retention`] | which old snapshots and segments may be purged |
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
@@ -34,6 +36,7 @@ pub mod durable_tree;
 pub mod epochs;
 pub mod error;
 pub mod image;
+pub mod intent;
 pub mod log;
 mod placement;
 pub mod recovery;
@@ -41,6 +44,7 @@ pub mod retention;
 pub mod salvage;
 pub mod sim_disk;
 pub mod snapshot;
+pub mod startup;
 pub mod timeline;
 mod unrepaired;
 pub mod validate;

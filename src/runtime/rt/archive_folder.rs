@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use zoo_core::storage::archive::{Created, Entry, Store, StoreError};
 
-use super::process;
+use super::{owner, process};
 
 /// Begins the name of a file that is being written.
 const TEMPORARY_PREFIX: &str = ".incomplete.";
@@ -68,7 +68,7 @@ fn read(path: &Path, len_max: usize) -> io::Result<Option<Bytes>> {
 fn create_folder(folder: &Path) -> io::Result<()> {
     let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(()) };
     create_folder(parent)?;
-    match fs::create_dir(folder) {
+    match owner::create_folder(folder) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => File::open(parent)?.sync_all(),
     }
@@ -79,6 +79,7 @@ fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
     create_folder(folder)?;
     let temporary = folder.join(format!("{TEMPORARY_PREFIX}{:016x}", process::random()));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    owner::hand_over(&temporary);
     // Unlike a rename, a link fails if its name is taken, also on NFS.
     let linked = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::hard_link(&temporary, path));
     drop(file);

@@ -1,13 +1,15 @@
-//! Blocking helpers that create, list, open and remove files. The admin commands `snapshot` and `restore` use them.
+//! Blocking helpers that create, replace, list, open and remove whole files.
 //!
 //! Never call these functions on an executor, because they would stall its other tasks.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use zoo_core::time::WallTime;
+
+use super::owner;
 
 /// A file that appears under its final name only once it is complete. Only the user who owns the file can read it.
 /// Dropping this value without calling `commit` removes the file.
@@ -20,10 +22,9 @@ impl NewFile {
     /// Creates the file under the temporary name `path`. Also creates its folder if that is missing. Replaces any file
     /// that a crash has left at `path`.
     pub fn create(path: PathBuf) -> io::Result<Self> {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        // Do not reuse an existing file: it may belong to another user, or be a symbolic link.
-        let _ = fs::remove_file(&path);
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+        path.parent().map_or(Ok(()), owner::create_folders)?;
+        let file = create_afresh(&path, 0o600)?;
+        owner::hand_over(&path);
         Ok(Self { path, file })
     }
 
@@ -48,13 +49,49 @@ impl Drop for NewFile {
     }
 }
 
+fn create_afresh(path: &Path, mode: u32) -> io::Result<File> {
+    // Do not reuse an existing file: it may belong to another user, or be a symbolic link.
+    let _ = fs::remove_file(path);
+    OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path)
+}
+
+/// Creates an empty file durably. An existing file stays as it is.
+pub fn create_empty(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => owner::hand_over(path),
+    }
+    sync_parent(path)
+}
+
+/// Replaces a file atomically and durably. Preserves symbolic links, the owner and the permissions. A new file gets `mode`.
+///
+/// `proceed` is called before each change, so that tests can simulate a crash between any two.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32, proceed: fn() -> io::Result<()>) -> io::Result<()> {
+    let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let unnamed = real.with_added_extension("tmp");
+    let mut file = proceed().and_then(|()| create_afresh(&unnamed, mode))?;
+    if let Ok(old) = fs::metadata(&real) {
+        // Only root can give a file away. Other users keep their own id.
+        let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+        file.set_permissions(old.permissions())?;
+    } else {
+        owner::hand_over(&unnamed);
+    }
+    proceed().and_then(|()| file.write_all(bytes))?;
+    proceed().and_then(|()| file.sync_all())?;
+    proceed().and_then(|()| fs::rename(&unnamed, &real))?;
+    proceed().and_then(|()| sync_parent(&real))
+}
+
 /// Removes a file durably.
 pub fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path)?;
     sync_parent(path)
 }
 
-fn sync_parent(path: &Path) -> io::Result<()> {
+/// Makes the name of `path` durable, or its absence.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 

@@ -81,7 +81,7 @@ impl Accepted {
     }
 }
 
-fn listen(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Socket> {
+fn bind(addr: SocketAddr, is_beside: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
     // With SO_REUSEADDR, a restart need not wait for TIME_WAIT to end. A second listener on the port still fails.
     socket.set_reuse_address(true)?;
@@ -90,9 +90,42 @@ fn listen(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Socket>
     }
     socket.set_reuse_port(is_beside)?;
     socket.bind(&addr.into())?;
+    Ok(socket)
+}
+
+fn listen(addr: SocketAddr, backlog: u32, is_beside: bool) -> io::Result<Socket> {
+    let socket = bind(addr, is_beside)?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     socket.set_reuse_port(false)?;
     Ok(socket)
+}
+
+/// A port that a server holds while it loads its data. No other program can listen there. The kernel still refuses
+/// connections, so that clients and peers try another server at once.
+#[derive(Debug)]
+pub struct HeldPort {
+    socket: Socket,
+    addr: SocketAddr,
+    backlog: u32,
+}
+
+impl HeldPort {
+    /// Takes the port of a later [`Listener`]. The arguments are those of [`Listener::bind`].
+    pub fn bind(addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
+        // A bound socket with SO_REUSEADDR would let another one listen on its port.
+        let held = bind(addr, false).and_then(|socket| socket.set_reuse_address(false).map(|()| socket));
+        held.map(|socket| Self { socket, addr, backlog }).map_err(|source| BindError::new(addr, source))
+    }
+
+    /// Begins to accept connections.
+    pub fn listen(self) -> Result<Listener, BindError> {
+        let Self { socket, addr, backlog } = self;
+        let backlog = i32::try_from(backlog).unwrap_or(i32::MAX);
+        let local =
+            socket.set_reuse_address(true).and_then(|()| socket.listen(backlog)).and_then(|()| socket.local_addr());
+        let addr = local.map_err(|source| BindError::new(addr, source))?.as_socket().unwrap_or(addr);
+        Ok(Listener { socket, addr })
+    }
 }
 
 /// A listening socket that belongs to no executor.

@@ -45,9 +45,13 @@ pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<Box<dyn Write
 
 fn open_for_append(path: &Path) -> io::Result<(File, Metadata)> {
     if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+        super::owner::create_folders(folder)?;
     }
+    let is_new = !path.exists();
     let file = OpenOptions::new().append(true).create(true).mode(MODE).open(path)?;
+    if is_new {
+        super::owner::hand_over(path);
+    }
     let metadata = file.metadata()?;
     Ok((file, metadata))
 }

@@ -22,7 +22,8 @@
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`live_folder`] | a running server's data folder as of one moment, for commands that inspect it |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
-//! | [`files`] | whole files beside the data folder: backups and uploads |
+//! | [`files`] | whole files beside the data folder: backups, uploads and configurations |
+//! | [`owner`] | gives the files that root creates to the server's user |
 //! | [`archive_folder`] | a directory as the store of an archive |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
@@ -43,7 +44,6 @@ pub mod executor;
 pub mod faulty;
 pub mod files;
 mod gssapi;
-pub(crate) mod has_log_file;
 pub mod inbox;
 pub mod interrupts;
 pub mod kerberos;
@@ -53,6 +53,7 @@ pub mod live_folder;
 pub mod log_file;
 pub mod memory;
 mod open_sockets;
+pub mod owner;
 pub mod poller;
 pub mod process;
 mod reactor;

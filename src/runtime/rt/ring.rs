@@ -80,7 +80,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::call::Call;
-pub use self::folder::{Durability, LOCK_FILE, OpenError, Options, lock_folder};
+pub use self::folder::{Durability, FolderLock, LOCK_FILE, OpenError, Options};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
     UNDER_WAY_MAX,
@@ -90,10 +90,12 @@ use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
 pub(super) use self::folder::file_stat;
-use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, is_same, reserve, write_in_place};
+pub(crate) use self::folder::is_same;
+use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, reserve, write_in_place};
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
+use crate::rt::owner;
 use crate::rt::spin::Spin;
 
 /// The test file that is written, read back and removed at startup.
@@ -169,17 +171,10 @@ impl Ring {
     /// the same for a separate snapshot folder.
     pub fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         let mut folders = vec![LockedFolder::open(folder, options)?];
-        if let Some(other) = options.snapshot_folder.as_deref().filter(|other| *other != folder) {
-            fs::create_dir_all(other).map_err(|source| OpenError::Folder {
-                folder: other.to_owned(),
-                action: "creating it",
-                source,
-            })?;
-            // The two paths may lead to the same folder, for example through a symbolic link. In that case, lock the
-            // folder only once.
-            if !is_same(folder, other) {
-                folders.push(LockedFolder::open(other, options)?);
-            }
+        // The two paths may lead to the same folder, for example through a symbolic link. In that case, lock the folder
+        // only once.
+        if let Some(other) = options.snapshot_folder.as_deref().filter(|other| !is_same(folder, other)) {
+            folders.push(LockedFolder::open(other, options)?);
         }
         let bell = Bell::new().map_err(|source| OpenError::Folder {
             folder: folder.to_owned(),
@@ -329,6 +324,7 @@ impl Ring {
         of.is_changed = true;
         let file =
             of.open_options().create_new(true).open(&path).map_err(|error| disk_error("create", name, 0, &error))?;
+        owner::hand_over(&path);
         if !is_beside_snapshots(name) {
             write_in_place(&file);
         }

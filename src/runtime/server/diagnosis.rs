@@ -30,7 +30,13 @@ const START_OR_INITIALIZE: &str = "Start the voters that are down, because one o
     lose acknowledged writes.";
 
 const START_OR_REPAIR: &str = "Start the voters that are down. If no leader is elected although they run, the damaged \
-    files may have the only copy of a write. Then stop this member, and run `zoo-server repair ZOO_CFG --from COPY`.";
+    files may have the only copy of a write. Then stop this member, and run `zoo-server repair ZOO_CFG --from COPY`. \
+    If the log is lost, mount dataLogDir, or restore a backup. To give up those writes, create the file `initialize` in \
+    the dataDir of a quorum of the members, and restart them.";
+
+const START_OR_RESTORE: &str = "Start the voters that have data. If none has, stop all members, and run `zoo-server \
+    discard ZOO_CFG` and `zoo-server backup restore` on each. To begin with an empty tree instead, create the file \
+    `initialize` in the dataDir of each member, and restart them.";
 
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
     votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
@@ -61,10 +67,13 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
             (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), Decision, DISCARD_OR_KEEP)
         }
         _ if history.has_damaged_files => (
-            "has set damaged files aside, and needs a leader that has their writes".to_owned(),
+            "has set damaged files aside or has lost its log, and needs a leader that has those writes".to_owned(),
             Decision,
             START_OR_REPAIR,
         ),
+        _ if history.awaits_data => {
+            ("has no data, but its archive has, so it needs a leader with data".to_owned(), Decision, START_OR_RESTORE)
+        }
         _ if history.has_wrong_tree => {
             ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
         }

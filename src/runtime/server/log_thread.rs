@@ -15,7 +15,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
 
 use crate::admin::scrub::ScrubStatus;
-use crate::rt::has_log_file::HasLogFile;
+use crate::datadir::HasLogFile;
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
@@ -69,7 +69,7 @@ pub(super) fn run(
                 LogCommand::Core(Command::Tick) => {
                     tick(&mut core);
                     reporter.meet_archiver(&mut core);
-                    reporter.has_log_file.iter_mut().for_each(HasLogFile::on_tick);
+                    reporter.has_log_file.on_tick();
                     reporter.space.on_tick(activity, clock::now());
                 }
                 LogCommand::Core(command) => core.handle(command),
@@ -149,7 +149,7 @@ pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
-    pub(super) has_log_file: Option<HasLogFile>,
+    pub(super) has_log_file: HasLogFile,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,
 }
@@ -189,7 +189,7 @@ impl Reporter<'_> {
                 Report::InstallFailed { .. } => core.give_up_damaged_files(),
                 Report::Space { full: true, .. } if core.durable() > Zxid::ZERO => core.give_up_damaged_files(),
                 Report::Durable { through, took } => {
-                    self.has_log_file.iter_mut().for_each(HasLogFile::on_durable);
+                    self.has_log_file.on_durable();
                     if let Some(span) = self.slow.written(took, through, clock::now) {
                         self.send(LogMessage::SlowDisk(span));
                     }

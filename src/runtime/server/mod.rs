@@ -5,9 +5,7 @@
 //! |---|---|
 //! | [`node`] | starting and stopping a whole server |
 //! | `options` | the startup options, which `config` fills |
-//! | `storage_folder` | opens, locks and recovers the data directory |
-//! | `takeover` | imports and exports Apache's data |
-//! | [`backup`], [`restore`] | the tree as one of Apache's snapshot files, for the admin commands |
+//! | [`backup`] | the tree as one of Apache's snapshot files, for the admin command `snapshot` |
 //! | `shard/` | runs a shard: its sockets, TLS, logins and reports |
 //! | `acceptor` | accepts connections and assigns them to shards |
 //! | `per_address` | counts connections by client address |
@@ -54,14 +52,10 @@ pub mod peer_tls;
 mod peers;
 mod per_address;
 pub mod principals;
-pub mod repair;
 mod replica_loop;
-pub mod restore;
 mod shard;
 mod space_monitor;
 mod spool;
-mod storage_folder;
-pub mod takeover;
 #[cfg(test)]
 mod tests;
 

@@ -1,7 +1,7 @@
 //! A complete server. Its parts start in dependency order and stop in reverse order.
 //!
 //! ```text
-//!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor ▶ archiver
+//!  start:  lock ▶ ports ▶ data (plan, recovery) ▶ listening ▶ log thread ▶ replica ▶ shards ▶ acceptor ▶ archiver
 //!  stop:   acceptor ▶ replica drains ▶ log records its durable end ▶ shards flush responses ▶ archiver
 //! ```
 
@@ -22,15 +22,15 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::core::LogCore;
 use zoo_core::storage::disk::BLOCK_LEN;
 use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
+use zoo_core::storage::startup::Standing;
 use zoo_core::zab::{History, HistoryOptions};
 
+use crate::datadir::{self, Finished, Folder, HasLogFile, Opened, Recovered};
 use crate::rt::backend::BackendError;
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
-use crate::rt::has_log_file::HasLogFile;
 use crate::rt::inbox::{self, Receiver, Sender};
-use crate::rt::listener::{BindError, Listener};
+use crate::rt::listener::{BindError, HeldPort, Listener};
 use crate::rt::memory::Memory;
-use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
@@ -45,7 +45,6 @@ use super::peers;
 use super::replica_loop::{self, EnsembleWiring, Recovery, Wiring};
 use super::shard::{self, PortKind, SharedState, ToShardInbox};
 use super::space_monitor::SpaceMonitor;
-use super::storage_folder::{self, Folder, Recovered};
 
 /// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
 /// batch.
@@ -86,12 +85,9 @@ pub enum StartError {
     /// A port could not be opened.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The data folder could not be opened.
+    /// The data directory could not be opened or recovered.
     #[error(transparent)]
-    Folder(#[from] OpenError),
-    /// The stored data could not be recovered.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
+    Data(#[from] datadir::Error),
     /// An executor could not be started.
     #[error(transparent)]
     Executor(#[from] BackendError),
@@ -123,6 +119,7 @@ pub struct Server {
     /// The executors of the replica and the shards.
     executors: Vec<JoinHandle>,
     archiver: Option<ArchiverThread>,
+    restored: Option<Finished>,
 }
 
 /// Why a server stopped unexpectedly.
@@ -140,21 +137,40 @@ pub enum ServerFailed {
 /// A listener and the kind of connections that it accepts.
 type OpenPort = (Listener, PortKind);
 
-/// Opens the client ports. Also returns the plaintext address and the TLS address.
-fn open_ports(options: &Options) -> Result<(Vec<OpenPort>, [Option<SocketAddr>; 2]), StartError> {
-    let is_unified = options.shard.tls.as_ref().is_some_and(|tls| tls.port_unification);
-    let plain = if is_unified { PortKind::Unified } else { PortKind::Plain };
-    let mut ports = Vec::new();
-    let mut open = |address: Option<SocketAddr>, port_kind| -> Result<Option<SocketAddr>, StartError> {
-        let Some(address) = address else { return Ok(None) };
-        let listener = Listener::bind(address, options.listen_backlog)?;
-        let address = listener.local_addr();
-        ports.push((listener, port_kind));
-        Ok(Some(address))
-    };
-    let addresses = [open(options.listen, plain)?, open(options.secure_listen, PortKind::Secure)?];
-    assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a TLS port needs TLS options");
-    Ok((ports, addresses))
+/// A server's ports while it opens its data.
+struct HeldPorts {
+    plain: Option<HeldPort>,
+    secure: Option<HeldPort>,
+    election: Vec<HeldPort>,
+}
+
+impl HeldPorts {
+    fn bind(options: &Options) -> Result<Self, BindError> {
+        assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a TLS port needs TLS options");
+        let bind =
+            |address: Option<_>| address.map(|address| HeldPort::bind(address, options.listen_backlog)).transpose();
+        let (plain, secure) = (bind(options.listen)?, bind(options.secure_listen)?);
+        let election = options.ensemble.as_ref().map_or(Ok(Vec::new()), |it| peers::open_election_port(&it.peers))?;
+        Ok(Self { plain, secure, election })
+    }
+
+    fn listen(self, options: &Options) -> Result<OpenPorts, BindError> {
+        let is_unified = options.shard.tls.as_ref().is_some_and(|tls| tls.port_unification);
+        let kinds = [if is_unified { PortKind::Unified } else { PortKind::Plain }, PortKind::Secure];
+        let listeners = [self.plain.map(HeldPort::listen).transpose()?, self.secure.map(HeldPort::listen).transpose()?];
+        Ok(OpenPorts {
+            addresses: listeners.each_ref().map(|listener| listener.as_ref().map(Listener::local_addr)),
+            clients: listeners.into_iter().zip(kinds).filter_map(|(listener, kind)| Some((listener?, kind))).collect(),
+            election: self.election.into_iter().map(HeldPort::listen).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+struct OpenPorts {
+    /// The plaintext address and the TLS address.
+    addresses: [Option<SocketAddr>; 2],
+    clients: Vec<OpenPort>,
+    election: Vec<Listener>,
 }
 
 /// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners.
@@ -199,17 +215,19 @@ struct MemberParts {
     config_store: Option<Arc<dyn ConfigStore>>,
 }
 
-/// Opens the election port and takes the ensemble options out of `options`. Returns `None` for a standalone server.
+/// Takes the ensemble options out of `options`. Returns `None` for a standalone server.
 fn take_member_parts(
     options: &mut Options,
+    standing: Standing,
+    election_port: Vec<Listener>,
     port_manager: Sender<ClientAddresses>,
-) -> Result<Option<MemberParts>, StartError> {
-    let Some(EnsembleOptions { mut replica, peers, config_store }) = options.ensemble.take() else { return Ok(None) };
-    let election_port = peers::open_election_port(&peers)?;
+) -> Option<MemberParts> {
+    let EnsembleOptions { mut replica, peers, config_store } = options.ensemble.take()?;
+    (replica.is_new, replica.awaits_data) = (standing == Standing::Vouched, standing == Standing::AwaitsData);
     replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
     replica.data_folders.dedup();
     let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), port_manager };
-    Ok(Some(MemberParts { replica, wiring, config_store }))
+    Some(MemberParts { replica, wiring, config_store })
 }
 
 fn raise_open_files() {
@@ -304,8 +322,8 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     let LogParts { folder, core, config_store, mut inbox, activity, archiver } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
-    let (disk, settings, sync_warning) = (folder.disk, storage_folder::recovery_options(options), options.sync_warning);
-    let has_log_file = options.has_log_file.clone().map(HasLogFile::new);
+    let (disk, settings, sync_warning) = (folder.disk, options.data_dir().recovery, options.sync_warning);
+    let has_log_file = HasLogFile::new(&options.snapshot_folder);
     let space = SpaceMonitor::new([options.log_folder.clone(), options.snapshot_folder.clone()]);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
@@ -415,26 +433,22 @@ impl Server {
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         raise_open_files();
         align_lengths(&mut options);
-        let mut folder = storage_folder::open(&options)?;
-        let is_direct = folder.is_direct;
-        let begun = clock::now();
-        let recovered = storage_folder::recover(&mut folder, &options)?;
-        let recovery = Recovery {
-            took: clock::now().since(begun),
-            snapshot_took: recovered.snapshot_took,
-            log_took: recovered.log_took,
-            transactions: recovered.transactions,
-        };
+        let data_dir = options.data_dir();
+        let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
+        let Opened { folder, recovered, standing, restored } = locked.open()?;
+        let Recovered { took, snapshot_took, log_took, transactions, .. } = recovered;
+        let (recovery, is_direct) = (Recovery { took, snapshot_took, log_took, transactions }, folder.is_direct);
 
-        let (ports, [address, secure_address]) = open_ports(&options)?;
+        let OpenPorts { addresses: [address, secure_address], clients: ports, election } = held.listen(&options)?;
         let info = Arc::make_mut(&mut options.shard.info);
         info.client_port = address.map_or(0, |address| address.port());
         info.about.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
         let (to_port_manager, port_manager_inbox) = inbox::channel(PORT_MANAGER_INBOX_MAX);
-        let (member, ensemble, config_store) = match take_member_parts(&mut options, to_port_manager)? {
-            Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
-            None => (None, None, None),
-        };
+        let (member, ensemble, config_store) =
+            match take_member_parts(&mut options, standing, election, to_port_manager) {
+                Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
+                None => (None, None, None),
+            };
 
         let init_limit = member.as_ref().map_or(0, |member| member.zab.init_limit);
         let (replica, core) = build_replica(&options, member, recovered);
@@ -459,6 +473,7 @@ impl Server {
             log: spawn_log(&options, log_parts, &senders)?,
             executors: Vec::new(),
             archiver: None,
+            restored,
         };
 
         let wiring = Wiring {
@@ -502,6 +517,11 @@ impl Server {
     /// The TLS listen address (`secureClientPort`).
     pub fn secure_address(&self) -> Option<SocketAddr> {
         self.secure_address
+    }
+
+    /// How the staged restore has ended that this start has found, if any.
+    pub fn restored(&self) -> Option<&Finished> {
+        self.restored.as_ref()
     }
 
     /// Whether the server's files bypass the page cache.

@@ -11,16 +11,19 @@ use zoo_core::pipeline;
 use zoo_core::quorum::{Configurations, Member, Membership};
 use zoo_core::replica;
 use zoo_core::shard;
-use zoo_core::storage;
+use zoo_core::storage::startup::Role;
+use zoo_core::storage::timeline::Limits;
+use zoo_core::storage::{self, recovery};
 use zoo_core::time::Instant;
 use zoo_core::tree;
 
 use super::audit;
 use super::peer_tls::PeerTls;
 use crate::admin;
+use crate::datadir::{DataDir, Layout, Rules};
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
-use crate::rt::{clock, process};
+use crate::rt::{clock, process, ring};
 use crate::tls;
 
 /// Options of a complete server.
@@ -36,9 +39,8 @@ pub struct Options {
     pub snapshot_folder: PathBuf,
     /// The folder for the log. It may be the same as the snapshot folder.
     pub log_folder: PathBuf,
-    /// An empty file that is created after the first write reaches the log, and before that write is acknowledged. It
-    /// tells later starts that a log must exist.
-    pub has_log_file: Option<PathBuf>,
+    /// What the server does about missing folders and data.
+    pub rules: Rules,
     /// A random number that becomes the log's id if the folder is empty and a new log is created.
     pub log_id: u64,
     /// Threads that help to decode a snapshot.
@@ -100,7 +102,7 @@ impl Options {
             listen_backlog: 1024,
             snapshot_folder: folder.to_owned(),
             log_folder: folder.to_owned(),
-            has_log_file: None,
+            rules: Rules::default(),
             log_id: process::random(),
             recovery_threads: 1,
             server_id: ServerId(0),
@@ -139,6 +141,40 @@ impl Options {
             audit: None,
             backup: None,
             fault: None,
+        }
+    }
+
+    /// The data directory of the server with these options.
+    pub fn data_dir(&self) -> DataDir {
+        let member = self.ensemble.as_ref().map(|ensemble| &ensemble.replica);
+        let role = match member {
+            None => Role::Standalone,
+            Some(it) if it.configurations.committed().participants().all(|voter| voter.id == it.my_id) => {
+                Role::OnlyVoter
+            }
+            Some(_) => Role::Member,
+        };
+        DataDir {
+            layout: Layout { snapshots: self.snapshot_folder.clone(), log: self.log_folder.clone() },
+            role,
+            limits: Limits {
+                request_bytes_max: self.shard.core.frame_bytes_max,
+                session_timeout_max_ms: self.pipeline.session_timeout_max_ms,
+            },
+            rules: self.rules,
+            ring: ring::Options { io: self.io, spin: self.cores.spin, ..ring::Options::default() },
+            fault: self.fault,
+            recovery: recovery::Options {
+                tree: self.tree,
+                threads: self.recovery_threads,
+                is_member: member.is_some(),
+                history_records_max: member.map_or(0, |member| member.history.count_max),
+                history_bytes_max: member.map_or(0, |member| member.history.bytes_max),
+            },
+            log: self.storage.clone(),
+            log_id: self.log_id,
+            time_to_forget_promises: member.map_or(Duration::ZERO, |member| member.zab.time_to_forget_promises()),
+            archive: self.backup.as_ref().map(|backup| backup.store.clone()),
         }
     }
 }

@@ -206,7 +206,7 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
 fn the_has_log_file_exists_when_the_first_write_is_acknowledged() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("has-log");
-    let options = Options { has_log_file: Some(file.clone()), ..Options::in_folder(folder.path()) };
+    let options = Options::in_folder(folder.path());
     let server = Server::start(options).expect("starts");
     assert!(!file.exists(), "after a crash now, the next start would look for a log that may not exist yet");
     let _session = connect(&server);

@@ -1,10 +1,19 @@
-//! Advice for the operator when the server fails to start.
+//! Advice for the operator when the server fails to start, or a command cannot use its data.
 
 use std::fmt::Display;
 use std::io;
+use std::path::PathBuf;
 
+use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
+use zoo_core::storage::apache::export::ExportError;
+use zoo_core::storage::apache::folder::ReadError;
 use zoo_core::storage::disk::DiskError;
+use zoo_core::storage::intent::{Intent, Stage};
+use zoo_core::storage::startup::{Comparison, Refusal};
+use zoo_core::time::WallTime;
+use zoo_runtime::admin::iso_time;
+use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, INITIALIZE, Layout};
 use zoo_runtime::rt::listener::BindError;
 use zoo_runtime::rt::ring::OpenError;
 use zoo_runtime::server::node::StartError;
@@ -12,21 +21,190 @@ use zoo_runtime::server::node::StartError;
 use super::failure::Failure;
 use super::summary::folders;
 use super::{EXIT_ADMIN_PORT, EXIT_DATA, EXIT_FAILED};
-use crate::config::{Config, READ_ONLY_ADVICE};
+use crate::config::Config;
 use crate::http::{self, Interface};
 
 /// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
-    let (code, place, advice) = match error {
-        StartError::Bind(error) => (EXIT_FAILED, None, Some(bind(error).to_owned())),
-        StartError::Folder(OpenError::Backend(_)) | StartError::Executor(_) | StartError::Thread(_) => {
-            (EXIT_FAILED, None, None)
+    match error {
+        StartError::Bind(error) => Failure::new(EXIT_FAILED, error, None, Some(bind(error))),
+        StartError::Executor(_) | StartError::Thread(_) => Failure::new(EXIT_FAILED, error, None, None),
+        StartError::Data(Error::Open(OpenError::Locked { .. })) => {
+            Failure::new(EXIT_DATA, error, None, Some("stop that server, or set another dataDir (and dataLogDir)"))
         }
+        StartError::Data(error) => data_failed(error, config),
+    }
+}
+
+/// Returns the message and exit code for a failed operation on the data directory.
+pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
+    let (data_dir, data_log_dir) = (&config.storage.data_dir, &config.storage.data_log_dir);
+    let layout = Layout { snapshots: datadir::folder(data_dir), log: datadir::folder(data_log_dir) };
+    let [apache, apache_log] = layout.apache();
+    let (place, advice): (Option<&PathBuf>, String) = match error {
+        Error::Refused(refusal) => return refused(refusal, &layout, config),
+        Error::Apache(error) => return read_failed(error, &layout),
+        Error::Open(OpenError::Backend(_)) => return Failure::new(EXIT_FAILED, error, None, None),
         // No location is added, because these errors already name the folder.
-        StartError::Folder(error) => (EXIT_DATA, None, folder(error).map(str::to_owned)),
-        StartError::Storage(error) => (EXIT_DATA, Some(folders(config)), Some(storage(error, config))),
+        Error::Open(error) => return Failure::new(EXIT_DATA, error, None, folder(error)),
+        Error::Storage(error) => {
+            return Failure::new(EXIT_DATA, error, Some(&folders(config)), Some(&storage(error, config)));
+        }
+        Error::Export(ExportError::Empty | ExportError::InDoubt | ExportError::Storage(_)) => {
+            return Failure::new(EXIT_DATA, error, Some(&data_dir.display()), None);
+        }
+        Error::Export(_) => {
+            return Failure::new(EXIT_FAILED, error, None, Some("check the free disk space; zoo-1 is unchanged"));
+        }
+        Error::File { path, source, .. } => (Some(path), format!("{}; then try again", file_system(source))),
+        Error::Upload(source) => (Some(data_dir), format!("{}; then try again", file_system(source))),
+        Error::NoFolder(path) => (Some(path), "mount or create it, or set another dataDir".into()),
+        Error::NoData => (Some(data_dir), "check dataDir and dataLogDir, and that they are mounted".into()),
+        Error::NoApacheData => (Some(&apache), "check dataDir and dataLogDir".into()),
+        Error::NotEmpty(path) => {
+            (Some(path), format!("stop the server, and {}; nothing was changed", how_to_empty(config)))
+        }
+        Error::NoApacheLog => {
+            let check = "check that dataLogDir is correct and mounted";
+            let advice =
+                format!("{check}; to accept the snapshot alone, create the empty folder {}", apache_log.display());
+            (Some(&apache_log), advice)
+        }
+        Error::ApacheIsNewer(_) => {
+            (Some(data_dir), "stop Apache's server, and run `zoo-server import ZOO_CFG` first".into())
+        }
+        Error::NothingToCut => (
+            Some(data_dir),
+            format!("add `--use {APACHE_FOLDER}` to import it again, without the later changes in {FOLDER}"),
+        ),
+        Error::Invalid(_) | Error::TooLarge(_) => (None, "correct that, or use other data; nothing was changed".into()),
+        Error::NoSpace(_) => (Some(data_dir), "free disk space, and run the command again".into()),
     };
-    Failure::new(code, error, place.as_ref().map(|place| place as &dyn Display), advice.as_deref())
+    let place = place.map(|path| path.display());
+    Failure::new(EXIT_DATA, error, place.as_ref().map(|place| place as &dyn Display), Some(&advice))
+}
+
+fn how_to_empty(config: &Config) -> String {
+    match config.quorum {
+        Some(_) => "set its data aside with `zoo-server discard ZOO_CFG`".to_owned(),
+        None => format!("move {FOLDER} and {APACHE_FOLDER} out of dataDir and dataLogDir"),
+    }
+}
+
+fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
+    let (data_dir, initialize) = (config.storage.data_dir.clone(), layout.beside(INITIALIZE));
+    let accept = format!("create the file {} and start again", initialize.display());
+    let (place, advice) = match refusal {
+        Refusal::Unfinished(intent) => (layout.beside(&intent.name()), how_to_finish(*intent).to_owned()),
+        Refusal::StandaloneDiscard(intent) => (layout.beside(&intent.name()), "remove the file".to_owned()),
+        Refusal::Nested(path) => (
+            path.clone(),
+            format!("to use its data, let it replace the {FOLDER} around it; otherwise move it elsewhere"),
+        ),
+        Refusal::LogLost => (
+            layout.log.clone(),
+            format!(
+                "check that dataLogDir is correct and mounted; if the log is permanently lost and you have an archive, \
+                 see `zoo-server backup restore --help`. To start from a snapshot alone, remove log.marker if it is \
+                 left, {accept}"
+            ),
+        ),
+        Refusal::Empty => {
+            (layout.snapshots.clone(), format!("if this server is new, or the others have all the data, {accept}"))
+        }
+        Refusal::EmptyBesideArchive => (
+            data_dir,
+            format!(
+                "check that dataDir is correct and mounted, or run `zoo-server backup restore STORE ZOO_CFG`. To start \
+                 with an empty tree, set another zoo.backup.store, or {accept}"
+            ),
+        ),
+        Refusal::OwnLost => (
+            data_dir,
+            format!(
+                "restore {FOLDER}, or run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` to accept the outdated data"
+            ),
+        ),
+        Refusal::Diverged(_) => (
+            data_dir,
+            format!(
+                "choose one with `zoo-server import --use {APACHE_FOLDER} ZOO_CFG` or `--use {FOLDER}`; the other folder is kept"
+            ),
+        ),
+        Refusal::UnseenBackup(_) => (
+            layout.beside(APACHE_FOLDER),
+            format!(
+                "to restore the backup, run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`{}; to ignore it, run \
+                 `zoo-server import --use {FOLDER} ZOO_CFG`",
+                if config.quorum.is_some() { " on every member" } else { "" }
+            ),
+        ),
+    };
+    let problem = match refusal {
+        Refusal::LogLost | Refusal::Empty => format!("{}: {refusal}", place.display()),
+        Refusal::Diverged(comparison) | Refusal::UnseenBackup(comparison) => format!("{refusal}: {}", ends(comparison)),
+        _ => refusal.to_string(),
+    };
+    Failure::new(EXIT_DATA, problem, Some(&place.display()), Some(&advice))
+}
+
+const fn how_to_finish(intent: Intent) -> &'static str {
+    match intent {
+        Intent::Discard { .. } => "run `zoo-server discard ZOO_CFG` to complete it",
+        Intent::Restore(Stage::Reading) => {
+            "run `zoo-server backup restore` again; to give the restore up, remove that file"
+        }
+        Intent::Restore(Stage::Begun(_)) => "run `zoo-server backup restore` again",
+        Intent::Recover(_) => "run the same `zoo-server recover --accept` command again",
+        Intent::Restore(_) | Intent::Import { .. } => "start the server once to complete the restore",
+    }
+}
+
+fn ends(Comparison { apache, own, .. }: &Comparison) -> String {
+    let end = |zxid: Zxid, time_ms: Option<i64>| match time_ms {
+        Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
+        None => zxid.to_string(),
+    };
+    let own = own.as_ref().map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    format!("{APACHE_FOLDER} ends at {}, {FOLDER} at {own}", end(apache.last(), apache.log_end.map(|end| end.time_ms)))
+}
+
+fn read_failed(error: &ReadError, layout: &Layout) -> Failure {
+    let [snapshots, logs] = layout.apache();
+    let advice = match error {
+        ReadError::Storage(error) => return apache_failed(error, layout),
+        ReadError::DamagedLog { last, .. } => format!(
+            "`zoo-server log verify {}` shows the damage. To discard everything from the damage on, run \
+             `zoo-server import --cut-at {last} ZOO_CFG`",
+            logs.display()
+        ),
+        ReadError::CutTooEarly { oldest, .. } => format!("cut at {oldest} or later, or restore an older snapshot"),
+        ReadError::Invalid(_) => "correct that on the Apache server, or use other data".to_owned(),
+        ReadError::TtlDisabled(_) => {
+            "set extendedTypesEnabled=true in zoo.cfg; Apache ZooKeeper may have had it as a JVM flag".to_owned()
+        }
+        ReadError::Diverged { last } => format!(
+            "move {APACHE_FOLDER} away, and the leader sends the data. If all members report this, keep the data with \
+             `zoo-server import --cut-at {last} ZOO_CFG`"
+        ),
+    };
+    let place = if matches!(error, ReadError::DamagedLog { .. }) { logs } else { snapshots };
+    Failure::new(EXIT_DATA, error, Some(&place.display()), Some(&advice))
+}
+
+fn apache_failed(error: &StorageError, layout: &Layout) -> Failure {
+    let [snapshots, logs] = layout.apache();
+    let place = if error.file().starts_with("log.") { logs } else { snapshots };
+    let shown = place.display();
+    let advice = match error {
+        StorageError::Disk(_) => "let the server's user read the folder and every file in it".to_owned(),
+        StorageError::Foreign { .. } => "correct dataDir and dataLogDir, or move the file".to_owned(),
+        StorageError::Missing { .. } => {
+            "restore the snapshots; if the log has the whole history, set snapshot.trust.empty=true".to_owned()
+        }
+        _ => "restore the file from a copy; in an ensemble, move version-2 away: the leader sends the data".to_owned(),
+    };
+    Failure::new(EXIT_DATA, error, Some(&shown), Some(&advice))
 }
 
 /// Returns the message and exit code for an HTTP interface that failed to start.
@@ -61,18 +239,25 @@ fn bind(error: &BindError) -> &'static str {
 
 fn folder(error: &OpenError) -> Option<&'static str> {
     match error {
-        OpenError::Locked { .. } => Some("stop that server, or set another dataDir (and dataLogDir)"),
-        OpenError::Folder { source, .. } => Some(match source.kind() {
-            io::ErrorKind::PermissionDenied => {
-                "let the server's user read and write the folder and every file in it (chown -R)"
-            }
-            io::ErrorKind::ReadOnlyFilesystem => READ_ONLY_ADVICE,
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free up disk space",
-            _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
-        }),
+        OpenError::Locked { .. } => Some("stop the server first; nothing was changed"),
+        OpenError::Folder { source, .. } => Some(file_system(source)),
         OpenError::SelfTestFailed { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
         // No advice is added, because the messages of these errors already include it.
         OpenError::Backend(_) | OpenError::Misplaced { .. } => None,
+    }
+}
+
+fn file_system(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "let the server's user read and write the folder and every file in it (chown -R)"
+        }
+        // systemd's sandbox has that effect on some folders.
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "remount the file system read-write; under systemd, add the folder to ReadWritePaths (`systemctl edit zoo-server`)"
+        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free up disk space",
+        _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
     }
 }
 

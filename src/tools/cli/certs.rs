@@ -1,9 +1,8 @@
 //! `zoo-server certs`: creates a CA and the members' certificates for TLS between servers.
 
 use std::error::Error;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use zoo_runtime::rt::{files, owner};
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
@@ -66,7 +66,7 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
 }
 
 fn write_all(args: &CertsArgs) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(&args.out)?;
+    owner::create_folders(&args.out)?;
     let issuer = authority(&args.out)?;
     let trusted = fs::read_to_string(args.out.join("ca.pem")).map_err(|error| format!("ca.pem: {error}"))?;
     for member in &args.members {
@@ -80,7 +80,7 @@ fn write_all(args: &CertsArgs) -> Result<(), Box<dyn Error>> {
         params.crl_distribution_points.extend(args.crl.clone().map(|url| CrlDistributionPoint { uris: vec![url] }));
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &issuer)?;
-        fs::create_dir_all(&folder)?;
+        owner::create_folders(&folder)?;
         replace(&folder.join("member.pem"), &(key.serialize_pem() + &certificate.pem()), 0o600)?;
         replace(&folder.join("ca.pem"), &trusted, 0o644)?;
     }
@@ -137,9 +137,5 @@ fn valid_for(mut params: CertificateParams, name: &str, days: u32) -> Certificat
 
 /// Replaces a file in one step, because a running server may read it.
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let temporary = path.with_extension(format!("{}.tmp", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
+    files::replace(path, text.as_bytes(), mode, || Ok(()))
 }

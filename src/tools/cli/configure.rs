@@ -1,7 +1,7 @@
 //! Builds the server's configuration and options from the command line, the environment and the machine.
 
-use zoo_runtime::rt::clock;
 use zoo_runtime::rt::process::has_ipv6;
+use zoo_runtime::rt::{clock, owner};
 use zoo_runtime::server::options::Options;
 
 use super::failure::Failure;
@@ -31,6 +31,7 @@ pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
         environment: machine::environment(),
         has_ipv6: has_ipv6(),
     });
+    owner::note_data(options.data_dir().layout.owned());
     options.fault = fault::selected();
     options.pipeline.epoch_txns_max = fault::epoch_txns_max().unwrap_or(options.pipeline.epoch_txns_max);
     Ok(options)

@@ -3,9 +3,9 @@
 
 use std::fmt::{Display, Write as _};
 
+use super::EXIT_CONFIG;
 use super::logging::{self, print_error};
-use super::{EXIT_CONFIG, EXIT_DATA};
-use crate::config::{ConfigError, ErrorKind};
+use crate::config::ConfigError;
 
 /// A startup error and its exit code.
 pub(super) struct Failure {
@@ -46,14 +46,10 @@ impl Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        let code = match error.kind {
-            ErrorKind::DataFolder => EXIT_DATA,
-            _ => EXIT_CONFIG,
-        };
         let place = error.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
         let key = error.key.as_ref().map(|key| format!("{key}: ")).unwrap_or_default();
         let problem = format!("{place}{key}{}", error.problem);
         let place = error.place.as_ref().map(|place| place as &dyn Display);
-        Self::new(code, problem, place, Some(&error.advice))
+        Self::new(EXIT_CONFIG, problem, place, Some(&error.advice))
     }
 }

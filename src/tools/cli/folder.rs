@@ -11,6 +11,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
 use zoo_core::storage::log::format::segment_name;
 use zoo_core::storage::snapshot::snapshot_name;
+use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::live_folder::LiveFolder;
 
 use crate::config::{self, APACHE_FOLDER};
@@ -131,13 +132,6 @@ impl Target {
         }
         Ok(all)
     }
-}
-
-/// Whether a folder has snapshots or a log.
-pub(super) fn has_data(folder: &Path) -> bool {
-    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let mut names = names.map(|name| name.to_string_lossy().into_owned());
-    names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
 }
 
 /// Appends Apache's files (`others`) to the list of our files (`all`), and skips those that are already listed. A file

@@ -34,7 +34,6 @@ mod status;
 mod summary;
 mod supervisor;
 mod takeover;
-mod timeline;
 mod transfer;
 mod unprotected;
 

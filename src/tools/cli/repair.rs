@@ -9,33 +9,28 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::archive::{self, ArchiveError, Store, Timeline};
 use zoo_core::storage::salvage::{Filled, LogCopy, RepairError, Repaired, Source};
+use zoo_runtime::datadir::Error;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::ring::OpenError;
-use zoo_runtime::server::node::StartError;
-use zoo_runtime::server::repair::repair;
 
 use super::args::RepairArgs;
 use super::failure::Failure;
 use super::logging::print_text;
 use super::summary::folders;
-use super::takeover::{ended, with_folders};
+use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
 use crate::config::{self, Config, FOLDER};
 use crate::store::Location;
 
 pub(super) fn run(args: &RepairArgs) -> ExitCode {
-    ended(with_folders(&args.config, |config, options| {
-        let storage = &config.storage;
-        if let Some(missing) = [&options.snapshot_folder, &options.log_folder].into_iter().find(|it| !it.is_dir()) {
-            let advice = "check dataDir and dataLogDir, and that they are mounted";
-            return Err(Failure::new(EXIT_DATA, "there is no data to repair", Some(&missing.display()), Some(advice)));
-        }
-        config::check_log(&storage.data_dir, &storage.data_log_dir, false)?;
+    ended(configured(&args.config).and_then(|(config, options)| {
+        let config = &config;
         let mut sources = Vec::new();
         for location in &args.from {
             sources.extend(open(location)?);
         }
-        let repaired = repair(options, &mut sources, args.accept_loss).map_err(|error| cannot_open(error, config))?;
+        let repaired = options.data_dir().repair(&mut sources, args.accept_loss);
+        let repaired = repaired.map_err(|error| cannot_open(error, config))?;
         match repaired.map_err(|error| failed(&error, config))? {
             Some(repaired) => print_text(&summary(&repaired, config)),
             None => print_text("nothing to repair: the server can recover its data\n"),
@@ -113,9 +108,9 @@ fn summary(repaired: &Repaired, config: &Config) -> String {
     text + "The old files are kept as *.damaged. Start the server.\n"
 }
 
-fn cannot_open(error: OpenError, config: &Config) -> Failure {
+fn cannot_open(error: Error, config: &Config) -> Failure {
     match error {
-        OpenError::Locked { folder, owner } => {
+        Error::Open(OpenError::Locked { folder, owner }) => {
             let problem = format!("cannot repair the data of a running server: it is in use by {owner}");
             Failure::new(
                 EXIT_DATA,
@@ -124,7 +119,11 @@ fn cannot_open(error: OpenError, config: &Config) -> Failure {
                 Some("stop the server first; nothing was changed"),
             )
         }
-        error => advice::start_failed(&StartError::Folder(error), config),
+        Error::NoData => {
+            let advice = "check dataDir and dataLogDir, and that they are mounted";
+            Failure::new(EXIT_DATA, "there is no data to repair", Some(&folders(config)), Some(advice))
+        }
+        error => advice::data_failed(&error, config),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use zoo_runtime::admin::version::VERSION;
+use zoo_runtime::datadir::{DataDir, Finished};
 use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits, process};
@@ -13,7 +14,6 @@ use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
 use zoo_runtime::server::options::Options;
-use zoo_runtime::server::restore::{self, Finished, Staging};
 
 use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
@@ -22,7 +22,7 @@ use super::logging::{self, print_error, print_text};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, discard, fault, refresh, takeover, timeline, unprotected};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
 use crate::config::{self, Config};
 use crate::http::{self, HttpServer};
 
@@ -79,7 +79,7 @@ struct Started {
     audit: Option<AuditLog>,
     banner: String,
     config: Config,
-    staging: Staging,
+    data_dir: DataDir,
 }
 
 fn configuration(args: &RunArgs) -> Result<Config, Failure> {
@@ -110,31 +110,12 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
     refresh::start(&config.tls_ports)?;
-    let storage = &config.storage;
     config::record_member_list(&config);
-    let mut options = server_options(&config)?;
-    discard::finish(&config, &options)?;
-    timeline::check_none_pending(&options, Some(restore::Source::Upload))?;
-    config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
-    takeover::finish_setting_aside(&config)?;
-    let is_marked = config::take_initialize(&storage.data_dir)?;
-    let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
-    timeline::finish_staged(&config, &options)?;
-    // `check_log` must run before `before_start`, because it stops the startup if this server's log is missing. Without
-    // that log, Apache's data would look newer than this server's, and `before_start` would import it.
-    takeover::before_start(&config, &options)?;
-    let staging = Staging::of(&options);
-    if let Some(quorum) = &config.quorum {
-        config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
-    }
     config::back_up(&config);
-    if let Some(ensemble) = &mut options.ensemble {
-        ensemble.replica.is_new = is_marked && !has_lost_log;
-    }
-    options.audit = audit.as_ref().map(AuditLog::queue);
+    let options = Options { audit: audit.as_ref().map(AuditLog::queue), ..server_options(&config)? };
+    let data_dir = options.data_dir();
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     audit.iter().for_each(AuditLog::record_start);
-    restore::discard_upload(staging.snapshot_folder());
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
         target: "server",
@@ -146,7 +127,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     } else {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
-    Ok(Some(Started { server, http, audit, banner, config, staging }))
+    Ok(Some(Started { server, http, audit, banner, config, data_dir }))
 }
 
 /// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin
@@ -164,12 +145,12 @@ fn restart(
         refresh::start(&config.tls_ports)?;
     }
     let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
-    let result = match timeline::finish_staged(config, &options)? {
+    let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
+    let result = match server.restored() {
         Some(Finished::Installed(_)) => Ok(()),
         Some(Finished::Rejected(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
         None => Err("Restore failed, the data is unchanged: the staged file was removed".to_owned()),
     };
-    let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
     http.attach(server.inspector());
     Ok((server, result))
 }
@@ -271,10 +252,10 @@ fn serve(
     signaled: &OnceLock<Arc<Supervisor>>,
     notifier: &Notifier,
 ) -> Result<ExitCode, Failure> {
-    let Started { mut server, audit, http, banner, mut config, staging } = started;
+    let Started { mut server, audit, http, banner, mut config, data_dir } = started;
     // HTTP keeps the keys of the first configuration, so they must stay fresh after a restore has replaced it.
     let _first_ports = config.tls_ports.clone();
-    let supervisor = Arc::new(Supervisor::new(staging));
+    let supervisor = Arc::new(Supervisor::new(data_dir));
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());
     if let Some(http) = &http {

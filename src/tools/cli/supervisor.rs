@@ -11,8 +11,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::timeline;
 use zoo_core::tree::Version;
+use zoo_runtime::datadir::DataDir;
 use zoo_runtime::server::node::Server;
-use zoo_runtime::server::restore::{self, Staging};
 
 use crate::http::Restorer;
 
@@ -22,7 +22,7 @@ pub(super) type RestoreResult = Result<(), String>;
 /// Shared state that lets the signal thread and the admin command `restore` stop the server. After the server has
 /// stopped, the main thread reads this state to decide whether to exit or to start a new server.
 pub(super) struct Supervisor {
-    staging: Staging,
+    data_dir: DataDir,
     state: Mutex<State>,
 }
 
@@ -45,8 +45,8 @@ impl State {
 }
 
 impl Supervisor {
-    pub(super) fn new(staging: Staging) -> Self {
-        Self { staging, state: Mutex::default() }
+    pub(super) fn new(data_dir: DataDir) -> Self {
+        Self { data_dir, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -82,7 +82,9 @@ impl Restorer for Supervisor {
     fn restore(&self, current: Version, body: &mut dyn Read) -> Result<Zxid, String> {
         let fingerprint = timeline::fingerprint(&current);
         drop(current);
-        let zxid = restore::stage(&self.staging, fingerprint, body)
+        let zxid = self
+            .data_dir
+            .stage(fingerprint, body)
             .map_err(|error| format!("Restore failed, the data is unchanged: {error}"))?;
         tracing::warn!(
             target: "server",

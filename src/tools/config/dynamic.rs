@@ -39,13 +39,14 @@
 //! A server needs the addresses in its own `server.N` line to start. The committed configuration lacks that line if the
 //! server has not joined yet, or was removed. A comment in the dynamic file then stores the line ([`NOT_A_MEMBER`]).
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use zoo_core::quorum::{Member, Membership};
+use zoo_runtime::rt::files;
 use zoo_runtime::server::options::ConfigStore;
 
 use super::error::Location;
@@ -455,46 +456,39 @@ fn escaped(text: &str) -> String {
 
 /// Replaces a file atomically and durably. Preserves symbolic links and permissions.
 fn write(file: &Path, bytes: &[u8]) -> Result<(), String> {
-    let problem = |what: &str, error: io::Error| format!("{}: cannot be {what}: {error}", file.display());
-    let real = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
-    let beside = beside(&real, ".tmp");
-    let mut written = operation(|| File::create(&beside)).map_err(|error| problem("written", error))?;
-    if let Ok(about) = fs::metadata(&real) {
-        // `recover` may run as root, and the server must still be able to read the file. Other users keep their own id.
-        let _ = fchown(&written, Some(about.uid()), Some(about.gid()));
-        written.set_permissions(about.permissions()).map_err(|error| problem("written", error))?;
-    }
-    operation(|| written.write_all(bytes)).map_err(|error| problem("written", error))?;
-    operation(|| written.sync_all()).map_err(|error| problem("synced", error))?;
-    operation(|| fs::rename(&beside, &real)).map_err(|error| problem("replaced", error))?;
-    sync_folder_of(&real).map_err(|error| problem("synced", error))
+    write_as(file, bytes, 0o666)
+}
+
+fn write_as(file: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+    files::replace(file, bytes, mode, proceed)
+        .map_err(|error| format!("{}: cannot be written: {error}", file.display()))
 }
 
 /// Removes a file, durably.
 fn remove(file: &Path) -> io::Result<()> {
-    operation(|| fs::remove_file(file))?;
-    sync_folder_of(file)
+    proceed().and_then(|()| files::remove(file))
 }
 
 fn folder_of(file: &Path) -> &Path {
     file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
-fn sync_folder_of(file: &Path) -> io::Result<()> {
-    operation(|| File::open(folder_of(file)).and_then(|folder| folder.sync_all()))
-}
-
-/// Every file change goes through here, so that tests can simulate a crash between any two changes.
-fn operation<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+/// Every file change asks here first, so that tests can simulate a crash between any two changes.
+fn proceed() -> io::Result<()> {
     #[cfg(test)]
     tests::check_crash_point()?;
-    change()
+    Ok(())
 }
 
 /// Copies zoo.cfg before a reconfiguration removes its member lines.
 pub(super) fn back_up(static_file: &Path) -> Result<(), String> {
     let bytes = fs::read(static_file).map_err(|error| format!("{}: cannot be read: {error}", static_file.display()))?;
-    write(&beside(static_file, ".bak"), &bytes)
+    // The file may have passwords.
+    write_as(
+        &beside(static_file, ".bak"),
+        &bytes,
+        fs::metadata(static_file).map_or(0o600, |it| it.mode() & 0o666 | 0o600),
+    )
 }
 
 #[cfg(test)]

@@ -54,8 +54,6 @@ pub enum ErrorKind {
     Unprotected,
     /// A valid ensemble configuration that this version does not support.
     Ensemble,
-    /// The data folder cannot be used.
-    DataFolder,
 }
 
 /// Why the server cannot start with this configuration.

@@ -11,9 +11,8 @@ use zoo_core::time::Instant;
 use zoo_core::zab::HistoryOptions;
 use zoo_core::{pipeline, replica, storage, tree};
 use zoo_runtime::admin::status::{About, ConfStatus, EnvironmentStatus, MemberStatus};
-use zoo_runtime::server;
+use zoo_runtime::{datadir, server};
 
-use super::data_dir::has_log_file;
 use super::dynamic::DynamicFiles;
 use super::{Config, Listen, PurgeWhen, QuorumConfig, folder};
 use crate::http;
@@ -67,7 +66,7 @@ pub struct Start {
 }
 
 impl Config {
-    /// Builds the options of a standalone server or an ensemble member. The folders are those that [`super::prepare`] created.
+    /// Builds the options of a standalone server or an ensemble member.
     pub fn server_options(&self, start: &Start) -> server::options::Options {
         let [hash_seed, log_id, seed] = start.random;
         let tls = self.security.tls.as_ref();
@@ -88,7 +87,11 @@ impl Config {
             listen_backlog: self.client.listen_backlog.unwrap_or(LISTEN_BACKLOG_DEFAULT),
             snapshot_folder: folder(&self.storage.data_dir),
             log_folder: folder(&self.storage.data_log_dir),
-            has_log_file: Some(has_log_file(&self.storage.data_dir)),
+            rules: datadir::Rules {
+                creates_folders: self.storage.autocreate,
+                may_start_empty: self.quorum.as_ref().is_none_or(|quorum| quorum.db_autocreate),
+                trusts_empty_snapshot: self.storage.trusts_empty_snapshot,
+            },
             log_id,
             recovery_threads: self.cores.shards.len().clamp(1, 8),
             server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),

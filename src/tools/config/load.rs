@@ -19,6 +19,7 @@ use super::http::HttpConfig;
 use super::jvm_flags::Flags;
 use super::listen::Listen;
 use super::members::MemberLines;
+use super::my_id::read_my_id;
 use super::notices::{Notice, NoticeKind, Notices};
 use super::properties_file::read_properties;
 use super::quorum::{self, Participation, QuorumConfig};
@@ -26,7 +27,7 @@ use super::session::SessionConfig;
 use super::settings::Settings;
 use super::storage::StorageConfig;
 use super::tree::TreeConfig;
-use super::{Config, data_dir, listen, protections, security};
+use super::{Config, listen, protections, security};
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -188,7 +189,7 @@ impl Basics {
 
 fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Path>) -> Result<Basics, ConfigError> {
     let storage = StorageConfig::read(settings)?;
-    let my_id = data_dir::read_my_id(&storage.data_dir)?;
+    let my_id = read_my_id(&storage.data_dir)?;
     let lines = MemberLines::read(settings, lines, &storage.data_dir, file)?;
     let (static_listen, secure_listen) = listen::read(settings)?;
     let session = SessionConfig::read(settings)?;

@@ -37,7 +37,6 @@ mod client;
 mod client_tls;
 mod console;
 mod cores;
-mod data_dir;
 mod disclosure;
 mod dynamic;
 mod ensemble;
@@ -51,6 +50,7 @@ mod keys;
 mod listen;
 mod load;
 mod members;
+mod my_id;
 mod notices;
 pub mod properties;
 mod properties_file;
@@ -72,6 +72,7 @@ mod tls_port;
 mod tree;
 
 use zoo_core::quorum::Membership;
+pub use zoo_runtime::datadir::{APACHE_FOLDER, FOLDER, folder};
 use zoo_runtime::server::options::ConfigStore;
 
 pub use access::AccessConfig;
@@ -79,10 +80,6 @@ pub use audit::AuditConfig;
 pub use backup::BackupConfig;
 pub use client::ClientConfig;
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
-pub use data_dir::{
-    APACHE_FOLDER, DISCARD, FOLDER, INITIALIZE, READ_ONLY_ADVICE, check_log, check_voter, folder, prepare,
-    take_initialize,
-};
 pub use disclosure::Disclosure;
 pub use dynamic::ConfigFiles;
 pub use env_file::Variables;

@@ -46,6 +46,8 @@ pub struct EnsembleOptions {
     /// Whether the operator has declared this server new by creating the file `initialize`. If so, the server votes
     /// although it has no data.
     pub is_new: bool,
+    /// Whether this member is empty although its archive is not. If so, it helps to elect only a leader that has data.
+    pub awaits_data: bool,
     /// This server's data folders, so that log messages can name them.
     pub data_folders: Vec<PathBuf>,
 }
@@ -68,6 +70,7 @@ impl EnsembleOptions {
             history: HistoryOptions::default(),
             packet_bytes_max: storage::core::Options::default().record_len_max,
             is_new: false,
+            awaits_data: false,
             data_folders: Vec::new(),
         }
     }
@@ -120,6 +123,10 @@ impl MemberOptions {
 
     pub(super) const fn packet_bytes_max(&self) -> usize {
         self.options.packet_bytes_max
+    }
+
+    pub(super) const fn awaits_data(&self) -> bool {
+        self.options.awaits_data
     }
 
     pub(super) const fn is_new(&self) -> bool {

@@ -471,6 +471,7 @@ impl Member {
             is_newly_restored: self.disk.epochs().lineage.is_newly_restored(),
             has_wrong_tree: self.carryover.has_wrong_tree(),
             has_damaged_files: self.disk.epochs().has_damaged_files(),
+            awaits_data: self.options.awaits_data() && self.trust(common) == Trust::Empty,
         };
         let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {

@@ -63,7 +63,7 @@ fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     // A standalone server has committed all its records, but only its znodes are worth keeping.
     let standalone = if cx.common.pipeline().view().has_client_znodes() { cx.common.log_end() } else { Zxid::ZERO };
     options.committed = if cx.common.log_end().epoch() == Epoch(0) { standalone } else { cx.disk.committed() };
-    options.damaged_through = cx.disk.epochs().damaged_through;
+    options.damaged_through = cx.disk.epochs().damaged_through.max(Zxid(cx.options.awaits_data().into()));
     options.has_wrong_tree = cx.carryover.has_wrong_tree();
     options.want_snapshot = cx.carryover.take_snapshot_request();
     options.key = cx.common.pipeline().key_use();

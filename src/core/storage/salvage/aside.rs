@@ -12,7 +12,8 @@ use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{UNSUPPORTED_VERSION, segment_sequence};
 use crate::storage::log::tail::is_zero_from;
-use crate::wire::trust::Trust;
+use crate::storage::placement::is_beside_snapshots;
+use crate::storage::snapshot::format::snapshot_zxid;
 
 /// What an ensemble member does about a failed recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,15 +35,29 @@ pub fn remedy(disk: &mut dyn Disk, error: &StorageError) -> Result<Remedy, Stora
         return Ok(Remedy::AskOperator);
     }
     let Some(saved) = saved_epochs(disk)? else { return Ok(Remedy::WaitAndSetAside) };
-    let has_followed = match saved.trust {
-        Trust::Complete | Trust::Empty => saved.current > Epoch(0) && !saved.lineage.is_newly_restored(),
-        Trust::Recovering => true,
-        Trust::Diverged => false,
-    };
     let remains = Remains::read(disk, "")?;
+    let last = remains.end(disk)?.0;
+    // A member that has lost only `dataDir` has no epochs. Only a leader can have given it records of an epoch.
+    let is_bare =
+        !disk.list()?.iter().any(|file| is_beside_snapshots(&file.name) && !file.name.starts_with(PENDING_NAME));
+    let has_lost_epochs = is_bare && (last.epoch() > Epoch(0) || is_pending(disk));
     // Without a snapshot of its own, a log of a later epoch may be another ensemble's volume.
-    let is_own_log = remains.is_one_server.is_some() || remains.end(disk)?.0.epoch() <= saved.accepted;
-    Ok(if has_followed && is_own_log { Remedy::SetAside } else { Remedy::AskOperator })
+    let is_own_log = remains.is_one_server.is_some() || last.epoch() <= saved.accepted;
+    Ok(if saved.has_followed() && is_own_log || has_lost_epochs { Remedy::SetAside } else { Remedy::AskOperator })
+}
+
+/// Saves that a member has lost its whole log. That log may only be unmounted, and may have the last copy of a write. So
+/// the member treats it like damaged files that reach beyond its snapshots. Members that have all lost their logs
+/// then elect no leader.
+///
+/// # Errors
+/// If a disk operation fails.
+pub fn note_lost_log(disk: &mut dyn Disk) -> Result<(), StorageError> {
+    // If the epochs are damaged too, recovery fails, and everything is set aside.
+    let Some(saved) = saved_epochs(disk)? else { return Ok(()) };
+    let snapshot = disk.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).max().unwrap_or_default();
+    let Epochs { damaged_through, trust, .. } = saved.clone().after_damage(Zxid(snapshot.0.saturating_add(1)));
+    epochs::overwrite(disk, &Epochs { damaged_through, trust, ..saved })
 }
 
 /// Whether `error` shows damage, and not a mistake such as the wrong volume or an older release.

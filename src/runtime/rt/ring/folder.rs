@@ -5,6 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
@@ -14,6 +15,7 @@ use zoo_core::storage::disk::{Birth, DiskError, FileStat};
 
 use super::disk_error;
 use crate::rt::backend::{BackendError, Choice};
+use crate::rt::owner;
 use crate::rt::process::disk_space_of;
 
 /// The folder's lock file. It contains the owner's process id.
@@ -36,11 +38,20 @@ pub struct Options {
     pub spin: Duration,
     /// The folder for snapshots and epochs. With `None`, they are kept in the log's folder.
     pub snapshot_folder: Option<PathBuf>,
+    /// The locks that the caller already holds. The ring shares them, and takes any other that it needs.
+    pub locks: Vec<Arc<FolderLock>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { io: Choice::Auto, direct: true, durability: None, spin: Duration::ZERO, snapshot_folder: None }
+        Self {
+            io: Choice::Auto,
+            direct: true,
+            durability: None,
+            spin: Duration::ZERO,
+            snapshot_folder: None,
+            locks: Vec::new(),
+        }
     }
 }
 
@@ -128,7 +139,7 @@ pub(super) struct LockedFolder {
     /// Whether directory entries have changed since the last sync.
     pub(super) is_changed: bool,
     /// The lock on the folder. It is held until the ring is dropped.
-    lock: File,
+    lock: Arc<FolderLock>,
     /// What [`Self::has_changed`] saw last, if any later change would differ from it.
     seen: Option<FileStat>,
 }
@@ -141,7 +152,8 @@ impl LockedFolder {
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
-        fs::create_dir_all(folder).map_err(failed("creating it"))?;
+        let held = options.locks.iter().find(|lock| is_same(&lock.folder, folder)).cloned();
+        let lock = held.map_or_else(|| FolderLock::take(folder), Ok)?;
         // Sync the parent directory, so that the folder itself survives a power failure. Skip the sync if the parent is
         // unreadable, is read-only or does not support syncs.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
@@ -153,7 +165,6 @@ impl LockedFolder {
         }
         let directory = File::open(folder).map_err(failed("opening it"))?;
         let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
-        let lock = lock_folder(folder)?;
         Ok(Self {
             path: folder.to_owned(),
             directory,
@@ -180,7 +191,7 @@ impl LockedFolder {
     /// The path of the folder or of its lock file, if that path no longer leads to the open one.
     pub(super) fn lost_path(&self) -> Option<PathBuf> {
         let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| file_stat(&metadata).identity);
-        let paths = [(self.path.clone(), &self.directory), (self.join(LOCK_FILE), &self.lock)];
+        let paths = [(self.path.clone(), &self.directory), (self.join(LOCK_FILE), &self.lock.file)];
         let mut lost =
             paths.into_iter().filter(|(path, open)| identity(fs::metadata(path)) != identity(open.metadata()));
         lost.next().map(|(path, _)| path)
@@ -193,7 +204,7 @@ impl LockedFolder {
         }
         let is_missing = !self.path.exists();
         // A folder that replaces this one may contain a hard link to the same lock file.
-        let _ = self.lock.unlock();
+        let _ = self.lock.file.unlock();
         let options = Options { direct: self.direct, durability: Some(self.durability), ..Options::default() };
         let fresh =
             Self::open(&self.path, &options).map_err(|error| disk_error("reopen", ".", 0, &io::Error::other(error)))?;
@@ -232,9 +243,9 @@ impl LockedFolder {
 
 /// Unlocks the folder explicitly, because closing the lock file is not enough. If another thread is starting a child
 /// process, the child shares the lock until it calls exec. An immediate restart would then find the folder in use.
-impl Drop for LockedFolder {
+impl Drop for FolderLock {
     fn drop(&mut self) {
-        let _ = self.lock.unlock();
+        let _ = self.file.unlock();
     }
 }
 
@@ -269,7 +280,7 @@ pub(super) fn file_len(mut file: &File) -> io::Result<u64> {
 }
 
 /// Whether two paths lead to one folder.
-pub(super) fn is_same(one: &Path, other: &Path) -> bool {
+pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
     match (fs::metadata(one), fs::metadata(other)) {
         (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
         _ => false,
@@ -318,11 +329,28 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     }
 }
 
-/// Locks a data folder until the returned file is closed.
-///
-/// # Errors
-/// If another process holds the lock, or the lock file cannot be opened.
-pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
+/// The lock on a data folder. Dropping it unlocks the folder.
+#[derive(Debug)]
+pub struct FolderLock {
+    folder: PathBuf,
+    file: File,
+}
+
+impl FolderLock {
+    /// Creates the folder if it is missing, and locks it.
+    ///
+    /// # Errors
+    /// If another process holds the lock, or the lock file cannot be opened.
+    pub fn take(folder: &Path) -> Result<Arc<Self>, OpenError> {
+        let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "creating it", source };
+        owner::create_folders(folder).map_err(failed)?;
+        let file = lock_folder(folder)?;
+        owner::hand_over_all(folder);
+        Ok(Arc::new(Self { folder: folder.to_owned(), file }))
+    }
+}
+
+fn lock_folder(folder: &Path) -> Result<File, OpenError> {
     let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "locking it", source };
     let mut lock = OpenOptions::new()
         .read(true)

@@ -7,6 +7,7 @@ use zoo_core::storage::{OperationError, StorageError};
 use zoo_core::wire::error_code::ErrorCode;
 
 use crate::client;
+use crate::datadir;
 use crate::rt::listener::BindError;
 use crate::rt::ring::OpenError;
 use crate::server::node::{self, ServerFailed};
@@ -192,13 +193,17 @@ impl StartError {
                 BindError::NoSuchAddress { .. } => io::ErrorKind::AddrNotAvailable,
                 BindError::Name { source, .. } | BindError::Other { source, .. } => source.kind(),
             })),
-            node::StartError::Folder(OpenError::Backend(_))
+            node::StartError::Data(datadir::Error::Open(OpenError::Backend(_)))
             | node::StartError::Executor(_)
             | node::StartError::Thread(_) => Self::Resources(with_kind(io::ErrorKind::Other)),
-            node::StartError::Folder(OpenError::Locked { .. }) => Self::DataDir(with_kind(io::ErrorKind::ResourceBusy)),
-            node::StartError::Folder(OpenError::Folder { source, .. }) => Self::DataDir(with_kind(source.kind())),
-            node::StartError::Folder(_) => Self::DataDir(with_kind(io::ErrorKind::InvalidData)),
-            node::StartError::Storage(error) => Self::Storage(error),
+            node::StartError::Data(datadir::Error::Storage(error)) => Self::Storage(error),
+            node::StartError::Data(error) => Self::DataDir(with_kind(match error {
+                datadir::Error::Open(OpenError::Locked { .. }) => io::ErrorKind::ResourceBusy,
+                datadir::Error::Open(OpenError::Folder { source, .. }) | datadir::Error::File { source, .. } => {
+                    source.kind()
+                }
+                _ => io::ErrorKind::InvalidData,
+            })),
         }
     }
 }

@@ -9,6 +9,7 @@ use zoo_core::wire::stat::Stat;
 
 use super::RECORD_LEN_MAX;
 use super::error::{Error, ErrorKind, StartError};
+use crate::datadir;
 use crate::rt::ring::{self, Ring};
 use crate::rt::{clock, process};
 
@@ -59,7 +60,7 @@ impl Storage {
         let directory = directory.as_ref();
         let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
         let ring = Ring::open(directory, &ring::Options::default());
-        let ring = ring.map_err(|error| failed(StartError::new(error.into()).into()))?;
+        let ring = ring.map_err(|error| failed(StartError::new(datadir::Error::Open(error).into()).into()))?;
         let mut options = DurableTreeOptions::new(process::random());
         options.tree.hash_seed = process::random();
         options.core.record_len_max = RECORD_LEN_MAX;

@@ -58,7 +58,7 @@ use zoo_core::storage::apache::SnapWriter;
 use super::learner_stream::LearnerStreams;
 use super::options::PeerOptions;
 use crate::rt::executor::spawn_local;
-use crate::rt::listener::{BindError, Listener};
+use crate::rt::listener::{BindError, HeldPort, Listener};
 use crate::rt::resolver::Resolver;
 use events::Events;
 use gate::Gate;
@@ -251,19 +251,19 @@ impl Peers {
 
 /// Opens the election port, and blocks the calling thread meanwhile. Retries as often as configured, because in a
 /// container the server's own host name may not resolve yet.
-pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<Listener>, BindError> {
+pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<HeldPort>, BindError> {
     address::election_binds(options, options.own.as_ref()).iter().map(|bind| open(bind, options)).collect()
 }
 
-fn open(bind: &address::Bind, options: &PeerOptions) -> Result<Listener, BindError> {
+fn open(bind: &address::Bind, options: &PeerOptions) -> Result<HeldPort, BindError> {
     let mut tries = 0;
     loop {
         let mut last = BindError::Name { name: format!("{bind}"), source: std::io::ErrorKind::NotFound.into() };
         match bind.resolve_blocking() {
             Ok(addresses) => {
                 for address in addresses {
-                    match Listener::bind(address, votes::BACKLOG) {
-                        Ok(listener) => return Ok(listener),
+                    match HeldPort::bind(address, votes::BACKLOG) {
+                        Ok(port) => return Ok(port),
                         Err(error) => last = error,
                     }
                 }

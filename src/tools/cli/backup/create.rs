@@ -22,13 +22,13 @@ use zoo_runtime::server::archived;
 use zoo_runtime::server::options::Options;
 
 use super::common::{ProgressLine, failure, mebibytes, stamp_text};
+use crate::cli::advice::data_failed;
 use crate::cli::args::ConfigArgs;
 use crate::cli::client_tls::TlsArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
-use crate::cli::takeover::{check_own_is_newest, configured};
+use crate::cli::takeover::configured;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
-use crate::config::{APACHE_FOLDER, FOLDER};
 use crate::store::Location;
 
 /// The command gives up after this many rounds in a row that write nothing.
@@ -69,11 +69,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
     if !is_running(&options) {
-        check_own_is_newest(&config, &options, |config, _| {
-            let problem = format!("Apache's server has written transactions to {APACHE_FOLDER} that {FOLDER} lacks");
-            let advice = "back up Apache's files, or stop it and run `zoo-server import ZOO_CFG` first";
-            Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
-        })?;
+        options.data_dir().check_is_current().map_err(|error| data_failed(&error, &config))?;
     }
     // A busy server purges its files sooner than a slow store takes them. Its snapshots are held before it is asked, so
     // that one of them is committed. Its log is held afterwards too, so that it has all that is committed.

@@ -13,27 +13,27 @@ use std::io::{self, BufRead};
 use std::process::ExitCode;
 
 use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::storage::intent::Intent;
 use zoo_core::storage::timeline::{EPOCH_MAX, State};
+use zoo_runtime::datadir::{Contents, DataDir, Error, Locked, Stopped};
 use zoo_runtime::server::options::Options;
-use zoo_runtime::server::restore::{self, Contents, Pending, RestoreError, Source, StoppedFolder};
 
 use self::members::NewMembers;
 use super::args::RecoverArgs;
 use super::failure::Failure;
 use super::logging::print_text;
-use super::takeover::{check_no_discard, check_own_is_newest, configured, ended, folder_failed, restore_ownership};
-use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, discard, timeline};
-use crate::config::{self, APACHE_FOLDER, Config, FOLDER};
+use super::takeover::{configured, ended};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard};
+use crate::config::{APACHE_FOLDER, Config, FOLDER};
 
 pub(super) fn run(args: &RecoverArgs) -> ExitCode {
     ended(configured(&args.config).and_then(|(config, options)| {
-        let recovery = Recovery { args, config: &config, options: &options };
+        let recovery = Recovery { args, config: &config, options: &options, data_dir: &options.data_dir() };
         let result = match (args.accept, args.join) {
             (Some(zxid), _) => recovery.accept(zxid),
             (_, Some(zxid)) => recovery.join(zxid),
             (None, None) => recovery.show(),
         };
-        restore_ownership(&config);
         result.map(|()| ExitCode::SUCCESS)
     }))
 }
@@ -42,11 +42,17 @@ struct Recovery<'a> {
     args: &'a RecoverArgs,
     config: &'a Config,
     options: &'a Options,
+    data_dir: &'a DataDir,
 }
 
 impl<'a> Recovery<'a> {
-    fn failed(&self, error: RestoreError) -> Failure {
-        timeline::failed(error, self.config)
+    fn failed(&self, error: Error) -> Failure {
+        let Error::NoData = error else { return advice::data_failed(&error, self.config) };
+        let advice = format!(
+            "choose another survivor, or run `zoo-server backup restore`; if the data is in {APACHE_FOLDER}, run \
+             `zoo-server import ZOO_CFG` first"
+        );
+        self.refusal(&format!("this member has no data in {FOLDER}"), &advice)
     }
 
     fn refusal(&self, problem: &str, advice: &str) -> Failure {
@@ -63,37 +69,14 @@ impl<'a> Recovery<'a> {
     }
 
     /// Locks and reads the folder of a member that has data.
-    fn open(&self) -> Result<(StoppedFolder<'a>, Contents), Failure> {
-        self.check_has_data()?;
-        StoppedFolder::open(self.options).map_err(|error| self.failed(error))
-    }
-
-    fn check_has_data(&self) -> Result<(), Failure> {
-        let storage = &self.config.storage;
-        check_no_discard(self.config)?;
-        if !discard::has_content(&config::folder(&storage.data_dir)) {
-            let advice = format!(
-                "choose another survivor, or run `zoo-server backup restore`; if the data is in {APACHE_FOLDER}, run \
-                 `zoo-server import ZOO_CFG` first"
-            );
-            return Err(self.refusal(&format!("this member has no data in {FOLDER}"), &advice));
-        }
-        config::check_log(&storage.data_dir, &storage.data_log_dir, false)?;
-        check_own_is_newest(self.config, self.options, |config, _| {
-            let problem = format!("{APACHE_FOLDER} has transactions that {FOLDER} lacks");
-            Failure::new(
-                EXIT_DATA,
-                problem,
-                Some(&config.storage.data_dir.display()),
-                Some("run `zoo-server import ZOO_CFG` first"),
-            )
-        })
+    fn open(&self, completes: fn(Intent) -> bool) -> Result<(Stopped<'a>, Contents), Failure> {
+        let read = |locked: Locked<'a>| locked.check_own_is_newest().and_then(|()| locked.read());
+        self.data_dir.lock_data(completes).and_then(read).map_err(|error| self.failed(error))
     }
 
     fn show(&self) -> Result<(), Failure> {
         self.new_members()?;
-        timeline::check_none_pending(self.options, None)?;
-        let (_lock, contents) = self.open()?;
+        let (_lock, contents) = self.open(|_| false)?;
         print_text(&report::choice(self.config, &self.args.config, &contents));
         // The process ends now. Freeing each znode would take a third of the command's time.
         std::mem::forget(contents);
@@ -101,25 +84,23 @@ impl<'a> Recovery<'a> {
     }
 
     fn accept(&self, last: Zxid) -> Result<(), Failure> {
-        timeline::check_none_pending(self.options, Some(Source::Survivor))?;
+        let is_own = |intent| matches!(intent, Intent::Recover(_));
         // A crash may have come after the new list had made this server standalone.
-        let pending = restore::pending(self.options);
-        let members = (self.config.quorum.is_some() || pending.is_none()).then(|| self.new_members()).transpose()?;
-        let (mut folder, contents) = self.open()?;
-        let resumed = pending.map(|it| Ok(folder.resume(&it)?.map(|zxid| (it, zxid)))).transpose();
-        let (pending, zxid) = match resumed.map_err(|error| self.failed(error))?.flatten() {
-            Some(resumed) => resumed,
+        let is_repeated = self.data_dir.intent().map_err(|error| self.failed(error))?.is_some_and(is_own);
+        let members = (self.config.quorum.is_some() || !is_repeated).then(|| self.new_members()).transpose()?;
+        let (mut folder, contents) = self.open(is_own)?;
+        let zxid = match folder.resume_recovery(last).map_err(|error| self.failed(error))? {
+            Some(zxid) => zxid,
             None => self.install(&mut folder, contents, last)?,
         };
         let saved = members.as_ref().map_or(Ok(()), |members| members.save(self.config, self.options, self.args, zxid));
         // The data is complete. If the list could not be saved, the operator edits it by hand.
-        let path = pending.path.clone();
-        pending.end().map_err(|error| folder_failed("removing the file", &path, &error))?;
+        folder.end_recovery(last, zxid).map_err(|error| self.failed(error))?;
         print_text(&report::after_accept(self.args, members.as_ref(), zxid));
         saved
     }
 
-    fn install(&self, folder: &mut StoppedFolder<'_>, data: Contents, last: Zxid) -> Result<(Pending, Zxid), Failure> {
+    fn install(&self, folder: &mut Stopped<'_>, data: Contents, last: Zxid) -> Result<Zxid, Failure> {
         let own = data.tree.view().zxid();
         if own == Zxid::ZERO {
             let (problem, advice) = report::lack_of_data(&data);
@@ -134,14 +115,12 @@ impl<'a> Recovery<'a> {
             return Err(self.refusal(&format!("this member {doubt}"), advice));
         }
         let sessions = self.args.sessions.kept(data.sessions);
-        let state = State::new(data.tree, sessions, data.epochs.accepted, restore::limits(self.options));
+        let state = State::new(data.tree, sessions, data.epochs.accepted, self.data_dir.limits);
         let state = state.map_err(|error| self.failed(error.into()))?;
         if !self.args.yes {
             confirm()?;
         }
-        let pending = folder.begin(Source::Survivor, &state).map_err(|error| self.failed(error))?;
-        let zxid = folder.install(&pending, state).map_err(|error| self.failed(error))?;
-        Ok((pending, zxid))
+        folder.begin_recovery(state).map_err(|error| self.failed(error))
     }
 
     fn join(&self, first: Zxid) -> Result<(), Failure> {
@@ -152,10 +131,9 @@ impl<'a> Recovery<'a> {
             return Err(self.refusal(&format!("no new timeline begins at {first}"), check));
         }
         let mut promised = first.epoch();
+        let mut locked = discard::lock(self.data_dir, self.config, self.options)?;
         // Data that cannot be read is no obstacle, because it is set aside.
-        if self.check_has_data().is_ok()
-            && let Ok((own, epochs)) = restore::read_end(self.options)
-        {
+        if let Ok((own, epochs)) = locked.read_end() {
             if own >= first {
                 let problem = format!("this member's data ends at {own}, so it is not from before {first}");
                 return Err(self.refusal(&problem, "if it is the chosen survivor or has joined already, just start it"));
@@ -165,7 +143,7 @@ impl<'a> Recovery<'a> {
             }
             promised = promised.max(epochs.accepted);
         }
-        discard::discard_and_print(self.config, self.options, Some(promised))?;
+        discard::discard_and_print(&mut locked, self.config, Some(promised))?;
         members.save(self.config, self.options, self.args, first)?;
         print_text("Start this member. It receives the data of the chosen survivor.\n");
         Ok(())

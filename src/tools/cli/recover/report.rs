@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, Timeline};
 use zoo_core::wire::trust::Trust;
-use zoo_runtime::server::restore::Contents;
+use zoo_runtime::datadir::Contents;
 
 use super::members::NewMembers;
 use crate::cli::args::{ConfigArgs, RecoverArgs};
@@ -27,8 +27,8 @@ pub(super) fn doubt(data: &Contents) -> Option<&'static str> {
 /// The problem of a member without any transaction, and the remedy.
 pub(super) fn lack_of_data(data: &Contents) -> (&'static str, &'static str) {
     if data.epochs.has_damaged_files() {
-        let advice = "run `zoo-server repair` on it first, because those files may reach furthest";
-        ("this member has set damaged files aside", advice)
+        let advice = "mount its log or run `zoo-server repair` on it first, because those files may reach furthest";
+        ("this member has set damaged files aside or has lost its log", advice)
     } else {
         ("this member has no data", "choose another survivor, or run `zoo-server backup restore`")
     }

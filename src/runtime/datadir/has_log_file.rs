@@ -1,8 +1,11 @@
 //! Keeps the file that tells later starts that a log must exist, possibly in another folder.
 
-use std::fs::File;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use zoo_core::storage::startup::HAS_LOG;
+
+use crate::rt::files;
 
 /// The file is created at the first durable write, and again whenever another program removes it.
 pub(crate) struct HasLogFile {
@@ -20,7 +23,8 @@ enum State {
 }
 
 impl HasLogFile {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(snapshot_folder: &Path) -> Self {
+        let path = snapshot_folder.join(HAS_LOG);
         let state = if path.exists() { State::Created } else { State::Unneeded };
         Self { path, state }
     }
@@ -39,8 +43,7 @@ impl HasLogFile {
     }
 
     fn create(&mut self) {
-        let folder = self.path.parent().expect("the file is in the snapshot folder");
-        let result = File::create(&self.path).and_then(|_| File::open(folder)?.sync_all());
+        let result = files::create_empty(&self.path);
         // If the whole folder is gone, the log core reports that and recreates it.
         if let Err(error) = &result
             && error.kind() != ErrorKind::NotFound

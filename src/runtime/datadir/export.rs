@@ -1,71 +1,57 @@
-//! File system operations for import and export. They handle the names, owners and permissions of files, and replace
-//! Apache's folder `version-2`.
+//! Exports this server's data in Apache's format, and replaces Apache's folder `version-2`. The old folder is renamed,
+//! and never deleted.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
-use zoo_core::storage::apache::export::Target;
-use zoo_runtime::rt::exchange::exchange;
+use zoo_core::storage::apache::export::{Exported, Imported, Target, export};
+use zoo_core::storage::apache::origin::{self, Origin};
 
-use crate::config::{APACHE_FOLDER, FOLDER};
+use super::error::{Error, cannot_be};
+use super::layout::{APACHE_FOLDER, FOLDER, USED, free_name, restrict_like};
+use super::load::progress_log;
+use super::lock::DataDir;
+use super::record;
+use crate::rt::exchange::exchange;
+use crate::rt::{files, owner};
 
-/// Returns an unused path in `parent`: `name`, or `name` with a number appended if `name` already exists.
-pub(in crate::cli) fn free_name(parent: &Path, name: &str) -> PathBuf {
-    let numbered = (2..).map(|number| parent.join(format!("{name}.{number}")));
-    let mut names = std::iter::once(parent.join(name)).chain(numbered);
-    names.find(|path| !path.exists()).expect("there is always another number")
-}
-
-/// If root owns `path`, gives `path` the same owner and group as the path `like`. Does nothing if the process is not
-/// permitted to change the owner.
-pub(in crate::cli) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.uid() != 0 {
-        return Ok(());
-    }
-    let owner = fs::metadata(like)?;
-    match lchown(path, Some(owner.uid()), Some(owner.gid())) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        result => result,
-    }
-}
-
-/// Removes permissions from `folder`, so that it is no more accessible than the reference folder `like`. Does nothing
-/// if `like` does not exist.
-///
-/// Also checks the snapshot and log files in `like`. If the group cannot read one of those files, the group loses all
-/// access to `folder`. The same rule applies to the permission class "others".
-pub(in crate::cli) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
-    const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
-    const READ: u32 = 0o444;
-    if !like.exists() {
-        return Ok(());
-    }
-    let mut denied = !fs::metadata(like)?.mode() & 0o077;
-    for entry in fs::read_dir(like)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        if ["snapshot.", "log."].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
-            let mode = fs::metadata(entry.path())?.mode();
-            denied |= GROUP_AND_OTHERS.iter().filter(|&class| mode & class & READ == 0).sum::<u32>();
+impl DataDir {
+    /// Exports the data, and records that in the `origin` file.
+    ///
+    /// # Errors
+    /// If this server's data is in use, damaged or older than Apache's, or the new files cannot be written.
+    pub fn export(&self) -> Result<Exported, Error> {
+        let locked = self.lock_data(|_| false)?;
+        locked.check_own_is_newest()?;
+        let disk = &mut *locked.open_folder()?.disk;
+        let ([data_dir, data_log_dir], [place, _]) = (self.layout.parents(), self.layout.apache());
+        let mut files = NewFolders::make(data_dir, data_log_dir).map_err(cannot_be("replaced", &place))?;
+        let [mut snapshots, mut logs] = self.apache_folders();
+        let imported = Some(Imported { snapshots: &mut snapshots, logs: &mut logs });
+        let exported = export(disk, &self.recovery, imported, &mut files, &mut progress_log()).map_err(Error::from);
+        let placed = exported
+            .and_then(|it| put_in_place(&files.folders, it.zxid).map(|()| it).map_err(cannot_be("replaced", &place)));
+        let exported = placed.inspect_err(|_| files.remove())?;
+        if let Some(apache) = self.apache_summary()? {
+            origin::save(disk, &Origin { apache, own: exported.zxid })?;
         }
-    }
-    match fs::metadata(folder)?.mode() {
-        mode if mode & denied == 0 => Ok(()),
-        mode => fs::set_permissions(folder, Permissions::from_mode(mode & !denied)),
+        // This marker says that Apache's folder is outdated. The export has just brought that folder up to date.
+        record::remove_marker(&self.layout.beside(USED))?;
+        Ok(exported)
     }
 }
 
 /// The `version-2.new` folders in which an export is built.
-pub(super) struct NewFolders {
+struct NewFolders {
     /// One folder for the snapshots and one for the log, or a single folder for both.
-    pub(super) folders: Vec<PathBuf>,
+    folders: Vec<PathBuf>,
 }
 
 impl NewFolders {
-    pub(super) fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
+    fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
         // Resolve symbolic links, so that two paths to the same folder count as one.
         let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
         folders.dedup();
@@ -83,7 +69,7 @@ impl NewFolders {
     }
 
     /// Deletes the `version-2.new` folders that have not been renamed to their final name.
-    pub(super) fn remove(&self) {
+    fn remove(&self) {
         for folder in &self.folders {
             let _ = folder.canonicalize().and_then(fs::remove_dir_all);
             let _ = fs::remove_file(folder);
@@ -98,7 +84,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
         match create_sibling(&place) {
-            Ok(sibling) => return symlink(sibling, folder),
+            Ok(sibling) => return symlink(sibling, folder).map(|()| owner::hand_over(folder)),
             Err(error) => tracing::warn!(
                 target: "import",
                 link = %place.display(), %error,
@@ -107,7 +93,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             ),
         }
     }
-    fs::create_dir(folder)
+    owner::create_folder(folder)
 }
 
 /// Creates a new folder next to the one that the symlink `link` points to, and syncs the parent folder.
@@ -117,16 +103,16 @@ fn create_sibling(link: &Path) -> io::Result<PathBuf> {
     if fs::metadata(parent)?.dev() != fs::metadata(&target)?.dev() {
         return Err(io::Error::other("the target is a mount point"));
     }
-    let sibling = free_name(parent, &format!("{APACHE_FOLDER}.exported"));
-    fs::create_dir(&sibling)?;
-    File::open(parent)?.sync_all()?;
-    Ok(sibling)
+    let sibling = free_name(&parent.join(format!("{APACHE_FOLDER}.exported")));
+    owner::create_folder(&sibling)?;
+    files::sync_parent(&sibling).map(|()| sibling)
 }
 
 /// Creates a file that has no permissions beyond those of its folder.
 fn create(folder: &Path, name: &str) -> io::Result<Box<dyn Write>> {
     let mode = fs::metadata(folder)?.mode() & 0o666;
     let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(folder.join(name))?;
+    owner::hand_over(&folder.join(name));
     Ok(Box::new(BufWriter::with_capacity(1 << 20, file)))
 }
 
@@ -145,35 +131,28 @@ impl Target for NewFolders {
 /// Apache must not start from a partial export after a power cut. So if `dataLogDir` is a separate folder, this
 /// function moves the old snapshots away first, and moves the new snapshots into place last. A power cut between these
 /// two steps leaves a log without snapshots, and Apache refuses to start in that state.
-pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
+fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for folder in folders {
-        let own = folder.with_file_name(FOLDER);
-        for entry in fs::read_dir(folder)? {
-            let path = entry?.path();
-            chown_like(&path, &own)?;
-            File::open(&path)?.sync_all()?;
-        }
-        chown_like(&folder.canonicalize()?, &own)?;
+        fs::read_dir(folder)?.try_for_each(|entry| File::open(entry?.path())?.sync_all())?;
         File::open(folder)?.sync_all()?;
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);
     let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();
-    let sync = |place: &Path| File::open(place.parent().expect("path has a parent"))?.sync_all();
     if folders.len() > 1 && places[0].exists() {
-        fs::rename(&places[0], free_name(places[0].parent().expect("path has a parent"), &old_name))?;
-        sync(&places[0])?;
+        fs::rename(&places[0], free_name(&places[0].with_file_name(&old_name)))?;
+        files::sync_parent(&places[0])?;
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
             // Rename the new folder to `kept`, then swap it with `place`, so that the old data ends up at `kept`. A
             // direct swap would leave the old data at `version-2.new`, which the next export deletes.
-            let kept = free_name(place.parent().expect("path has a parent"), &old_name);
+            let kept = free_name(&place.with_file_name(&old_name));
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;
         } else {
             fs::rename(folder, place)?;
         }
-        sync(place)?;
+        files::sync_parent(place)?;
     }
     Ok(())
 }

@@ -1,0 +1,286 @@
+//! Decides which data a server starts with. The runtime's `datadir` surveys the directory, and performs the steps.
+//!
+//! Some facts are expensive, or mean nothing until an unfinished operation is complete. So a plan may end with a step
+//! that changes or extends the survey. The caller then plans again, until a plan ends with [`Step::Load`].
+
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use super::apache::origin::{Decision, FolderSummary, OwnEnd};
+use super::damaged::{PENDING_NAME, is_damaged};
+use super::epochs::{Epochs, is_epoch_file};
+use super::intent::{Intent, Stage};
+use super::log::segment_sequence;
+use super::snapshot::format::{installed_zxid, snapshot_zxid};
+
+/// The empty file beside the snapshots which says that a log must exist, possibly in another folder.
+pub const HAS_LOG: &str = "has-log";
+
+/// Whether a folder with these file `names` has data, in this server's format or in Apache's. Lock files and the files
+/// of other programs are no data.
+pub fn has_data(names: &[String]) -> bool {
+    let is_data = |name: &str| name.starts_with("log.") || name.starts_with("snapshot.") || is_epoch_file(name);
+    names.iter().any(|name| is_data(name) || name == HAS_LOG)
+}
+
+/// What is in a data directory.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The names in the folder of the snapshots.
+    pub snapshot_files: Vec<String>,
+    /// The names in the folder of the log, which may be the same one.
+    pub log_files: Vec<String>,
+    /// A data folder inside one of them. `mv` and `cp -r` put a copy there if the folder exists.
+    pub nested: Option<PathBuf>,
+    /// The operation that has begun.
+    pub intent: Option<Intent>,
+    /// Whether the operator has created the file `initialize`, and so accepts missing data for this start.
+    pub has_initialize: bool,
+    /// A member's saved epochs, if they can be read.
+    pub epochs: Option<Epochs>,
+    /// Apache's folder.
+    pub apache: Apache,
+    /// Whether the archive has a history and this server has none. `None` until [`Step::AskArchive`].
+    pub lacks_archived: Option<bool>,
+}
+
+/// What is known about Apache's folder.
+#[derive(Clone, Debug, Default)]
+pub enum Apache {
+    /// Nothing, until [`Step::Compare`].
+    #[default]
+    Unknown,
+    /// It has no data, or has just been imported.
+    Settled,
+    /// It has data.
+    Found(Box<Comparison>),
+}
+
+/// The result of comparing this server's data folder with Apache's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
+    /// file.
+    pub decision: Decision,
+    /// A summary of Apache's data folder: its epochs, its newest snapshot and the end of its log.
+    pub apache: FolderSummary,
+    /// Where the transaction history in this server's own folder ends. `None` if that folder has no data or was not
+    /// read.
+    pub own: Option<OwnEnd>,
+    /// Whether this server has used its own folder since the last import or export.
+    pub is_outdated: bool,
+    /// The name of Apache's newest snapshot, if it is a backup that no log continues.
+    pub lone_file: Option<String>,
+}
+
+impl Comparison {
+    /// Whether this server's folder was in use and is now empty.
+    pub fn has_lost_own(&self) -> bool {
+        self.own.is_none() && self.is_outdated
+    }
+
+    /// Whether Apache's data replaces this server's, unless the operator has chosen.
+    ///
+    /// # Errors
+    /// If only the operator can choose.
+    pub fn needs_import(&self, role: Role) -> Result<bool, Refusal> {
+        // A member just does not vote until it has caught up. But a restored backup would make it vote.
+        let needs_consent = self.has_lost_own() && (role == Role::Standalone || self.lone_file.is_some());
+        match self.decision {
+            Decision::Own | Decision::OwnInDoubt => Ok(false),
+            Decision::Apache if needs_consent => Err(Refusal::OwnLost),
+            Decision::Apache => Ok(true),
+            Decision::Unknown => Err(Refusal::Diverged(Box::new(self.clone()))),
+            Decision::Backup => Err(Refusal::UnseenBackup(Box::new(self.clone()))),
+        }
+    }
+}
+
+/// Who else has a server's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Nobody.
+    Standalone,
+    /// No server that could lead.
+    OnlyVoter,
+    /// Another voter. Observers have this role too.
+    Member,
+}
+
+/// What the configuration says.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// Who else has the data.
+    pub role: Role,
+    /// `db.autocreate`: whether a member may start without data.
+    pub may_start_empty: bool,
+    /// Whether the server archives.
+    pub has_archive: bool,
+}
+
+/// One step of a start. Each can be repeated after a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Completes a discard.
+    Discard,
+    /// Sets aside the data that an interrupted import was replacing.
+    SetAside,
+    /// Installs the staged snapshot.
+    InstallStaged,
+    /// Compares Apache's folder with this server's.
+    Compare,
+    /// Imports Apache's folder.
+    Import,
+    /// Finds out whether the archive has a history that this server lacks.
+    AskArchive,
+    /// Notes that Apache's folder is outdated from now on.
+    KeepOwn,
+    /// Removes the record of an operation that has nothing left to do.
+    EndIntent,
+    /// Saves that this member has lost its log, so that it helps to elect only a leader that has those writes.
+    NoteLostLog,
+    /// Recovers the data, and uses up `initialize`.
+    Load(Standing),
+}
+
+/// How a member enters its first election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// As its saved trust state says.
+    Saved,
+    /// It votes with whatever data it has, because of `initialize`.
+    Vouched,
+    /// It is empty, but the archive is not. So it helps to elect only a leader that has data.
+    AwaitsData,
+}
+
+/// Why only the operator can decide which data is right.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum Refusal {
+    /// Another command must complete its work first.
+    #[error("a {} is incomplete", if matches!(.0, Intent::Discard { .. }) { "discard" } else { "restore" })]
+    Unfinished(Intent),
+    /// No leader would send the data again.
+    #[error("the file {} asks to discard the data, but this server is standalone", .0.name())]
+    StandaloneDiscard(Intent),
+    /// The server would start without that data.
+    #[error("{}: is a data folder inside the data folder", .0.display())]
+    Nested(PathBuf),
+    /// The server would start from its newest snapshot or from an empty tree, and so lose writes.
+    #[error("the transaction log is missing, although other files show that there was one")]
+    LogLost,
+    /// The member could help to elect a leader that lacks acknowledged writes (ZOOKEEPER-2325).
+    #[error("is empty, and db.autocreate=false: a server that has lost its data must not vote")]
+    Empty,
+    /// The server would serve an empty tree.
+    #[error("this server has no data, but its archive has")]
+    EmptyBesideArchive,
+    /// The server would fall back to old data.
+    #[error("zoo-1 was in use but is now empty, and version-2 is outdated")]
+    OwnLost,
+    /// Both folders have changed.
+    #[error("version-2 and zoo-1 have diverged")]
+    Diverged(Box<Comparison>),
+    /// Somebody has put a backup beside newer data.
+    #[error("version-2 has a backup that this server has not seen")]
+    UnseenBackup(Box<Comparison>),
+}
+
+impl Survey {
+    /// Whether either folder [has data](has_data).
+    pub fn has_data(&self) -> bool {
+        has_data(&self.snapshot_files) || has_data(&self.log_files)
+    }
+
+    /// Whether there is a snapshot that recovery could start from.
+    pub fn has_snapshot(&self) -> bool {
+        self.snapshot_files.iter().any(|name| snapshot_zxid(name).is_some())
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.snapshot_files.iter().any(|other| other == name)
+    }
+
+    /// Whether the transaction log has disappeared. For example, an unmounted `dataLogDir` looks like an empty folder.
+    /// Snapshots that were copied by hand look the same.
+    ///
+    /// This never happens in normal operation, because the server always keeps at least one segment. A purge keeps the
+    /// active segment. When the server replaces or truncates the log, it creates the new segment before it removes the old
+    /// ones.
+    pub fn is_log_lost(&self) -> bool {
+        let has_snapshot = self.has_snapshot();
+        // A segment that is in `dataDir` by mistake also counts. The server reports that mistake with a more helpful
+        // error when it opens the storage.
+        let has_segment = self.log_files.iter().chain(&self.snapshot_files).any(|it| segment_sequence(it).is_some());
+        // The server crashed while it was replacing an empty log with a leader's snapshot. No record is lost.
+        let is_replaced = self.snapshot_files.iter().any(|name| installed_zxid(name).is_some())
+            && (!has_snapshot || has_data(&self.log_files));
+        // The server has set its damaged log aside, or was doing so. Recovery knows what to do about that.
+        let is_set_aside = self.log_files.iter().any(|name| name.starts_with("log.") && is_damaged(name))
+            && (!has_snapshot || self.has(PENDING_NAME));
+        (has_snapshot || self.has(HAS_LOG)) && !has_segment && !is_replaced && !is_set_aside
+    }
+}
+
+/// Returns the next steps of a start.
+///
+/// # Errors
+/// If only the operator can decide.
+pub fn plan(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
+    let is_staged = matches!(survey.intent, Some(Intent::Restore(Stage::Staged(_) | Stage::Copied(_))));
+    match survey.intent {
+        Some(intent @ Intent::Discard { .. }) if policy.role == Role::Standalone => {
+            return Err(Refusal::StandaloneDiscard(intent));
+        }
+        Some(Intent::Discard { .. }) => return Ok(vec![Step::Discard]),
+        Some(Intent::Import { replaces: Some(_), .. }) => return Ok(vec![Step::SetAside]),
+        Some(intent) if intent.blocks_others() && !is_staged => return Err(Refusal::Unfinished(intent)),
+        _ => {}
+    }
+    if let Some(nested) = &survey.nested {
+        return Err(Refusal::Nested(nested.clone()));
+    }
+    // This comes before the comparison. Without its log, this server's data would look older than Apache's.
+    let others_have_log = policy.role == Role::Member && survey.epochs.as_ref().is_none_or(Epochs::has_followed);
+    if survey.is_log_lost() && !survey.has_initialize && !others_have_log {
+        return Err(Refusal::LogLost);
+    }
+    match &survey.apache {
+        _ if is_staged => Ok(vec![Step::InstallStaged]),
+        Apache::Unknown => Ok(vec![Step::Compare]),
+        Apache::Found(comparison) if comparison.needs_import(policy.role)? => Ok(vec![Step::Import]),
+        Apache::Found(_) | Apache::Settled => plan_own(survey, policy),
+    }
+}
+
+/// The steps of a start with this server's own folder.
+fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
+    let is_log_lost = survey.is_log_lost();
+    let standing = if survey.has_initialize {
+        // At first, the file only accepts the loss of a log. The member must already wait for a leader with those writes.
+        let has_waited = survey.epochs.as_ref().is_some_and(Epochs::has_damaged_files);
+        if is_log_lost && !has_waited { Standing::Saved } else { Standing::Vouched }
+    } else if policy.role != Role::Standalone && !policy.may_start_empty && !survey.has_data() {
+        return Err(Refusal::Empty);
+    } else if policy.has_archive && !survey.has_snapshot() && !survey.has(HAS_LOG) {
+        match (survey.lacks_archived, policy.role) {
+            (None, _) => return Ok(vec![Step::AskArchive]),
+            (Some(true), Role::Standalone | Role::OnlyVoter) => return Err(Refusal::EmptyBesideArchive),
+            (Some(true), Role::Member) => Standing::AwaitsData,
+            (Some(false), _) => Standing::Saved,
+        }
+    } else {
+        Standing::Saved
+    };
+    let steps = [
+        matches!(survey.apache, Apache::Found(_)).then_some(Step::KeepOwn),
+        survey.intent.map(|_| Step::EndIntent),
+        (is_log_lost && !survey.has_initialize).then_some(Step::NoteLostLog),
+        Some(Step::Load(standing)),
+    ];
+    Ok(steps.into_iter().flatten().collect())
+}

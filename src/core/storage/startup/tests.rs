@@ -1,0 +1,125 @@
+//! The table of starts.
+
+use super::Standing::{AwaitsData, Saved, Vouched};
+use super::Step::*;
+use super::*;
+use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::storage::intent::Promise;
+use crate::storage::timeline::Plan;
+use crate::wire::trust::Trust;
+
+fn comparison(decision: Decision) -> Box<Comparison> {
+    let apache = FolderSummary { accepted: None, current: None, snapshot: Zxid(1), log_end: None, stamps: None };
+    Box::new(Comparison { decision, apache, own: None, is_outdated: false, lone_file: None })
+}
+
+/// Plans the start that these words describe. A word without another meaning is a file in `zoo-1`.
+fn plan_for(words: &str) -> Result<Vec<Step>, Refusal> {
+    let mut survey = Survey { apache: Apache::Settled, epochs: Some(Epochs::default()), ..Survey::default() };
+    let mut policy = Policy { role: Role::Standalone, may_start_empty: true, has_archive: false };
+    let followed = Epochs { accepted: Epoch(2), current: Epoch(2), ..Epochs::default() };
+    for word in words.split_whitespace() {
+        match (word, &mut survey.apache) {
+            ("member", _) => policy.role = Role::Member,
+            ("only-voter", _) => policy.role = Role::OnlyVoter,
+            ("no-autocreate", _) => policy.may_start_empty = false,
+            ("archives", _) => policy.has_archive = true,
+            ("archive-ahead" | "archive-level", _) => survey.lacks_archived = Some(word == "archive-ahead"),
+            ("initialize", _) => survey.has_initialize = true,
+            ("nested", _) => survey.nested = Some("zoo-1/zoo-1".into()),
+            ("followed", _) => survey.epochs = Some(followed.clone()),
+            ("waited", _) => survey.epochs = Some(followed.clone().after_damage(Zxid(1))),
+            ("diverged", _) => survey.epochs = Some(Epochs { trust: Trust::Diverged, ..followed.clone() }),
+            ("uncompared", apache) => *apache = Apache::Unknown,
+            ("own-newer", apache) => *apache = Apache::Found(comparison(Decision::Own)),
+            ("apache-newer", apache) => *apache = Apache::Found(comparison(Decision::Apache)),
+            ("both-changed", apache) => *apache = Apache::Found(comparison(Decision::Unknown)),
+            ("backup", apache) => *apache = Apache::Found(comparison(Decision::Backup)),
+            ("used", Apache::Found(comparison)) => comparison.is_outdated = true,
+            ("lone", Apache::Found(comparison)) => comparison.lone_file = Some("snapshot.0".to_owned()),
+            _ if Intent::parse(word).is_some() => survey.intent = Intent::parse(word),
+            _ if word.starts_with("log.") => survey.log_files.push(word.replace('N', "0000000000000001")),
+            _ => survey.snapshot_files.push(word.replace('N', "0000000100000005")),
+        }
+    }
+    plan(&survey, &policy)
+}
+
+#[test]
+fn starts() {
+    for (words, steps) in [
+        ("", &[Load(Saved)][..]),
+        ("snapshot.N has-log log.N", &[Load(Saved)]),
+        ("member initialize", &[Load(Vouched)]),
+        ("no-autocreate", &[Load(Saved)]),
+        ("member no-autocreate initialize", &[Load(Vouched)]),
+        ("member no-autocreate epochs.1", &[Load(Saved)]),
+        ("member no-autocreate log.N", &[Load(Saved)]),
+        // Lost logs.
+        ("member followed has-log", &[NoteLostLog, Load(Saved)]),
+        ("member followed no-autocreate snapshot.N own-newer", &[KeepOwn, NoteLostLog, Load(Saved)]),
+        ("member followed snapshot.N initialize", &[Load(Saved)]),
+        ("member waited snapshot.N initialize", &[Load(Vouched)]),
+        ("snapshot.N initialize", &[Load(Saved)]),
+        ("has-log snapshot.N.install", &[Load(Saved)]),
+        ("has-log log.N.damaged", &[Load(Saved)]),
+        ("snapshot.N log.N.damaged epochs.pending", &[Load(Saved)]),
+        // Unfinished operations.
+        ("member discard nested has-log", &[Discard]),
+        ("import.begun.7.0.8 snapshot.N", &[SetAside]),
+        ("import.begun.7.0 apache-newer", &[Import]),
+        ("import.begun.7.0 own-newer log.N", &[KeepOwn, EndIntent, Load(Saved)]),
+        ("restore.staged.1.2 uncompared", &[InstallStaged]),
+        ("restore.copied.1.2 uncompared", &[InstallStaged]),
+        ("recover.done.1.2 snapshot.N log.N", &[EndIntent, Load(Saved)]),
+        // Apache's folder.
+        ("member no-autocreate uncompared", &[Compare]),
+        ("archives apache-newer lone", &[Import]),
+        ("member apache-newer used", &[Import]),
+        // The archive.
+        ("archives log.N", &[AskArchive]),
+        ("archives archive-level", &[Load(Saved)]),
+        ("archives has-log log.N", &[Load(Saved)]),
+        ("archives initialize", &[Load(Vouched)]),
+        ("member archives archive-ahead", &[Load(AwaitsData)]),
+    ] {
+        assert_eq!(plan_for(words).as_deref(), Ok(steps), "{words}");
+    }
+}
+
+#[test]
+fn refusals() {
+    let begun = Stage::Begun(Plan { origin: HistoryId(1), log_id: 2 });
+    for (words, refusal) in [
+        ("member no-autocreate", Refusal::Empty),
+        ("member no-autocreate .zoo-server.lock origin lost+found", Refusal::Empty),
+        ("has-log", Refusal::LogLost),
+        ("snapshot.N uncompared", Refusal::LogLost),
+        ("snapshot.N restore.staged.1.2", Refusal::LogLost),
+        ("snapshot.N log.N.damaged", Refusal::LogLost),
+        ("snapshot.N snapshot.N.install", Refusal::LogLost),
+        ("only-voter followed has-log", Refusal::LogLost),
+        ("member snapshot.N", Refusal::LogLost),
+        ("member diverged snapshot.N", Refusal::LogLost),
+        ("nested initialize", Refusal::Nested("zoo-1/zoo-1".into())),
+        ("discard", Refusal::StandaloneDiscard(Intent::Discard { joins: None })),
+        ("restore.reading initialize", Refusal::Unfinished(Intent::Restore(Stage::Reading))),
+        ("restore.begun.1.2", Refusal::Unfinished(Intent::Restore(begun))),
+        ("member recover.begun.1.2", Refusal::Unfinished(Intent::Recover(begun))),
+        ("apache-newer used", Refusal::OwnLost),
+        ("member apache-newer used lone", Refusal::OwnLost),
+        ("both-changed", Refusal::Diverged(comparison(Decision::Unknown))),
+        ("member backup", Refusal::UnseenBackup(comparison(Decision::Backup))),
+        ("archives archive-ahead", Refusal::EmptyBesideArchive),
+        ("only-voter archives archive-ahead", Refusal::EmptyBesideArchive),
+    ] {
+        assert_eq!(plan_for(words), Err(refusal), "{words}");
+    }
+}
+
+#[test]
+fn a_discard_outranks_all_work_and_work_outranks_what_is_done() {
+    let import = Intent::Import { replaces: None, promise: Promise::default() }.name();
+    let names = ["restore.done.1.2", &import, "restore.reading", "restore.begun.1.2", "discard", "discard.begun.1"];
+    assert!(names.map(|name| Intent::parse(name).expect("a record").rank()).is_sorted_by(|one, next| one < next));
+}

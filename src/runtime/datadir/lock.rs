@@ -1,0 +1,218 @@
+//! A data directory with its settings, and the lock that every change needs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use zoo_core::storage::archive::Store;
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::intent::Intent;
+use zoo_core::storage::startup::{Refusal, Role, Survey};
+use zoo_core::storage::timeline::Limits;
+use zoo_core::storage::{core, recovery, salvage};
+
+use super::error::{Error, cannot_be};
+use super::layout::{FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
+use super::record;
+use crate::rt::faulty::{Fault, FaultyDisk};
+use crate::rt::inbox::Doorbell;
+use crate::rt::read_only::ReadOnlyFolder;
+use crate::rt::ring::{self, FolderLock, Ring};
+use crate::rt::tmpfs::Tmpfs;
+use crate::rt::{files, owner};
+
+/// What a server does about missing folders and data. The defaults are Apache's.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// `datadir.autocreate`: whether a missing `dataDir` or `dataLogDir` is created.
+    pub creates_folders: bool,
+    /// `db.autocreate`: whether a member may start without data.
+    pub may_start_empty: bool,
+    /// `snapshot.trust.empty`: whether Apache's log is imported although it has no snapshot.
+    pub trusts_empty_snapshot: bool,
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self { creates_folders: true, may_start_empty: true, trusts_empty_snapshot: false }
+    }
+}
+
+/// The data directory of one server, and the settings with which it is read and written.
+#[derive(Clone, Debug)]
+pub struct DataDir {
+    /// The places of the files.
+    pub layout: Layout,
+    /// Who else has the data.
+    pub role: Role,
+    /// The limits that the server sets for its clients.
+    pub limits: Limits,
+    pub(crate) rules: Rules,
+    pub(crate) ring: ring::Options,
+    pub(crate) fault: Option<Fault>,
+    /// The options for recovery, at startup and after a truncation.
+    pub(crate) recovery: recovery::Options,
+    pub(crate) log: core::Options,
+    /// The id of a new log.
+    pub(crate) log_id: u64,
+    /// How long a member that has lost its epochs must stay down.
+    pub(crate) time_to_forget_promises: Duration,
+    pub(crate) archive: Option<Arc<dyn Store>>,
+}
+
+/// A data directory that no other process can use as long as this value exists.
+pub struct Locked<'a> {
+    pub(super) dir: &'a DataDir,
+    locks: Vec<Arc<FolderLock>>,
+}
+
+/// An open data directory.
+pub(crate) struct Folder {
+    pub(crate) disk: Box<dyn Disk>,
+    pub(crate) doorbell: Doorbell,
+    pub(crate) is_direct: bool,
+}
+
+impl DataDir {
+    /// Creates the folders if necessary, and locks them.
+    ///
+    /// # Errors
+    /// If another process uses them, or they cannot be created.
+    pub fn lock(&self) -> Result<Locked<'_>, Error> {
+        if let Some(missing) = self.layout.parents().into_iter().find(|it| !self.rules.creates_folders && !it.is_dir())
+        {
+            return Err(Error::NoFolder(missing.to_owned()));
+        }
+        let mut locked = Locked { dir: self, locks: Vec::new() };
+        locked.lock_folders()?;
+        Ok(locked)
+    }
+
+    /// Locks a directory whose data a command wants to use. Creates nothing if there is none.
+    ///
+    /// # Errors
+    /// If the directory is in use, has no data or has lost its log, or if another operation is unfinished. One that the
+    /// caller `completes` is no obstacle.
+    pub fn lock_data(&self, completes: fn(Intent) -> bool) -> Result<Locked<'_>, Error> {
+        self.check_finished(completes)?;
+        if !self.survey()?.has_data() {
+            return Err(Error::NoData);
+        }
+        let mut locked = self.lock()?;
+        if locked.settle(completes)?.is_log_lost() { Err(Refusal::LogLost.into()) } else { Ok(locked) }
+    }
+
+    /// The operation that has begun, if there is one.
+    ///
+    /// # Errors
+    /// If `dataDir` cannot be read.
+    pub fn intent(&self) -> Result<Option<Intent>, Error> {
+        record::read(&self.layout)
+    }
+
+    /// Fails if an operation is unfinished, unless the caller `completes` it. In that state, an export could contain a
+    /// part of the data, and an import would be lost.
+    pub(super) fn check_finished(&self, completes: fn(Intent) -> bool) -> Result<Option<Intent>, Error> {
+        match self.intent()? {
+            Some(intent) if intent.blocks_others() && !completes(intent) => Err(Refusal::Unfinished(intent).into()),
+            intent => Ok(intent),
+        }
+    }
+
+    /// What the names of the files and the epochs show.
+    pub(super) fn survey(&self) -> Result<Survey, Error> {
+        let layout = &self.layout;
+        let list = |folder| names(folder).map_err(cannot_be("read", folder));
+        let (snapshot_files, log_files) = (list(&layout.snapshots)?, list(&layout.log)?);
+        let nested = layout.own().into_iter().zip([&snapshot_files, &log_files]).find_map(|(folder, names)| {
+            names.iter().filter(|name| name.starts_with(FOLDER)).map(|name| folder.join(name)).find(|it| it.is_dir())
+        });
+        Ok(Survey {
+            nested: nested.filter(|_| !layout.is_flat()),
+            intent: self.intent()?,
+            has_initialize: layout.beside(INITIALIZE).exists(),
+            // Recovery reports epochs that cannot be read.
+            epochs: salvage::saved_epochs(&mut ReadOnlyFolder::new(&layout.snapshots)).ok().flatten(),
+            snapshot_files,
+            log_files,
+            ..Survey::default()
+        })
+    }
+}
+
+impl Locked<'_> {
+    fn lock_folders(&mut self) -> Result<(), Error> {
+        let Layout { snapshots, log } = &self.dir.layout;
+        self.lock_folder(log)?;
+        if ring::is_same(log, snapshots) { Ok(()) } else { self.lock_folder(snapshots) }
+    }
+
+    fn lock_folder(&mut self, folder: &Path) -> Result<(), Error> {
+        // The ring takes the first lock of a path. Any later one is on a folder that has been set aside.
+        self.locks.insert(0, FolderLock::take(folder)?);
+        Ok(())
+    }
+
+    /// Opens and tests the folders. The result keeps them locked.
+    pub(super) fn open_folder(&self) -> Result<Folder, Error> {
+        let DataDir { layout, ring, fault, .. } = self.dir;
+        let (snapshot_folder, locks) = (Some(layout.snapshots.clone()), self.locks.clone());
+        let ring = Ring::open(&layout.log, &ring::Options { snapshot_folder, locks, ..ring.clone() })?;
+        let (is_direct, doorbell) = (ring.is_direct(), ring.doorbell());
+        let disk: Box<dyn Disk> = match fault {
+            Some(fault) => Box::new(FaultyDisk::new(ring, *fault)),
+            None => Box::new(ring),
+        };
+        Ok(Folder { disk: Tmpfs::guard(disk, &layout.log, &layout.snapshots), doorbell, is_direct })
+    }
+
+    /// Prepares a command other than a start, and returns the survey. An interrupted import may have left a half of the
+    /// old data, which no command must see.
+    pub(super) fn settle(&mut self, completes: fn(Intent) -> bool) -> Result<Survey, Error> {
+        self.dir.check_finished(completes)?;
+        self.set_replaced_aside()?;
+        self.dir.survey()
+    }
+
+    /// If an import is to replace this server's data, renames `zoo-1` to `zoo-1.until-ZXID` in both folders.
+    pub(super) fn set_replaced_aside(&mut self) -> Result<(), Error> {
+        let Some(Intent::Import { replaces: Some(last), promise }) = self.dir.intent()? else { return Ok(()) };
+        let layout = &self.dir.layout;
+        // An earlier build's record is inside the folder, and would move with it.
+        record::save(layout, Intent::Import { replaces: Some(last), promise }, None)?;
+        // If this marker stayed, a start after an interrupted import would find no data, and report it as lost.
+        record::remove_marker(&layout.beside(USED))?;
+        self.set_own_aside(&format!("until-{:x}", last.0), &mut |_, to| {
+            tracing::info!(
+                target: "import",
+                backup = %to.display(), "moved this server's previous data to a backup folder before the import"
+            );
+        })?;
+        record::save(layout, Intent::Import { replaces: None, promise }, None)
+    }
+
+    /// Replaces each `zoo-1` that has data with an empty, locked folder. Calls `report` with the old and the new path.
+    pub(super) fn set_own_aside(&mut self, suffix: &str, report: &mut dyn FnMut(&Path, &Path)) -> Result<(), Error> {
+        for folder in self.dir.layout.own().into_iter().rev() {
+            if has_data(folder) {
+                let target = set_aside(folder, suffix)?;
+                report(folder, &target);
+                // The operator may have restricted the folder, and the new data is no less secret.
+                let created = owner::create_folders(folder).and_then(|()| restrict_like(folder, &target));
+                created.map_err(cannot_be("created", folder))?;
+                self.lock_folder(folder)?;
+            }
+            // An interrupted run may have renamed the folder without a sync.
+            files::sync_parent(folder).map_err(cannot_be("synced", folder))?;
+        }
+        Ok(())
+    }
+}
+
+/// Adds a suffix to the name of a file or folder, and returns its new path. The caller must sync the parent.
+pub(super) fn set_aside(path: &Path, suffix: &str) -> Result<PathBuf, Error> {
+    let target = free_name(&path.with_added_extension(suffix));
+    fs::rename(path, &target).map_err(cannot_be("set aside", path))?;
+    Ok(target)
+}
