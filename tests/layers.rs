@@ -30,6 +30,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("admin", 5),
     ("shard", 5),
     ("client", 5),
+    ("datadir", 5),
     ("server", 6),
     ("http", 7),
     ("store", 7),
@@ -48,10 +49,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("object_store::", &["store"]),
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
-    ("std::fs", &["rt", "cli", "config"]),
+    ("std::fs", &["rt", "datadir", "cli", "config"]),
     // `storage` is listed because recovery decodes on several threads. Recovery joins the threads in order, so its
     // result does not depend on their timing.
-    ("std::thread", &["rt", "client", "server", "http", "cli", "storage"]),
+    ("std::thread", &["rt", "client", "datadir", "server", "http", "cli", "storage"]),
     ("std::env", &["rt", "cli", "config"]),
     ("Instant::now", &["rt", "client", "cli"]),
     ("SystemTime", &["rt", "client", "cli"]),

@@ -1,5 +1,5 @@
-//! Enforces three rules within the modules: functions fit on a screen, files do not import each other in a circle, and
-//! the replica keeps its state in private fields.
+//! Enforces four rules within the modules: functions fit on a screen, files do not import each other in a circle, the
+//! replica keeps its state in private fields, and only `datadir` rearranges the data directory.
 //!
 //! The checks read the text as `cargo fmt` lays it out.
 
@@ -159,4 +159,21 @@ fn replica_state_is_private() {
     // `Context` is a list of arguments, and owns no state. It bundles borrows, and a role must be able to use several
     // of them at once. Methods would not allow that.
     assert_eq!(found, ["Context"], "make the fields private");
+}
+
+/// `rt::files` replaces whole files for `cli` and `config`: certificates, and the lists of members.
+#[test]
+fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
+    const CALLS: [&str; 8] =
+        ["rename(", "exchange(", "sync_all(", "sync_data(", "sync_parent(", "NewFile", "create_empty(", "Ring::open("];
+    let mut found = Vec::new();
+    for (module, text) in sources() {
+        if ["cli", "config"].contains(&module[0].as_str()) && !module.contains(&"tests".to_owned()) {
+            let (name, product) = (module.join("::"), text.split("\nmod tests {").next().unwrap_or_default());
+            let whole_files = ["files::"].into_iter().filter(|_| !["cli::certs", "config::dynamic"].contains(&&*name));
+            let calls = CALLS.into_iter().chain(whole_files).filter(|call| product.contains(call));
+            found.extend(calls.map(|call| format!("{name}: {call}")));
+        }
+    }
+    assert!(found.is_empty(), "move this into `datadir`: {found:#?}");
 }

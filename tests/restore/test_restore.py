@@ -1,8 +1,10 @@
 """`zoo-server backup restore`: any point of an archive becomes a new timeline, and bad input changes nothing."""
 
 import base64
+import os
 import random
 import shutil
+import subprocess
 import time
 from pathlib import Path
 
@@ -13,6 +15,8 @@ from tests.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged,
 from tests.lib.client import NO_AUTH, OK, Client, Refused
 from tests.lib.commands import zoo_server
 from tests.lib.frames import ALL, session_password
+from tests.lib.servers import zoo_binary
+from tests.lib.wait import wait_for
 from tests.restore.archives import DAY_MS, archiving, dump, fails, files, first_zxid, put_snapshot, restore, succeeds, znodes, znodes_of
 
 
@@ -222,3 +226,30 @@ def test_writes_lost_with_all_members(new_ensemble, tmp_path):
     lost = times[-1] - times[int(Client(ensemble[ensemble.start()]).get("/counter").data)]
     print(f"FIGURE restore: all members destroyed, {lost:.1f} s of writes lost")
     assert lost <= 11
+
+
+def test_restore_that_is_killed_while_it_reads(start_server, tmp_path):
+    """A pipe in place of the newest object stands for a slow store. The server's zoo.cfg names no archive"""
+    archive = tmp_path / "archive"
+    server = start_server(archiving(archive))
+    with Client(server) as client:
+        assert client.create("/precious").err == OK
+        wait_archived(server, client.last_zxid)
+    server.kill()
+    shutil.rmtree(Path(server.data_folder, "zoo-1"))
+    del server.keys["zoo.backup.store"], server.keys["zoo.backup.interval"]
+    server.write_config()
+    slow = max(archive.glob("1/log/*"))
+    slow.rename(tmp_path / "object")
+    os.mkfifo(slow)
+    with subprocess.Popen([zoo_binary(), "backup", "restore", archive, server.config_file]) as command:
+        try:
+            wait_for("the restore has begun", lambda: any(Path(server.data_folder).glob("restore.*")))
+        finally:
+            command.kill()
+    (tmp_path / "object").rename(slow)
+    code, said = server.fails_to_start()
+    assert code == 3 and "a restore is incomplete" in said
+    assert restore(archive, server) == restore(archive, server)
+    server.start()
+    assert set(znodes_of(server)) == {"/precious"}

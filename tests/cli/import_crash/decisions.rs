@@ -21,7 +21,7 @@ fn damaged(change: impl FnOnce(&mut Vec<u8>, Range<usize>)) -> Apache {
     apache
 }
 
-fn flipped_bit() -> Apache {
+pub(crate) fn flipped_bit() -> Apache {
     damaged(|log, record| log[record.start + 100] ^= 1)
 }
 
@@ -121,7 +121,6 @@ fn the_operator_chooses_between_diverged_folders() {
         site.refuses("run", "0x5 (2027-01-15").refuses("import", "diverged").refuses("export", "cannot export");
         assert_eq!(site.ok(&format!("import --use {choice}")).start(), expected);
         assert_eq!(site.path("data/zoo-1.until-8").exists(), choice == "version-2");
-        assert!(!site.path("data/zoo-1.until-8/set-aside").exists());
     }
 }
 

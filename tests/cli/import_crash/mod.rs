@@ -3,7 +3,9 @@
 
 mod decisions;
 mod discard;
+mod rerun;
 mod site;
+mod starts;
 mod timeline;
 mod trace;
 

@@ -180,6 +180,21 @@ impl Site {
         self
     }
 
+    /// Writes `count` transactions into `dir/zoo-1`, and optionally a snapshot after each. Equal calls write equal logs.
+    pub(crate) fn write(&self, dir: &str, count: u32, has_snapshots: bool) {
+        let (folder, mut options) = (self.path(dir).join("zoo-1"), small_segments());
+        options.core.snapshots_retained = 0;
+        let ring = Ring::open(&folder, &ring::Options::default()).expect("opened");
+        let mut storage = DurableTree::over(Box::new(ring), options, Box::new(|| WallTime(1))).expect("opened");
+        for zxid in 1..=count {
+            storage.create(&format!("/znode-{zxid}"), b"data", 0).expect("created");
+            if has_snapshots {
+                storage.snapshot().expect("written");
+            }
+        }
+        storage.close().expect("closed");
+    }
+
     /// The content of each folder in `dataDir` and `dataLogDir` whose name starts with `prefix`.
     pub(crate) fn folders(&self, prefix: &str) -> Vec<Files> {
         let entries =
@@ -203,7 +218,7 @@ impl Site {
 
     /// Writes `zoo.cfg`. Each call picks new ports, because the kernel may be slow to release the ports of a killed
     /// server.
-    fn write_config(&self) {
+    pub(crate) fn configure(&self) -> &Self {
         let reserve = || {
             let reservation = PortReservation::new(Ipv4Addr::LOCALHOST.into()).expect("a free port");
             let port = reservation.address().port();
@@ -216,13 +231,18 @@ impl Site {
             config += &format!("server.{id}=127.0.0.1:{}:{}\n", reserve(), reserve());
         }
         fs::write(self.path("zoo.cfg"), config).expect("written");
+        self
     }
 
     pub(crate) fn command(&self, words: &str) -> Command {
-        self.write_config();
+        self.configure().plain_command(&format!("{words} zoo.cfg"))
+    }
+
+    /// A command with exactly these arguments. `zoo.cfg` stays as it is.
+    pub(crate) fn plain_command(&self, words: &str) -> Command {
         let binary = std::env::var_os("ZOO_SERVER").unwrap_or_else(|| env!("CARGO_BIN_EXE_zoo-server").into());
         let mut command = Command::new(binary);
-        command.args(words.split(' ')).arg("zoo.cfg").current_dir(self.root.path());
+        command.args(words.split(' ')).current_dir(self.root.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -232,7 +252,7 @@ impl Site {
     pub(crate) fn outcome(&self, words: &str) -> Result<(), (Option<i32>, String)> {
         let mut child = self.command(words).spawn().expect("started");
         let has_banner =
-            words == "run" && BufReader::new(child.stdout.as_mut().expect("piped")).lines().next().is_some();
+            words.starts_with("run") && BufReader::new(child.stdout.as_mut().expect("piped")).lines().next().is_some();
         if has_banner {
             child.kill().expect("killed");
         }
@@ -262,7 +282,11 @@ impl Site {
     /// Starts the server, kills it, and returns the state in `zoo-1`.
     #[track_caller]
     pub(crate) fn start(&self) -> State {
-        self.ok("run");
+        self.ok("run").state()
+    }
+
+    /// The state in `zoo-1`.
+    pub(crate) fn state(&self) -> State {
         let options = ring::Options { snapshot_folder: Some(self.path("data/zoo-1")), ..ring::Options::default() };
         let folder = self.path(self.log_dir).join("zoo-1");
         let state = State::of(&mut Ring::open(&folder, &options).expect("opened"));

@@ -88,7 +88,7 @@ fn a_survivor_in_doubt_needs_consent() {
 }
 
 /// A folder with nothing but a backup, under the name that operators give it.
-fn backup() -> Apache {
+pub(crate) fn backup() -> Apache {
     let Apache { mut files, state } = Apache::through(2);
     Apache { files: [("snapshot.0".to_owned(), files.remove("snapshot.2").expect("a snapshot"))].into(), state }
 }
@@ -147,9 +147,6 @@ fn a_member_that_has_lost_its_folder_does_not_restore_an_old_backup_by_itself() 
 fn a_power_cut_does_not_lose_a_backup_in_version_2() {
     let (site, backup) = (Site::member("log"), backup());
     after_each_cut("a backup in version-2", site.put(&backup), "run", || {
-        if site.outcome("run").is_err_and(|(_, text)| text.contains("--use version-2")) {
-            site.ok("import --use version-2");
-        }
         assert_is_new_timeline(site.start(), backup.state);
     });
 }
@@ -161,10 +158,9 @@ fn a_power_cut_in_backup_restore_leaves_no_data_or_all() {
     let (old, words) = (site.start(), "backup restore archive");
     site.refuses(words, "is not empty").ok("discard");
     after_each_cut("backup restore", &site, words, || {
-        let has_begun = fs::read_dir(site.path("data"))
-            .expect("listed")
-            .flatten()
-            .any(|entry| entry.file_name().to_string_lossy().starts_with("restore.begun."));
+        let has_begun = fs::read_dir(site.path("data")).expect("listed").flatten().any(|entry| {
+            ["restore.begun.", "restore.reading"].iter().any(|it| entry.file_name().to_string_lossy().starts_with(it))
+        });
         let has_snapshot =
             site.folders("zoo-1").iter().any(|files| files.keys().any(|name| name.contains("snapshot.00001000")));
         assert!(!has_begun || is_incomplete(&site));

@@ -45,10 +45,10 @@ impl Model {
             for entry in fs::read_dir(path)? {
                 let name = entry?.file_name();
                 // Lock and probe files hold no data.
-                if name.as_encoded_bytes().starts_with(b".") {
+                if name.as_encoded_bytes().starts_with(b".zoo-server.") {
                     continue;
                 }
-                match self.scan(&path.join(&name), name == "zoo-1" || is_storage && name != "set-aside") {
+                match self.scan(&path.join(&name), name == "zoo-1" || is_storage) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     inode => _ = names.insert(name, inode?),
                 }
@@ -90,12 +90,18 @@ impl Model {
     }
 }
 
-/// The number and first two arguments of the system call at which a process is stopped.
-fn system_call(pid: i32) -> (libc::c_long, u64, u64) {
+/// The number and the first argument of the system call at which a process is stopped.
+fn system_call(pid: i32) -> (libc::c_long, u64) {
     let text = fs::read_to_string(format!("/proc/{pid}/syscall")).expect("a stopped process");
     let words: Vec<_> = text.split_whitespace().collect();
-    let argument = |at: usize| u64::from_str_radix(&words[at][2..], 16).expect("a number");
-    (words[0].parse().expect("a number"), argument(1), argument(2))
+    (words[0].parse().expect("a number"), u64::from_str_radix(&words[1][2..], 16).expect("a number"))
+}
+
+/// The current state of a folder.
+pub(crate) fn image(root: &Path) -> Image {
+    let mut model = Model::default();
+    let inode = model.scan(root, true).expect("scanned");
+    model.images(root, inode).next().expect("nothing is unsynced")
 }
 
 /// Runs the command until it exits or opens a port. Returns each distinct state (image) in which a power cut during
@@ -122,7 +128,7 @@ pub(crate) fn power_cuts(mut command: Command) -> io::Result<BTreeSet<Image>> {
         // SAFETY: `status` is valid for the call.
         assert_eq!(unsafe { libc::waitpid(pid, &raw mut status, 0) }, pid);
         assert!(libc::WIFSTOPPED(status) && libc::WSTOPSIG(status) == libc::SIGTRAP, "status {status:#x}");
-        let (call, argument, second) = system_call(pid);
+        let (call, argument) = system_call(pid);
         if !READ_ONLY.contains(&call) {
             model.scan(&root, false).expect("scanned");
             images.extend(model.images(&root, inode));
@@ -132,8 +138,6 @@ pub(crate) fn power_cuts(mut command: Command) -> io::Result<BTreeSet<Image>> {
                 let inode = fs::metadata(format!("/proc/{pid}/fd/{argument}")).expect("an open file").ino();
                 model.synced.extend(model.current.get(&inode).map(|node| (inode, node.clone())));
             }
-            // Before an import, the server only checks that its port is free. That listener has a backlog of 1.
-            libc::SYS_listen if second == 1 => {}
             libc::SYS_listen | libc::SYS_exit_group => {
                 child.kill().expect("killed");
                 let output = child.wait_with_output().expect("ended");
