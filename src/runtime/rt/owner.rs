@@ -79,5 +79,8 @@ pub fn create_folders(folder: &Path) -> io::Result<()> {
         return Ok(());
     }
     folder.parent().filter(|parent| !parent.exists()).map_or(Ok(()), create_folders)?;
-    create_folder(folder).or_else(|error| if folder.is_dir() { Ok(()) } else { Err(error) })
+    create_folder(folder).or_else(|error| if folder.is_dir() { Ok(()) } else { Err(error) })?;
+    // Without this sync, a power failure could take a new `dataLogDir` away. A parent may be unreadable, or refuse it.
+    let _ = fs::File::open(folder.with_file_name(".")).and_then(|parent| parent.sync_all());
+    Ok(())
 }
