@@ -164,8 +164,16 @@ fn replica_state_is_private() {
 /// `rt::files` replaces whole files for `cli` and `config`: certificates, and the lists of members.
 #[test]
 fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
-    const CALLS: [&str; 8] =
-        ["rename(", "rt::exchange", "sync_all(", "sync_data(", "sync_parent(", "NewFile", "create_empty(", "Ring::open("];
+    const CALLS: [&str; 8] = [
+        "rename(",
+        "rt::exchange",
+        "sync_all(",
+        "sync_data(",
+        "sync_parent(",
+        "NewFile",
+        "create_empty(",
+        "Ring::open(",
+    ];
     let mut found = Vec::new();
     for (module, text) in sources() {
         if ["cli", "config"].contains(&module[0].as_str()) && !module.contains(&"tests".to_owned()) {

@@ -3,7 +3,6 @@
 //! A start that finds the record completes the work. So the server never runs on a part of its old data, and an operator
 //! who cannot keep the server stopped can create the file `discard` instead.
 
-use std::fs;
 use std::path::Path;
 
 use zoo_core::ids::Epoch;
@@ -15,7 +14,6 @@ use super::layout::{INITIALIZE, USED, has_data};
 use super::lock::{Locked, set_aside};
 use super::record;
 use crate::rt::files;
-use crate::rt::ring::LOCK_FILE;
 
 const SUFFIX: &str = "discarded";
 
@@ -47,12 +45,5 @@ impl Locked<'_> {
             timeline::save_joining(&mut *self.open_folder()?.disk, epoch)?;
         }
         record::remove(layout, |_, _| true)
-    }
-
-    /// Unlocks the folders, and leaves no lock file. `mv -T` can then put discarded data back.
-    pub fn vacate(self) {
-        for folder in self.dir.layout.own() {
-            let _ = fs::remove_file(folder.join(LOCK_FILE));
-        }
     }
 }

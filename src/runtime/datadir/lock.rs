@@ -18,7 +18,7 @@ use super::record;
 use crate::rt::faulty::{Fault, FaultyDisk};
 use crate::rt::inbox::Doorbell;
 use crate::rt::read_only::ReadOnlyFolder;
-use crate::rt::ring::{self, FolderLock, Ring};
+use crate::rt::ring::{self, FolderLock, LOCK_FILE, Ring};
 use crate::rt::tmpfs::Tmpfs;
 use crate::rt::{files, owner};
 
@@ -152,6 +152,13 @@ impl Locked<'_> {
         // The ring takes the first lock of a path. Any later one is on a folder that has been set aside.
         self.locks.insert(0, FolderLock::take(folder)?);
         Ok(())
+    }
+
+    /// Unlocks the folders, and leaves no lock file. `mv -T` can then put discarded data back.
+    pub fn vacate(self) {
+        for folder in self.dir.layout.own() {
+            let _ = fs::remove_file(folder.join(LOCK_FILE));
+        }
     }
 
     /// Opens and tests the folders. The result keeps them locked.

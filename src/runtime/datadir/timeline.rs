@@ -2,6 +2,7 @@
 //! module makes the work safe against crashes.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::storage::epochs::Epochs;
@@ -44,13 +45,15 @@ impl DataDir {
     /// Writes the state that `load` returns into the empty folder, and returns the first zxid of the new timeline.
     ///
     /// The record is saved before `load` runs, because reading an archive takes most of the time. From then on, no
-    /// server starts until a restore is complete. If `load` fails, the operator learns of it, so the record is removed.
+    /// server starts until a restore is complete. If `load` fails, the operator learns of it, so everything is undone.
     ///
     /// # Errors
     /// The outer error is the folder's, and the inner one is from `load`.
     pub fn restore<E>(&self, load: impl FnOnce() -> Result<State, E>) -> Result<Result<Zxid, E>, Error> {
         // Checking before the lock leaves even the lock file as it is.
         self.check_restorable()?;
+        let folders = self.layout.own().into_iter().chain(self.layout.parents());
+        let missing: Vec<_> = folders.filter(|folder| !folder.exists()).collect();
         let locked = self.lock()?;
         let earlier = self.check_restorable()?;
         if earlier.is_none() {
@@ -59,7 +62,12 @@ impl DataDir {
         let state = match load() {
             Ok(state) => state,
             Err(error) if earlier.is_some() => return Ok(Err(error)),
-            Err(error) => return record::end(&self.layout).map(|()| Err(error)),
+            Err(error) => {
+                record::end(&self.layout)?;
+                locked.vacate();
+                missing.into_iter().for_each(|folder| drop(fs::remove_dir(folder)));
+                return Ok(Err(error));
+            }
         };
         let (origin, (mut stopped, _)) = (state.origin(), locked.read()?);
         let resumed = match earlier {
