@@ -1,4 +1,4 @@
-//! The log core: a state machine over a [`Disk`], and the only writer of the data directory.
+//! The log core: a state machine over a [`Disk`], and the only writer of a running server's data files.
 //!
 //! It takes commands through [`LogCore::handle`], makes progress in [`LogCore::step`] and [`LogCore::complete`], and
 //! reports results through [`LogCore::poll_report`]. A pinned thread drives it in a loop:
