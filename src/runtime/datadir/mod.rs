@@ -13,11 +13,13 @@
 //! | `discard` | empties a member |
 //! | `apache`, `import`, `export` | compares with Apache's folder, imports it and replaces it |
 //! | `timeline`, `upload` | `backup restore`, `recover`, and the admin command `restore` |
+//! | [`archived`] | the timelines of the archive that belong to this data |
 //! | `has_log_file` | keeps the file that shows the loss of a log |
 //!
 //! [`Intent`]: zoo_core::storage::intent::Intent
 
 mod apache;
+pub mod archived;
 mod discard;
 mod error;
 mod export;

@@ -13,7 +13,8 @@ use zoo_core::storage::timeline::{self, Outcome, Plan, Replaced, State};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
 
-use super::error::Error;
+use super::archived;
+use super::error::{Error, cannot_be};
 use super::layout::has_data;
 use super::load::pacer;
 use super::lock::{DataDir, Folder, Locked};
@@ -43,13 +44,14 @@ pub struct Stopped<'a> {
 
 impl DataDir {
     /// Writes the state that `load` returns into the empty folder, and returns the first zxid of the new timeline.
+    /// `load` also returns the id of the archive's timeline, so that the server may continue that archive.
     ///
     /// The record is saved before `load` runs, because reading an archive takes most of the time. From then on, no
     /// server starts until a restore is complete. If `load` fails, the operator learns of it, so everything is undone.
     ///
     /// # Errors
     /// The outer error is the folder's, and the inner one is from `load`.
-    pub fn restore<E>(&self, load: impl FnOnce() -> Result<State, E>) -> Result<Result<Zxid, E>, Error> {
+    pub fn restore<E>(&self, load: impl FnOnce() -> Result<(State, u64), E>) -> Result<Result<Zxid, E>, Error> {
         // Checking before the lock leaves even the lock file as it is.
         self.check_restorable()?;
         let folders = self.layout.own().into_iter().chain(self.layout.parents());
@@ -59,8 +61,8 @@ impl DataDir {
         if earlier.is_none() {
             record::save(&self.layout, Intent::Restore(Stage::Reading), None)?;
         }
-        let state = match load() {
-            Ok(state) => state,
+        let (state, timeline_id) = match load() {
+            Ok(loaded) => loaded,
             Err(error) if earlier.is_some() => return Ok(Err(error)),
             Err(error) => {
                 record::end(&self.layout)?;
@@ -77,6 +79,7 @@ impl DataDir {
             _ => None,
         };
         let first = resumed.map_or_else(|| stopped.begin(Intent::Restore, state), Ok)?;
+        archived::note(&self.layout.snapshots, timeline_id).map_err(cannot_be("written", self.layout.parents()[0]))?;
         record::save(&self.layout, Intent::Restore(Stage::Done { source: origin.0, first }), None).map(|()| Ok(first))
     }
 
@@ -148,7 +151,10 @@ impl Stopped<'_> {
     /// # Errors
     /// If the disk is full or fails.
     pub fn begin_recovery(&mut self, state: State) -> Result<Zxid, Error> {
-        self.begin(Intent::Recover, state)
+        let Some(Intent::Recover(Stage::Begun(plan))) = self.dir.intent()? else {
+            return self.begin(Intent::Recover, state);
+        };
+        self.begin(Intent::Recover, state.repeating(plan.origin))
     }
 
     /// Lets the server start. Its old data ended at `last`, and its new timeline begins at `first`.

@@ -17,10 +17,10 @@ use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source
 use zoo_core::storage::core::{Command, Hold, LogCore};
 use zoo_core::time::Instant;
 
-use super::archived;
 use super::inspector::Inspector;
 use super::options::BackupOptions;
 use crate::admin::backup::{BackupStatus, Span};
+use crate::datadir::archived;
 use crate::rt::read_only::ReadOnlyFolder;
 use crate::rt::{clock, limits, process};
 

@@ -29,7 +29,6 @@
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
 mod acceptor;
-pub mod archived;
 pub mod archiver;
 pub mod audit;
 pub mod backup;

@@ -81,6 +81,15 @@ impl State {
         disabled_ttls(self.view())
     }
 
+    /// The state for another attempt at the timeline with this `origin`. The first attempt may have raised the member's
+    /// accepted epoch. Counting that epoch as known would make the zxids leap twice.
+    #[must_use]
+    pub fn repeating(mut self, origin: HistoryId) -> Self {
+        let known = self.known;
+        self.known = Epoch(known.0.saturating_sub(Epoch::RESTORE_LEAP));
+        if self.origin() == origin { self } else { Self { known, ..self } }
+    }
+
     /// The origin of a timeline that begins with this state. It is the same on all members that have the same state.
     pub fn origin(&self) -> HistoryId {
         let view = self.view();

@@ -15,10 +15,10 @@ use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::srvr::Srvr;
 use zoo_runtime::client::{HostPort, four_letter_command};
+use zoo_runtime::datadir::archived;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::ring::LOCK_FILE;
 use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::archived;
 use zoo_runtime::server::options::Options;
 
 use super::common::{ProgressLine, failure, mebibytes, stamp_text};

@@ -42,12 +42,12 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let (config, options) = configured(&args.config)?;
     let (data_dir, mut summary) = (options.data_dir(), String::new());
     let installed = data_dir.restore(|| {
-        let Loaded { tree, sessions, newest, .. } = common::load(&args.store, &args.target, options.tree)?;
+        let Loaded { tree, sessions, newest, timeline_id, .. } = common::load(&args.store, &args.target, options.tree)?;
         let state = State::new(tree, args.sessions.kept(sessions), newest.epoch(), data_dir.limits);
         let state = state.map_err(|error| data_failed(&error.into(), &config))?;
         let (view, sessions) = (state.view(), state.session_count());
         summary = format!("{} znodes and {sessions} sessions as of {}", view.node_count(), view.zxid());
-        Ok::<_, Failure>(state)
+        Ok::<_, Failure>((state, timeline_id))
     });
     let first = installed.map_err(|error| data_failed(&error, &config))??;
     let next = if config.quorum.is_some() {

@@ -12,6 +12,7 @@ use zoo_core::storage::{StorageError, dump, recovery};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
 use zoo_core::wire::path;
+use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::clock;
 use zoo_runtime::rt::live_folder::LiveFolder;
 
@@ -20,7 +21,7 @@ use super::common::{self, failure, parse_time, stamp_text};
 use crate::cli::args::ConfigArgs;
 use crate::cli::failure::Failure;
 use crate::cli::takeover::configured;
-use crate::cli::{EXIT_CONFIG, EXIT_FAILED, folder};
+use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config;
 use crate::store::Location;
 
@@ -78,7 +79,7 @@ fn server_folders(location: &Location) -> Result<Option<[PathBuf; 2]>, Failure> 
         let (_, options) = configured(&ConfigArgs { file: path.clone(), settings: Vec::new() })?;
         return Ok(Some([options.snapshot_folder, options.log_folder]));
     }
-    let found = [config::folder(path), path.clone()].into_iter().find(|it| folder::has_data(it));
+    let found = [config::folder(path), path.clone()].into_iter().find(|it| has_data(it));
     Ok(found.map(|folder| [folder.clone(), folder]))
 }
 
