@@ -133,9 +133,8 @@ pub(super) fn progress() -> impl FnMut(Progress) {
 }
 
 /// A transaction from the future may really be earlier than a target in the past.
-fn check_clock(target: Target, loaded: &Loaded) -> Result<(), ArchiveError> {
-    let now = clock::wall();
-    match (target, loaded.next) {
+fn check_clock(target: Target, next: Option<Stamp>, now: WallTime) -> Result<(), ArchiveError> {
+    match (target, next) {
         (Target::Time(time), Some(next)) if time <= now && next.time.since(now) > CLOCK_SKEW_MAX => {
             let (next, now) = (stamp_text(next), utc(now));
             Err(ArchiveError::UnclearTime(format!(
@@ -151,7 +150,7 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
     let target = args.to_zxid.map(Target::Zxid).or_else(|| args.to_time.map(Target::Time)).unwrap_or(Target::Newest);
     let loaded = archive::load(&*store.open(), args.timeline, target, &recovery_options(tree), &mut progress());
     let loaded = loaded.map_err(|error| failure(store, &error))?;
-    check_clock(target, &loaded).map_err(|error| failure(store, &error))?;
+    check_clock(target, loaded.next, clock::wall()).map_err(|error| failure(store, &error))?;
     for problem in &loaded.skipped {
         print_error(format_args!("zoo-server: warning: used an older snapshot, because {problem}"));
     }
@@ -177,6 +176,16 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_target_in_the_past_is_unclear_before_a_transaction_from_the_future() {
+        let is_clear = |target, next| {
+            let next = Stamp { zxid: Zxid(1), time: WallTime(next) };
+            check_clock(Target::Time(WallTime(target)), Some(next), WallTime(10_000)).is_ok()
+        };
+        assert!(is_clear(5000, 9000) && is_clear(5000, 10_500) && is_clear(50_000, 60_000));
+        assert!(!is_clear(5000, 60_000));
+    }
 
     #[test]
     fn times_need_a_zone() {

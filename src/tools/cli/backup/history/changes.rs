@@ -56,12 +56,12 @@ struct Since {
 }
 
 impl Since {
-    fn add(&mut self, header: &TxnHeader) {
-        let step = self.last.replace(header.time).map_or(Duration::ZERO, |last| last.since(header.time));
+    fn add(&mut self, zxid: Zxid, time: WallTime) {
+        let step = self.last.replace(time).map_or(Duration::ZERO, |last| last.since(time));
         self.behind = self.behind.saturating_add(step);
-        self.is_reached |= self.time.is_none_or(|time| time.since(header.time) <= self.behind);
+        self.is_reached |= self.time.is_none_or(|since| since.since(time) <= self.behind);
         if step > CLOCK_SKEW_MAX {
-            let (seconds, zxid) = (step.as_secs_f64(), header.zxid);
+            let seconds = step.as_secs_f64();
             print_error(format_args!("zoo-server: warning: the clock went back by {seconds:.3} s at {zxid}"));
         }
     }
@@ -106,7 +106,7 @@ impl<'a> Changes<'a> {
         self.progress.show(|| format!("searching: at {zxid}"));
         // `backup verify` reports a record that is no transaction.
         if let Ok(record) = TxnRecord::decode(payload) {
-            self.since.add(&record.header);
+            self.since.add(zxid, record.header.time);
             for (op, txn) in operations(&record) {
                 let header = TxnHeader { op, ..record.header };
                 match self.tree {
@@ -187,5 +187,25 @@ fn value(view: &View, verb: &str, path: &str) -> String {
         Some((_, Ok(text))) => format!("{text:?}"),
         Some((bytes, Err(_))) => format!("\"{}\"", bytes.escape_ascii()),
         None => "null".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_goes_back_hides_no_change() {
+        let first_shown = |times: &[i64]| {
+            let mut since = Since { time: Some(WallTime(500)), ..Since::default() };
+            let shown = times.iter().map(|time| {
+                since.add(Zxid(1), WallTime(*time));
+                since.is_reached
+            });
+            shown.filter(|is_shown| !is_shown).count()
+        };
+        assert_eq!(first_shown(&[100, 499, 500, 600]), 2);
+        assert_eq!(first_shown(&[100, 600, 200, 300]), 1);
+        assert_eq!(first_shown(&[400, 10, 109, 110]), 3);
     }
 }
