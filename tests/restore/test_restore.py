@@ -256,12 +256,8 @@ def test_restore_that_is_killed_while_it_reads(start_server, tmp_path):
 
 
 def test_empty_server_beside_its_archive(start_server, tmp_path):
-    """An archive of the empty tree is no reason to refuse a start, but one with a znode is"""
     archive = tmp_path / "archive"
     server = start_server(archiving(archive))
-    wait_for("the empty tree is archived", lambda: "archived a snapshot" in server.log())
-    server.kill()
-    server.start()
     with Client(server) as client:
         assert client.create("/precious").err == OK
         wait_archived(server, client.last_zxid)
@@ -269,3 +265,9 @@ def test_empty_server_beside_its_archive(start_server, tmp_path):
     shutil.rmtree(Path(server.data_folder, "zoo-1"))
     code, said = server.fails_to_start()
     assert code == 3 and "its archive has" in said and "backup restore" in said
+
+
+@pytest.mark.full
+def test_silent_store_does_not_prevent_a_first_start(start_server, tmp_path):
+    os.mkfifo(tmp_path / "archive.json")
+    assert "the store does not answer" in start_server(archiving(tmp_path)).log()

@@ -1,10 +1,10 @@
 //! Performs the plan of a start.
 
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use zoo_core::ids::{Epoch, Zxid};
-use zoo_core::storage::archive::{self, ArchiveError, Store, Timeline};
+use zoo_core::storage::archive::{self, ArchiveError};
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::startup::{self, Apache, Policy, Standing, Step, Survey};
 use zoo_core::storage::{recovery, salvage, timeline};
@@ -114,19 +114,14 @@ impl Locked<'_> {
         let end = recovery::read_end(&mut *self.open_folder()?.disk);
         let is_empty = end.is_ok_and(|(last, epochs)| last == Zxid::ZERO && epochs.current == Epoch(0));
         let Some(store) = self.dir.archive.clone().filter(|_| is_empty) else { return Ok(false) };
-        let error = match ask(&store, archive::timelines) {
-            Some(Ok(numbers)) => {
-                // A server that has never had a client archives its empty tree. Such a timeline is quick to read.
-                let is_blank = |store: &dyn Store, number| {
-                    Timeline::read(store, number).is_ok_and(|it| it.end().zxid == Zxid::ZERO)
-                };
-                return Ok(
-                    ask(&store, move |store| numbers.iter().all(|number| is_blank(store, *number))) != Some(true)
-                );
-            }
-            Some(Err(ArchiveError::NoArchive(_))) => return Ok(false),
-            Some(Err(error)) => error.to_string(),
-            None => "the store does not answer".to_owned(),
+        let (sender, answer) = mpsc::channel();
+        // If the thread cannot start, the sender is dropped, and there is no answer.
+        let _ = limits::spawn_thread("zoo-ask-store", None, move || drop(sender.send(archive::timelines(&*store))));
+        let error = match answer.recv_timeout(ARCHIVE_TIME_MAX) {
+            Ok(Ok(timelines)) => return Ok(!timelines.is_empty()),
+            Ok(Err(ArchiveError::NoArchive(_))) => return Ok(false),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the store does not answer".to_owned(),
         };
         tracing::warn!(
             target: "storage",
@@ -134,14 +129,4 @@ impl Locked<'_> {
         );
         Ok(false)
     }
-}
-
-/// Asks the store on another thread. Returns `None` if there is no answer in time.
-fn ask<T: Send + 'static>(
-    store: &Arc<dyn Store>,
-    question: impl FnOnce(&dyn Store) -> T + Send + 'static,
-) -> Option<T> {
-    let (store, (sender, answer)) = (store.clone(), mpsc::channel());
-    limits::spawn_thread("zoo-ask-store", None, move || drop(sender.send(question(&*store)))).ok()?;
-    answer.recv_timeout(ARCHIVE_TIME_MAX).ok()
 }
