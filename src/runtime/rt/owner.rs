@@ -49,9 +49,10 @@ pub fn hand_over(path: &Path) {
     }
 }
 
-/// Hands over a data folder and the files in it. Root may have copied them there.
+/// Hands over a data folder and the files in it, which root may have copied there. Does nothing before [`note_data`]:
+/// the directory of an embedded server may hold other files too.
 pub fn hand_over_all(folder: &Path) {
-    if *IS_ROOT {
+    if *IS_ROOT && OF_DATA.get().is_some() {
         hand_over(folder);
         fs::read_dir(folder).into_iter().flatten().flatten().for_each(|entry| hand_over(&entry.path()));
     }

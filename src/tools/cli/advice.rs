@@ -13,7 +13,7 @@ use zoo_core::storage::intent::{Intent, Stage};
 use zoo_core::storage::startup::{Comparison, Refusal};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::iso_time;
-use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, INITIALIZE, Layout};
+use zoo_runtime::datadir::{APACHE_FOLDER, Error, FOLDER, INITIALIZE, Layout};
 use zoo_runtime::rt::listener::BindError;
 use zoo_runtime::rt::ring::OpenError;
 use zoo_runtime::server::node::StartError;
@@ -38,8 +38,7 @@ pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
 
 /// Returns the message and exit code for a failed operation on the data directory.
 pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
-    let (data_dir, data_log_dir) = (&config.storage.data_dir, &config.storage.data_log_dir);
-    let layout = Layout { snapshots: datadir::folder(data_dir), log: datadir::folder(data_log_dir) };
+    let (data_dir, layout) = (&config.storage.data_dir, config.storage.layout());
     let [apache, apache_log] = layout.apache();
     let (place, advice): (Option<&PathBuf>, String) = match error {
         Error::Refused(refusal) => return refused(refusal, &layout, config),

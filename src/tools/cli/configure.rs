@@ -15,11 +15,14 @@ pub(super) fn log_notices(config: &Config) {
     }
 }
 
-/// Loads the configuration, including JVM flags from the environment.
+/// Loads the configuration, including JVM flags from the environment. From now on, the files that root creates go to
+/// the owner of the data.
 pub(super) fn load(source: &Source, settings: &[(String, String)]) -> Result<Config, ConfigError> {
     let text = |text: std::ffi::OsString| text.into_string().ok();
     let environment = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
-    config::load_with_environment(source, &environment, settings, &machine::machine())
+    let config = config::load_with_environment(source, &environment, settings, &machine::machine())?;
+    owner::note_data(config.storage.layout().owned());
+    Ok(config)
 }
 
 /// The options of the server, from its configuration.
@@ -31,7 +34,6 @@ pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
         environment: machine::environment(),
         has_ipv6: has_ipv6(),
     });
-    owner::note_data(options.data_dir().layout.owned());
     options.fault = fault::selected();
     options.pipeline.epoch_txns_max = fault::epoch_txns_max().unwrap_or(options.pipeline.epoch_txns_max);
     Ok(options)

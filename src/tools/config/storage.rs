@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use zoo_core::storage::retention::RETAINED_MIN;
+use zoo_runtime::datadir::{Layout, folder};
 
 use super::error::ConfigError;
 use super::notices::NoticeKind;
@@ -61,6 +62,11 @@ pub enum PurgeWhen {
 }
 
 impl StorageConfig {
+    /// The folders of this server's files.
+    pub fn layout(&self) -> Layout {
+        Layout { snapshots: folder(&self.data_dir), log: folder(&self.data_log_dir) }
+    }
+
     pub(super) fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
         let Some(data_dir) = settings.text("dataDir") else {
             return Err(settings.missing(

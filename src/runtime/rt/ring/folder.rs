@@ -345,6 +345,7 @@ impl FolderLock {
         let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "creating it", source };
         owner::create_folders(folder).map_err(failed)?;
         let file = lock_folder(folder)?;
+        owner::hand_over(&folder.join(LOCK_FILE));
         owner::hand_over_all(folder);
         Ok(Arc::new(Self { folder: folder.to_owned(), file }))
     }

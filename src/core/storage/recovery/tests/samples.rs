@@ -21,6 +21,8 @@ struct Sample {
     last: Zxid,
     session: SessionId,
     password: u128,
+    /// Whether the epoch files have a lineage, and the last committed zxid.
+    has_lineage: bool,
 }
 
 /// The names and gzipped contents of a sample's files: those that all samples have, and the given ones.
@@ -65,7 +67,9 @@ fn assert_loads(sample: &Sample) {
     assert_eq!(recovered.digest_mismatches, (0, None));
     assert_has_the_clients_writes(view, sample);
     let epochs = Epochs { accepted: Epoch(1), current: Epoch(1), ..Epochs::default() };
-    assert_eq!(recovered.epochs, epochs);
+    let Epochs { lineage, committed, .. } = recovered.epochs.clone();
+    assert_eq!(lineage != epochs.lineage, sample.has_lineage);
+    assert_eq!(recovered.epochs, if sample.has_lineage { Epochs { lineage, committed, ..epochs } } else { epochs });
     assert_eq!(recovered.sessions, BTreeMap::from([(sample.session, 30_000)]));
     assert!(Passwords(view.session_key()).accept(sample.session, &sample.password.to_be_bytes()));
 
@@ -91,6 +95,7 @@ fn a_data_folder_of_a7ad53a_loads() {
         last: Zxid(0x1_0000_002b),
         session: SessionId(0x1a2_b5df_52f5_0000),
         password: 0xc112_6e7e_ba93_382e_07ce_48a6_934b_30cc,
+        has_lineage: false,
     });
 }
 
@@ -102,5 +107,18 @@ fn a_data_folder_of_5a1030ce_loads() {
         last: Zxid(0x1_0000_002c),
         session: SessionId(0x140_a2b5_df70_af00),
         password: 0xed96_af6a_af0f_cd90_94ae_82e6_a103_8463,
+        has_lineage: false,
+    });
+}
+
+#[test]
+fn a_data_folder_of_b9780fb1_loads() {
+    assert_loads(&Sample {
+        files: files!("b9780fb1", "snapshot.0000000100000025"),
+        snapshot: Zxid(0x1_0000_0025),
+        last: Zxid(0x1_0000_002c),
+        session: SessionId(0x140_a2c3_3ae7_de00),
+        password: 0x6a4f_3312_899d_7782_4135_120b_a978_be12,
+        has_lineage: true,
     });
 }
