@@ -1,5 +1,5 @@
 //! Simulates a power failure after every disk operation of an import or export. After each failure, the server must
-//! start with the complete state.
+//! start with the complete state. `rerun` interrupts the start itself, and repeats every command.
 
 mod decisions;
 mod discard;
@@ -39,34 +39,24 @@ fn after_each_cut(name: &str, site: &Site, words: &str, check: impl Fn()) {
     figure(name, images.len());
 }
 
-fn interrupt_start(name: &str, site: &Site, expected: State) {
-    let before = site.folders("version-2");
-    after_each_cut(name, site, "run", || {
-        assert_eq!(site.start(), expected);
-        assert!(site.folders("version-2") == before, "version-2 has changed");
-    });
-}
-
 #[test]
 fn first_start() {
     let apache = Apache::through(6);
-    interrupt_start("first start", Site::standalone("log").put(&apache), apache.state);
+    assert_eq!(Site::standalone("log").put(&apache).start(), apache.state);
 }
 
-/// A second import replaces the existing `zoo-1` folder, and for a moment neither the old nor the new one exists. After
-/// a power cut at that moment, the server must not conclude that its folder was lost.
 #[test]
 fn second_takeover() {
     let (site, later) = (Site::standalone("data"), Apache::through(8));
     site.put(&Apache::through(6)).ok("run").put(&later);
-    interrupt_start("second takeover", &site, later.state);
+    assert_eq!(site.start(), later.state);
 }
 
 #[test]
 fn second_takeover_keeps_a_members_vote_and_accepted_epoch() {
     let (site, later) = (Site::member("log"), Apache::through(8).with_epochs(3, 3));
     site.put(&Apache::through(6).with_epochs(9, 2)).ok("run").put(&later);
-    interrupt_start("second takeover of a member", &site, later.state.with_epochs(9, 3, false));
+    assert_eq!(site.start(), later.state.with_epochs(9, 3, false));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use super::site::{Apache, Site, State};
+use super::site::{Apache, Files, Site, State};
 use super::{decisions, timeline, trace};
 use crate::skip::skip;
 
@@ -25,7 +25,10 @@ const fn row(site: fn() -> Site, words: &'static str) -> Row {
 
 const ROWS: &[Row] = &[
     row(|| before_import(Site::standalone("log"), Apache::through(4)), "run"),
-    row(|| before_import(imported(Site::member("log")), Apache::through(6).with_epochs(3, 3)), "run"),
+    // For a moment, neither the old nor the new `zoo-1` exists. The server must not conclude that its folder was lost.
+    row(|| before_import(imported(Site::standalone("data")), Apache::through(6)), "run"),
+    // The member must keep its vote and its accepted epoch.
+    row(|| before_import(with_high_promise(), Apache::through(6).with_epochs(3, 3)), "run"),
     row(|| before_import(Site::member("data"), timeline::backup()), "run"),
     row(|| with_file(imported(Site::member("data")), "discard", &[]), "run"),
     row(
@@ -52,7 +55,7 @@ const ROWS: &[Row] = &[
     row(|| beside_archive(Site::member("log")), "backup restore archive zoo.cfg"),
     row(|| imported(Site::member("log")), "recover zoo.cfg --members 1,2 --accept 0x4 --yes"),
     row(|| imported(Site::member("data")), "recover zoo.cfg --members 1 --accept 0x4 --yes"),
-    row(ahead_of_the_survivor, "recover zoo.cfg --members 1,2 --join 0x100200000001"),
+    row(with_high_promise, "recover zoo.cfg --members 1,2 --join 0x100200000001"),
 ];
 
 fn before_import(site: Site, apache: Apache) -> Site {
@@ -76,8 +79,8 @@ fn without_log_volume() -> Site {
     site
 }
 
-/// A member that has promised more than the epoch of the timeline that it joins.
-fn ahead_of_the_survivor() -> Site {
+/// A member that has promised more than the epoch of the data that it gets.
+fn with_high_promise() -> Site {
     let site = Site::member("log");
     site.put(&Apache::through(4).with_epochs(0x1005, 2)).ok("import");
     site
@@ -112,6 +115,8 @@ struct Outcome {
     state: State,
     /// The names in `dataDir` and `dataLogDir`. A repeated command may keep further copies of old data.
     names: BTreeSet<PathBuf>,
+    /// Apache's folders, except after an export.
+    apache: Vec<Files>,
     members: Option<String>,
     probe: Option<String>,
 }
@@ -134,7 +139,9 @@ impl Row {
             |path: &PathBuf| [".until-", ".discarded."].iter().any(|it| path.to_string_lossy().contains(it));
         let names =
             ["data", "log"].iter().flat_map(|it| entries(&site.path(it))).filter(|it| !is_kept_copy(it)).collect();
-        Outcome { names, members, probe: self.probe.map(printed), state: site.state() }
+        let mut apache = if self.words.starts_with("export") { Vec::new() } else { site.folders("version-2") };
+        apache.sort();
+        Outcome { names, apache, members, probe: self.probe.map(printed), state: site.state() }
     }
 }
 

@@ -144,11 +144,8 @@ fn a_member_that_has_lost_its_folder_does_not_restore_an_old_backup_by_itself() 
 }
 
 #[test]
-fn a_power_cut_does_not_lose_a_backup_in_version_2() {
-    let (site, backup) = (Site::member("log"), backup());
-    after_each_cut("a backup in version-2", site.put(&backup), "run", || {
-        assert_is_new_timeline(site.start(), backup.state);
-    });
+fn a_backup_in_version_2_begins_a_timeline() {
+    assert_is_new_timeline(Site::member("log").put(&backup()).start(), backup().state);
 }
 
 #[test]
