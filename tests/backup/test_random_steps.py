@@ -173,7 +173,7 @@ def test_verify_health_and_restore_agree(new_ensemble, new_server, mount, tmp_pa
     Path(disk, "archive").mkdir()
     store.symlink_to(Path(disk, "archive"))
     keys = {"preAllocSize": 64, "maxSessionTimeout": SESSION_MS}
-    ensemble = new_ensemble(config=archiving(store, keep="20s") | keys | {"snapCount": 200})
+    ensemble = new_ensemble(config=archiving(store, keep="20s" if count < 100 else "6s") | keys | {"snapCount": 200})
     clocks = [Clock(tmp_path, f"clock-{identity}") for identity in ensemble.ids]
     for identity, clock in zip(ensemble.ids, clocks):
         ensemble[identity].environment = clock.environment

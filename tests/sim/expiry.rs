@@ -125,7 +125,9 @@ impl World {
     /// Whether the server has the connection open, and a real client could still count on it.
     fn is_held(&self, stream: StreamId) -> bool {
         let own = &self.expiries.connections[&stream];
-        let mut shards = self.servers[own.server].process.iter().flat_map(|process| &process.shards);
+        // After the replica's last turn, real shards close their connections without waiting for the disk.
+        let running = self.servers[own.server].process.iter().filter(|process| process.shutdown.is_none());
+        let mut shards = running.flat_map(|process| &process.shards);
         // The leader's clock may be fast. Two threads pass a shard's report on.
         let drift = own.timeout * self.plan.clock_rate_ppm / 1_000_000;
         let unreported = 2 * WAKE_UP_MAX;

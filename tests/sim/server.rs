@@ -177,6 +177,8 @@ pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
     pub is_replica_due: bool,
+    /// How often [`World::sicken`] has made its disk hang.
+    pub disk_hangs: u32,
     next_tick: Instant,
     /// When the replica's timer fires next.
     timer_at: Option<Instant>,
@@ -223,7 +225,7 @@ pub struct Process {
     /// The extra delay of the next disk operation. It simulates the slow installation of a snapshot.
     install_time: u64,
     /// Set during a clean shutdown: whether all saves of the epochs have succeeded since it began.
-    shutdown: Option<bool>,
+    pub shutdown: Option<bool>,
 }
 
 /// Encodes a hand-made transaction record, such as one that is already in the log when the run starts.
@@ -408,6 +410,7 @@ impl World {
                     current: None,
                     addresses: loaded.as_ref().map(Addresses::new),
                     config_store: loaded.and_then(|loaded| loaded.config_store),
+                    disk_hangs: 0,
                     hangs: self.plan.has_hangs.then(|| Hangs::new(self.plan.seed ^ self.now << 16)),
                     install_time: 0,
                     shutdown: None,

@@ -33,7 +33,10 @@ impl World {
             Sickness::Mute => (0..servers).for_each(|other| self.block(server, other, long)),
             Sickness::Deaf => (0..servers).for_each(|other| self.block(other, server, long)),
             Sickness::Frozen => self.pause_until(server, self.now + long),
-            Sickness::HungDisk => self.servers[server].disk_hangs_until = self.now + long,
+            Sickness::HungDisk => {
+                self.servers[server].disk_hangs_until = self.now + long;
+                self.process(server).into_iter().for_each(|process| process.disk_hangs += 1);
+            }
         }
     }
 
@@ -113,7 +116,7 @@ impl World {
             };
             self.run_checking(PROGRESS_WITHIN, 0, |world| !is_idle(world));
         }
-        let bound = self.time_to_leave(sickness);
+        let bound = self.time_to_leave(leader, sickness);
         // Without failover, a deaf leader gives up together with its followers. Its votes can then win one election.
         let may_win = sickness == Sickness::Deaf && self.plan.failover_ms == 0;
         let lost = if may_win { u64::from(INIT_LIMIT + 1) * self.plan.tick() } else { 0 };
@@ -136,14 +139,16 @@ impl World {
     }
 
     /// How long a sick leader may keep its followers.
-    fn time_to_leave(&self, sickness: Sickness) -> u64 {
+    fn time_to_leave(&self, leader: usize, sickness: Sickness) -> u64 {
         let (tick, failover) = (self.plan.tick(), 1000 * u64::from(self.plan.failover_ms));
         let at_sync_limit = u64::from(SYNC_LIMIT + 1) * tick;
         // Each earlier leader may have returned after a failover, which doubles the limit.
         let silence = failover << self.stats.elections.saturating_sub(1).min(5);
+        // So does each earlier hang of this process's disk.
+        let hangs = self.servers[leader].process.as_ref().map_or(0, |process| process.disk_hangs.saturating_sub(1));
         // An idle follower probes every half tick.
         let limit = match sickness {
-            Sickness::HungDisk => (failover * 5 / 2).max(1_000_000) + tick / 2,
+            Sickness::HungDisk => ((failover * 5 / 2).max(1_000_000) << hangs.min(5)) + tick / 2,
             _ if failover == 0 => at_sync_limit,
             Sickness::Frozen => at_sync_limit.min(tick / 2 + silence * 15 / 4),
             Sickness::Silent | Sickness::CutOff | Sickness::Mute | Sickness::Deaf => {

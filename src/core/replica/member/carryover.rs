@@ -66,9 +66,11 @@ impl Carryover {
         self.higher_accepted_epoch = self.higher_accepted_epoch.max(epoch);
     }
 
-    /// Notes that this member declines `leader`. Returns whether it has just declined the same established epoch.
+    /// Notes that this member declines `leader`. Returns whether it has just declined this established epoch, or an
+    /// earlier one. The leadership may change sooner than the member tries again.
     pub(super) fn decline(&mut self, leader: ServerId, established: Option<Epoch>) -> bool {
-        self.declined.replace((leader, established)) == Some((leader, established)) && established.is_some()
+        let before = self.declined.replace((leader, established)).and_then(|(_, epoch)| epoch);
+        before.is_some() && before <= established
     }
 
     pub(super) fn declined(&self) -> Option<ServerId> {
