@@ -81,6 +81,7 @@ def test_every_object_is_encrypted_with_the_configured_key(new_proxy, s3_store, 
     write(server)
     proxy = new_proxy()
     environment = proxy.environment | {"AWS_SERVER_SIDE_ENCRYPTION": "aws:kms", "AWS_SSE_KMS_KEY_ID": "alias/zk"}
+    assert "has no effect" in backup("list", s3_store, code=1, environment=proxy.environment | {"AWS_SSE_KMS_KEY_ID": "alias/zk"})
     backup("create", server.config_file, "--to", s3_store, environment=environment)
     assert proxy.seen["PUT", "alias/zk"] >= 4 and not proxy.seen["PUT", None]
     backup("verify", s3_store, environment=proxy.environment)

@@ -164,6 +164,7 @@ def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
     refused(source.data_folder)
     refused(archive, "--to-zxid", hex(client.last_zxid + 100))
     refused(archive, "--to-time", "2001-01-01T00:00:00Z")
+    refused(archive, "--to-time", "2999-01-01T00:00:00Z")
     refused(archive, "--to-zxid", "0x7fffffff00000000")
     damaged = Path(shutil.copytree(archive, tmp_path / "damaged"))
     for path, content in files(damaged).items():

@@ -164,10 +164,10 @@ fn every_sabotage_is_found_out() {
     assert!(missed.is_empty(), "not detected in {SABOTAGE_SEEDS} seeds: {missed:?}");
 }
 
-/// A member that stops on a hung disk, one that has diverged while the epochs are short, and a second hang of one disk.
+/// A member that stops on a hung disk, one that has diverged while the epochs are short, and second hangs of a disk.
 #[test]
 fn seeds_that_have_failed() {
-    for seed in [2_019_319, 2_021_746, 2_022_201] {
+    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }

@@ -177,7 +177,7 @@ pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
     pub is_replica_due: bool,
-    /// How often [`World::sicken`] has made its disk hang.
+    /// How often its disk has hung for about a second or longer.
     pub disk_hangs: u32,
     next_tick: Instant,
     /// When the replica's timer fires next.
@@ -1027,6 +1027,7 @@ impl World {
                 delay += std::mem::take(&mut process.install_time);
                 delay += process.hangs.as_mut().filter(|_| self.is_faulty).map_or(0, Hangs::choose);
             }
+            process.disk_hangs += u32::from(delay >= 900_000);
             self.at(delay, Due::Disk { server, life });
         }
         if let Some(rest) = rest {

@@ -1,7 +1,7 @@
 //! Performs the plan of a start.
 
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::archive::{self, ArchiveError};
@@ -19,6 +19,7 @@ use crate::rt::limits;
 
 /// How long an empty server waits for its store. One that is away must not prevent a first start.
 const ARCHIVE_TIME_MAX: Duration = Duration::from_secs(5);
+const ARCHIVE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The data with which a server starts.
 pub(crate) struct Opened {
@@ -114,15 +115,21 @@ impl Locked<'_> {
         let end = recovery::read_end(&mut *self.open_folder()?.disk);
         let is_empty = end.is_ok_and(|(last, epochs)| last == Zxid::ZERO && epochs.current == Epoch(0));
         let Some(store) = self.dir.archive.clone().filter(|_| is_empty) else { return Ok(false) };
-        let (sender, answer) = mpsc::channel();
+        let (sender, answer) = mpsc::sync_channel(0);
         // If the thread cannot start, the sender is dropped, and there is no answer.
-        let _ = limits::spawn_thread("zoo-ask-store", None, move || drop(sender.send(archive::timelines(&*store))));
-        let error = match answer.recv_timeout(ARCHIVE_TIME_MAX) {
-            Ok(Ok(timelines)) => return Ok(!timelines.is_empty()),
-            Ok(Err(ArchiveError::NoArchive(_))) => return Ok(false),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "the store does not answer".to_owned(),
-        };
+        let _ = limits::spawn_thread("zoo-ask-store", None, move || {
+            while sender.send(archive::timelines(&*store)).is_ok() {
+                std::thread::sleep(ARCHIVE_PAUSE);
+            }
+        });
+        let (deadline, mut error) = (Instant::now() + ARCHIVE_TIME_MAX, "the store does not answer".to_owned());
+        while let Ok(answer) = answer.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match answer {
+                Ok(timelines) => return Ok(!timelines.is_empty()),
+                Err(ArchiveError::NoArchive(_)) => return Ok(false),
+                Err(failure) => error = failure.to_string(),
+            }
+        }
         tracing::warn!(
             target: "storage",
             error, "cannot tell whether the archive has data, starting with an empty tree; check zoo.backup.store"

@@ -104,8 +104,8 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
             layout.log.clone(),
             format!(
                 "check that dataLogDir is correct and mounted; if the log is permanently lost and you have an archive, \
-                 see `zoo-server backup restore --help`. To start from a snapshot alone, remove log.marker if it is \
-                 left, {accept}"
+                 see `zoo-server backup restore --help`. To start from the newest snapshot and lose all later \
+                 writes, remove log.marker if it is left, {accept}. Without a snapshot, the tree is then empty"
             ),
         ),
         Refusal::Empty => {

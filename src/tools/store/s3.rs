@@ -51,6 +51,7 @@ impl S3Store {
         if let Some(client) = &*client {
             return Ok(client.clone());
         }
+        check_encryption()?;
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
         let builder = AmazonS3Builder::from_env().with_bucket_name(&self.bucket).with_retry(retry);
         // Some services lack the request that removes many objects, and it would not keep their order anyway.
@@ -80,6 +81,20 @@ impl S3Store {
             client.runtime.block_on(send(&client.s3, &self.path(name))).map_err(|error| describe(&error))
         });
         result.map_err(|message| self.failed(operation, name, message))
+    }
+}
+
+/// `object_store` ignores a key without a kind of encryption, and names wrong kinds in its own error.
+fn check_encryption() -> Result<(), String> {
+    const KINDS: [&str; 4] = ["AES256", "aws:kms", "aws:kms:dsse", "sse-c"];
+    match std::env::var("AWS_SERVER_SIDE_ENCRYPTION").ok() {
+        Some(kind) if !KINDS.contains(&kind.as_str()) => {
+            Err(format!("AWS_SERVER_SIDE_ENCRYPTION must be one of {}", KINDS.join(", ")))
+        }
+        None if std::env::var_os("AWS_SSE_KMS_KEY_ID").is_some() => {
+            Err("AWS_SSE_KMS_KEY_ID has no effect without AWS_SERVER_SIDE_ENCRYPTION=aws:kms".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 

@@ -88,8 +88,8 @@ impl ArchiveError {
     pub const fn advice(&self) -> &'static str {
         match self {
             Self::Store(_) => {
-                "check the address, that the store can be reached and has space, and that this user may use it; \
-                 `zoo-server backup prune` frees space"
+                "check the address, that the store can be reached, and that this user may use it; if it is full, see \
+                 `zoo-server backup prune --help`"
             }
             Self::Source(_) => "check the data folder with `zoo-server log verify` and `zoo-server snapshot verify`",
             Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",

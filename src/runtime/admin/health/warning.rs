@@ -100,7 +100,7 @@ impl Warning {
             Self::BackupLate => (
                 "backup_late",
                 "the archive lacks recent writes, is damaged or cannot be used",
-                "Check that the server can write to zoo.backup.store. Its log gives the error and the remedy.",
+                "Read the server's log, which gives the error of zoo.backup.store and the remedy.",
             ),
             Self::DataDamaged => (
                 "data_damaged",

@@ -141,6 +141,11 @@ fn check_clock(target: Target, next: Option<Stamp>, now: WallTime) -> Result<(),
                 "the next transaction is {next}, but this machine's time is only {now}"
             )))
         }
+        // A local time with a `Z` would restore the very mistake that it is meant to undo.
+        (Target::Time(time), None) if time.since(now) > CLOCK_SKEW_MAX => Err(ArchiveError::OutOfReach(format!(
+            "the target is in the future, because it is now {}; check its zone, or leave --to-time out",
+            utc(now)
+        ))),
         _ => Ok(()),
     }
 }
@@ -161,9 +166,6 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
     }
     let next = match (loaded.next, target) {
         (Some(next), _) => format!("the first one left out is {}", stamp_text(next)),
-        (None, Target::Time(time)) if time > clock::wall() => {
-            "that is the newest; the target is in the future".to_owned()
-        }
         (None, Target::Time(_)) => {
             "that is the newest. If it is too early, wait for one zoo.backup.interval, and try again".to_owned()
         }

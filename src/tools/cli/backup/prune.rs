@@ -38,6 +38,10 @@ pub(in crate::cli) struct PruneArgs {
     #[arg(long, requires = "timeline", group = "extent")]
     all: bool,
 
+    /// With --all: also if it is the last timeline, which servers may still be writing.
+    #[arg(long, requires = "all")]
+    even_last: bool,
+
     /// The timeline, as `backup list` shows it. Default: the last one.
     #[arg(long, value_name = "NUMBER")]
     timeline: Option<u32>,
@@ -61,6 +65,11 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     if args.all && !can_restore_any(store, &others)? {
         return Err(ArchiveError::OutOfReach(format!("only timeline {number} can be restored, so it must stay")));
     }
+    if args.all && !args.even_last && others.iter().all(|&other| other < number) {
+        return Err(ArchiveError::OutOfReach(format!(
+            "timeline {number} is the last one, so servers may still be writing it; if it must go, add --even-last"
+        )));
+    }
     let keep = args.keep.map(Keep::Last).or_else(|| args.before.map(Keep::Since)).unwrap_or(Keep::Nothing);
     let mut retention = Retention::for_operator(store, &Timeline::read(store, number)?, keep, clock::wall())?;
     let (count, bytes) = (retention.objects().len(), retention.objects().map(|(_, len)| len).sum());
@@ -77,6 +86,8 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     print_text(&format!("timeline {number}: {verb} {count} objects, {bytes}{}\n", rest.unwrap_or_default()));
     if count == 0 && args.keep.is_some() {
         print_text("No later snapshot is proven to be that old. To remove more, name a time with --before.\n");
+    } else if count == 0 {
+        print_text("Only what precedes a snapshot can go. `zoo-server backup create` adds one.\n");
     }
     if args.timeline.is_none() {
         for other in others {

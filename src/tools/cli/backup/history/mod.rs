@@ -88,7 +88,8 @@ fn recovery_options() -> recovery::Options {
 }
 
 fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError> {
-    let number = args.timeline.or(archive::timelines(store)?.last().copied());
+    let numbers = archive::timelines(store)?;
+    let number = args.timeline.or(numbers.last().copied());
     let number = number.ok_or_else(|| ArchiveError::OutOfReach("the archive has no data yet".to_owned()))?;
     let timeline = Timeline::read(store, number)?;
     // The last transaction may have come from a clock that was ahead.
@@ -106,7 +107,9 @@ fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError>
         })?;
     }
     let gaps = if spans.len() > 1 { "; it has gaps, which `backup list` shows" } else { "" };
-    changes.finish(&format!("timeline {number} ends at {}{gaps}", stamp_text(timeline.end())));
+    let earlier = numbers.iter().rfind(|&&other| other < number);
+    let earlier = earlier.map(|other| format!("; earlier changes are in --timeline {other}")).unwrap_or_default();
+    changes.finish(&format!("timeline {number} ends at {}{gaps}{earlier}", stamp_text(timeline.end())));
     Ok(())
 }
 
