@@ -205,7 +205,9 @@ mod tests {
         let mut tree = DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(1))).expect("opened");
         let dir = tempfile::tempdir().expect("a folder");
         let mut write = |numbers: std::ops::Range<u32>| {
-            numbers.for_each(|number| drop(tree.create(&format!("/{number}"), b"", 0).expect("created")));
+            for number in numbers {
+                tree.create(&format!("/{number}"), b"", 0).expect("created");
+            }
             for (name, bytes) in disk.files() {
                 let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(dir.path().join(name));
                 file.and_then(|file| file.write_all_at(&bytes, 0)).expect("written");

@@ -114,12 +114,13 @@ fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError>
 }
 
 fn of_server(snapshots: &Path, log: &Path, args: &HistoryArgs) -> Result<(), StorageError> {
-    // The snapshots come first, so that the log reaches all of them.
-    let snapshots = args.values.then(|| LiveFolder::open(snapshots)).transpose()?;
+    // The snapshots come first, so that the log reaches all of them. A second view of one folder would come too late: a
+    // busy server purges while the first one copies the end of the log.
+    let mut apart = (args.values && snapshots != log).then(|| LiveFolder::open(snapshots)).transpose()?;
     let log = &mut LiveFolder::open(log)?;
     let index = LogIndex::read(log)?;
     let reach = index.reaches_back_to().ok_or_else(|| missing("the log", "this folder has no segment"))?;
-    let tree = snapshots.map(|snapshots| oldest_tree(snapshots, reach)).transpose()?;
+    let tree = args.values.then(|| oldest_tree(apart.as_mut().unwrap_or(log), reach)).transpose()?;
     let from = tree.as_ref().map_or(reach, |tree| tree.view().zxid());
     let mut changes = Changes::new(&args.path, args.since);
     changes.begin(from, tree);
@@ -133,13 +134,13 @@ fn of_server(snapshots: &Path, log: &Path, args: &HistoryArgs) -> Result<(), Sto
 }
 
 /// The oldest state from which a log continues that has every record after `reach`.
-fn oldest_tree(mut snapshots: LiveFolder, reach: Zxid) -> Result<Tree, StorageError> {
+fn oldest_tree(snapshots: &mut LiveFolder, reach: Zxid) -> Result<Tree, StorageError> {
     if reach == Zxid::ZERO {
         return Ok(Tree::new(common::tree_options()));
     }
     let mut found = Err(missing("a snapshot", "the values need one from which the log continues"));
-    for zxid in dump::snapshots(&mut snapshots)?.into_iter().filter(|zxid| *zxid >= reach) {
-        found = recovery::load(&mut snapshots, zxid, &recovery_options(), &mut common::progress());
+    for zxid in dump::snapshots(snapshots)?.into_iter().filter(|zxid| *zxid >= reach) {
+        found = recovery::load(snapshots, zxid, &recovery_options(), &mut common::progress());
         if found.is_ok() {
             break;
         }
