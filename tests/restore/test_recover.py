@@ -124,6 +124,8 @@ def test_one_survivor_and_a_backup_that_reaches_further(new_ensemble, tmp_path):
     names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))
     assert Client(ensemble[1]).sync() == OK
     ensemble.kill(1)
+    # As if it had never reached the store.
+    Path(ensemble[1].data_folder, "zoo-1.archived").unlink(missing_ok=True)
     leader = ensemble.wait_settled()
     write(ensemble, leader, "later")
     wait_archived(ensemble[leader], ensemble.zxid(leader))

@@ -168,7 +168,7 @@ def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
     refused(archive, "--to-zxid", "0x7fffffff00000000")
     damaged = Path(shutil.copytree(archive, tmp_path / "damaged"))
     for path, content in files(damaged).items():
-        if "snapshot" in str(path.relative_to(damaged)):
+        if path.parent.name in ("snapshot", "spare") and path.name != "start":
             path.write_bytes(content[:len(content) // 2])
     refused(damaged)
 

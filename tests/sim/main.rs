@@ -164,10 +164,11 @@ fn every_sabotage_is_found_out() {
     assert!(missed.is_empty(), "not detected in {SABOTAGE_SEEDS} seeds: {missed:?}");
 }
 
-/// A member that stops on a hung disk, one that has diverged while the epochs are short, and second hangs of a disk.
+/// A member that stops on a hung disk, one that has diverged while the epochs are short, second hangs of a disk, and
+/// gaps that another member leaves in the archive.
 #[test]
 fn seeds_that_have_failed() {
-    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692] {
+    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_028_280] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }

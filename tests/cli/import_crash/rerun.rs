@@ -51,6 +51,7 @@ const ROWS: &[Row] = &[
     row(with_damaged_log, "repair zoo.cfg --from copy"),
     Row { probe: Some("log dump data"), ..row(|| written(5, true), "purge zoo.cfg -n 3") },
     Row { probe: Some("backup list archive"), ..row(|| written(2, true), "backup create zoo.cfg --to archive") },
+    Row { probe: Some("backup verify archive"), ..row(with_two_backups, "backup prune archive --keep 0s") },
     row(|| beside_archive(Site::standalone("data")), "backup restore archive zoo.cfg"),
     row(|| beside_archive(Site::member("log")), "backup restore archive zoo.cfg"),
     row(|| imported(Site::member("log")), "recover zoo.cfg --members 1,2 --accept 0x4 --yes"),
@@ -100,6 +101,16 @@ fn with_damaged_log() -> Site {
     let at = bytes.windows(8).position(|window| window == b"/znode-2").expect("the second record");
     bytes[at] ^= 1;
     fs::write(segment, bytes).expect("written");
+    site
+}
+
+fn with_two_backups() -> Site {
+    let site = written(1, true);
+    site.ok("backup create --to archive");
+    // The same history, and one more transaction.
+    fs::remove_dir_all(site.path("data/zoo-1")).expect("removed");
+    site.write("data", 2, true);
+    site.ok("backup create --to archive");
     site
 }
 

@@ -16,7 +16,7 @@
 //! | differ, or cannot be compared | no | An error: the archive is foreign, or may be. |
 
 use super::error::ArchiveError;
-use super::source::{Committed, Local, Lookup};
+use super::source::{Committed, Local, Lookup, Source};
 use super::store::Store;
 use super::timeline::{Root, Timeline};
 use crate::ids::{Epoch, HistoryId, Zxid};
@@ -97,6 +97,23 @@ fn is_related(timeline: &Timeline, local: &mut Local<'_>, known: Option<u64>) ->
     let links = [timeline.start, timeline.tip];
     known == Some(timeline.id())
         || links.iter().any(|it| origin != HistoryId::UNKNOWN && it.origin == origin || local.has_written(it.writer))
+}
+
+/// The ids of the timelines that have the history in `source`, or are related to it. It writes nothing.
+///
+/// # Errors
+/// If the store or the server's files cannot be read.
+pub fn own_timelines(store: &dyn Store, source: Source<'_>) -> Result<Vec<u64>, ArchiveError> {
+    let (mut hint, mut ids) = (None, Vec::new());
+    let mut local = Local::open(source.log, source.snapshots, source.committed.unwrap_or_default(), &mut hint)?;
+    for number in Root::read(store)?.timelines {
+        let own = Timeline::read(store, number).and_then(|it| {
+            let is_own = is_related(&it, &mut local, None) || compare(store, &it, &mut local)? == Comparison::Equal;
+            Ok(is_own.then_some(it.id()))
+        });
+        ids.extend(own.or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })?);
+    }
+    Ok(ids)
 }
 
 /// Returns the timeline that the server continues, or `None` if it must begin one.

@@ -34,6 +34,7 @@ mod upload;
 mod verify;
 
 pub use archiver::{Archiver, Mode, Options, Status};
+pub use attach::own_timelines;
 pub use error::ArchiveError;
 pub use format::Stamp;
 pub use load::{Loaded, Target, load};

@@ -13,15 +13,17 @@ use std::io::{self, BufRead};
 use std::process::ExitCode;
 
 use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::storage::archive::{self, Committed, Source};
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::timeline::{EPOCH_MAX, State};
-use zoo_runtime::datadir::{Contents, DataDir, Error, Locked, Stopped};
+use zoo_runtime::datadir::{Contents, DataDir, Error, Locked, Stopped, archived};
+use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::server::options::Options;
 
 use self::members::NewMembers;
 use super::args::RecoverArgs;
 use super::failure::Failure;
-use super::logging::print_text;
+use super::logging::{print_error, print_text};
 use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard};
 use crate::config::{APACHE_FOLDER, Config, FOLDER};
@@ -114,13 +116,31 @@ impl<'a> Recovery<'a> {
             let advice = "choose another survivor, or add --even-in-doubt; nothing was changed";
             return Err(self.refusal(&format!("this member {doubt}"), advice));
         }
+        let committed = Committed { zxid: own, origin: data.epochs.lineage.origin() };
         let sessions = self.args.sessions.kept(data.sessions);
         let state = State::new(data.tree, sessions, data.epochs.accepted, self.data_dir.limits);
         let state = state.map_err(|error| self.failed(error.into()))?;
         if !self.args.yes {
             confirm()?;
         }
+        if let Err(error) = self.note_own_timelines(committed) {
+            print_error(format_args!(
+                "zoo-server: warning: {error}; if the server later refuses its archive, run `zoo-server backup create \
+                 ZOO_CFG --new-timeline`"
+            ));
+        }
         folder.begin_recovery(state).map_err(|error| self.failed(error))
+    }
+
+    /// The survivor may never have met its archive, and the new timeline has no transaction in common with it.
+    fn note_own_timelines(&self, committed: Committed) -> Result<(), Box<dyn std::error::Error>> {
+        let Some(backup) = &self.options.backup else { return Ok(()) };
+        let folders = [&self.options.log_folder, &self.options.snapshot_folder];
+        let [log, snapshots] = &mut folders.map(|folder| ReadOnlyFolder::new(folder));
+        for id in archive::own_timelines(&*backup.store, Source { log, snapshots, committed: Some(committed) })? {
+            archived::note(&self.options.snapshot_folder, id)?;
+        }
+        Ok(())
     }
 
     fn join(&self, first: Zxid) -> Result<(), Failure> {

@@ -298,11 +298,11 @@ impl Archiver {
             attachment => self.round(store, &mut local, attachment, now)?,
         };
         let Some(mut attachment) = attachment else { return Ok(Ok(())) };
-        let audited = self.audit.failure().filter(|_| is_round).cloned().map_or(Ok(()), Err);
-        let cleaned = self.clean(store, &mut attachment, is_round, now).and(audited);
+        let audited = self.audit.failure().filter(|_| is_round).cloned();
+        let cleaned = self.clean(store, &mut attachment, is_round, now).and_then(|()| audited.map_or(Ok(()), Err));
         let appended =
             attachment.goal.map_or(Ok(()), |goal| self.append(store, &mut local, &mut attachment, goal, now));
-        let result = appended.map(|()| cleaned.and(self.step_job(store, &mut local, &mut attachment, now)));
+        let result = appended.map(|()| self.step_job(store, &mut local, &mut attachment, now).and(cleaned));
         self.attachment = Some(attachment);
         result
     }

@@ -141,9 +141,7 @@ impl Archiver {
             }
             attachment => attachment?,
         };
-        if !self.is_stopping {
-            self.inspect(store, &mut attachment, is_fresh)?;
-        }
+        self.inspect(store, &mut attachment, is_fresh)?;
         self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
         let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();
@@ -173,10 +171,12 @@ impl Archiver {
     /// Continues the audit, and then finds the snapshots that can be restored if that may have changed.
     fn inspect(&mut self, store: &dyn Store, attachment: &mut Attachment, is_fresh: bool) -> Result<(), ArchiveError> {
         let was_damaged = self.audit.damage().is_some();
-        if !self.audit.step(store, &attachment.timeline, is_fresh) {
+        if !self.is_stopping && !self.audit.step(store, &attachment.timeline, is_fresh) {
             attachment.expires = Instant(0);
         }
-        if attachment.newest_snapshot.is_none() || was_damaged || self.audit.damage().is_some() {
+        // Another member may have left a gap.
+        let is_current = |manifest: Manifest| attachment.timeline.current_snapshots().contains(&manifest.stamp.zxid);
+        if !attachment.newest_snapshot.is_some_and(is_current) || was_damaged || self.audit.damage().is_some() {
             attachment.read_snapshots(store, &self.audit)?;
         }
         Ok(())

@@ -106,3 +106,19 @@ fn an_old_object_that_cannot_be_read_does_not_hold_up_the_log() {
     }
     assert!(matches!(server.archiver.status().error, Some(ArchiveError::Store(_))));
 }
+
+/// Seed 2026316.
+#[test]
+fn a_member_sees_that_another_has_left_a_gap_without_a_snapshot() {
+    let (store, mut members) = (MemoryStore::default(), [1, 2].map(Server::member));
+    for member in &mut members {
+        member.write(3);
+        member.round(&store);
+        member.outrun_log();
+    }
+    let [writer, other] = &mut members;
+    writer.archiver = archiver(Mode::Once, false, 1);
+    assert!(writer.try_round(&Refusing { store: store.clone(), refused: "part/" }).is_err());
+    other.round(&store);
+    assert_eq!((other.archiver.status().gaps, other.archiver.status().first_snapshot), (1, None));
+}
