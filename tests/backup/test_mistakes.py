@@ -103,6 +103,10 @@ def test_prune(start_server, tmp_path):
     assert timelines(tmp_path)[0]["snapshots"] == timeline["snapshots"][-1:] and "removed 0 objects" in backup(*command)
     backup("create", server.config_file, "--to", tmp_path, "--new-timeline")
     assert "timeline 1 is unchanged" in backup("prune", tmp_path, "--keep", "0s")
+    [part] = tmp_path.glob("2/part/*")
+    part.rename(tmp_path / "2/aside")
+    assert "must stay" in backup("prune", tmp_path, "--timeline", 1, "--all", code=1)
+    (tmp_path / "2/aside").rename(part)
     assert "--even-last" in backup("prune", tmp_path, "--timeline", 2, "--all", code=1)
     backup("prune", tmp_path, "--timeline", 1, "--all")
     assert [timeline["timeline"] for timeline in timelines(tmp_path)] == [2]

@@ -196,6 +196,15 @@ impl Survey {
         has_data(&self.snapshot_files) || has_data(&self.log_files)
     }
 
+    /// Whether recovery would use any file. Others, such as compressed ones, are worth keeping, but give no right to vote.
+    fn has_usable_data(&self) -> bool {
+        let is_usable = |name: &String| {
+            let has_history = snapshot_zxid(name).or_else(|| installed_zxid(name)).is_some();
+            has_history || segment_sequence(name).is_some() || is_epoch_file(name) || name == HAS_LOG
+        };
+        self.snapshot_files.iter().chain(&self.log_files).any(is_usable)
+    }
+
     /// Whether there is a snapshot that recovery could start from.
     pub fn has_snapshot(&self) -> bool {
         self.snapshot_files.iter().any(|name| snapshot_zxid(name).is_some())
@@ -264,7 +273,7 @@ fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
         // At first, the file only accepts the loss of a log. The member must already wait for a leader with those writes.
         let has_waited = survey.epochs.as_ref().is_some_and(Epochs::has_damaged_files);
         if is_log_lost && !has_waited { Standing::Saved } else { Standing::Vouched }
-    } else if policy.role != Role::Standalone && !policy.may_start_empty && !survey.has_data() {
+    } else if policy.role != Role::Standalone && !policy.may_start_empty && !survey.has_usable_data() {
         return Err(Refusal::Empty);
     } else if policy.has_archive && !survey.has_snapshot() && !survey.has(HAS_LOG) {
         match (survey.lacks_archived, policy.role) {

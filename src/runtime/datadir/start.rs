@@ -9,6 +9,7 @@ use zoo_core::storage::intent::Intent;
 use zoo_core::storage::startup::{self, Apache, Policy, Standing, Step, Survey};
 use zoo_core::storage::{recovery, salvage, timeline};
 
+use super::archived;
 use super::error::Error;
 use super::layout::INITIALIZE;
 use super::load::Recovered;
@@ -110,11 +111,13 @@ impl Locked<'_> {
         Ok(salvage::note_lost_log(&mut *self.open_folder()?.disk)?)
     }
 
-    /// Whether the archive has a history and this server has none. The answer is no if the store gives none in time.
+    /// Whether the archive has a history and this server has none. If the store gives no answer in time, that
+    /// depends on whether the server has ever archived.
     fn lacks_archived(&self) -> Result<bool, Error> {
         let end = recovery::read_end(&mut *self.open_folder()?.disk);
         let is_empty = end.is_ok_and(|(last, epochs)| last == Zxid::ZERO && epochs.current == Epoch(0));
         let Some(store) = self.dir.archive.clone().filter(|_| is_empty) else { return Ok(false) };
+        let has_archived = !archived::timelines(&self.dir.layout.snapshots).is_empty();
         let (sender, answer) = mpsc::sync_channel(0);
         // If the thread cannot start, the sender is dropped, and there is no answer.
         let _ = limits::spawn_thread("zoo-ask-store", None, move || {
@@ -125,10 +128,22 @@ impl Locked<'_> {
         let (deadline, mut error) = (Instant::now() + ARCHIVE_TIME_MAX, "the store does not answer".to_owned());
         while let Ok(answer) = answer.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
             match answer {
-                Ok(timelines) => return Ok(!timelines.is_empty()),
-                Err(ArchiveError::NoArchive(_)) => return Ok(false),
+                Ok(timelines) if !timelines.is_empty() => return Ok(true),
+                Ok(_) | Err(ArchiveError::NoArchive(_)) => {
+                    if has_archived {
+                        tracing::warn!(
+                            target: "storage",
+                            "this server has archived data before, but now neither it nor its store has any; check that \
+                             dataDir and zoo.backup.store are mounted"
+                        );
+                    }
+                    return Ok(false);
+                }
                 Err(failure) => error = failure.to_string(),
             }
+        }
+        if has_archived {
+            return Ok(true);
         }
         tracing::warn!(
             target: "storage",

@@ -129,17 +129,33 @@ impl<'a> Locked<'a> {
     }
 }
 
+/// What the operator has asked of `recover`.
+#[derive(Clone, Copy, Debug)]
+pub struct Recovery {
+    /// Where the old data ends.
+    pub last: Zxid,
+    /// Whether the sessions stay.
+    pub keeps_sessions: bool,
+}
+
+impl Recovery {
+    /// A zxid is never negative, so its highest bit is free.
+    fn source(self) -> u64 {
+        self.last.0.cast_unsigned() | u64::from(self.keeps_sessions) << 63
+    }
+}
+
 impl Stopped<'_> {
-    /// Completes an earlier `recover` from the zxid `last`, and returns the first zxid of its timeline. Returns `None`
+    /// Completes an earlier `recover` that `asked` for the same, and returns the first zxid of its timeline. Returns `None`
     /// if the folder has no such timeline.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn resume_recovery(&mut self, last: Zxid) -> Result<Option<Zxid>, Error> {
+    pub fn resume_recovery(&mut self, asked: Recovery) -> Result<Option<Zxid>, Error> {
         match self.dir.intent()? {
             Some(Intent::Recover(Stage::Begun(plan))) => self.resume(plan),
             Some(Intent::Recover(Stage::Done { source, first })) => {
-                Ok((source.cast_signed() == last.0 && first == self.last()).then_some(first))
+                Ok((source == asked.source() && first == self.last()).then_some(first))
             }
             _ => Ok(None),
         }
@@ -157,12 +173,12 @@ impl Stopped<'_> {
         self.begin(Intent::Recover, state.repeating(plan.origin))
     }
 
-    /// Lets the server start. Its old data ended at `last`, and its new timeline begins at `first`.
+    /// Lets the server start. Its new timeline begins at `first`.
     ///
     /// # Errors
     /// If `dataDir` is not writable.
-    pub fn end_recovery(self, last: Zxid, first: Zxid) -> Result<(), Error> {
-        record::save(&self.dir.layout, Intent::Recover(Stage::Done { source: last.0.cast_unsigned(), first }), None)
+    pub fn end_recovery(self, asked: Recovery, first: Zxid) -> Result<(), Error> {
+        record::save(&self.dir.layout, Intent::Recover(Stage::Done { source: asked.source(), first }), None)
     }
 
     const fn last(&self) -> Zxid {

@@ -251,7 +251,7 @@ impl Runner {
             Some(error @ ArchiveError::Store(_)) => {
                 tracing::warn!(target: "backup", %error, lag_s, advice = error.advice(), "cannot use the store, retrying");
             }
-            Some(error) if error.is_damage() || matches!(error, ArchiveError::Lost(_)) => {
+            Some(error) if error.is_damage() || matches!(error, ArchiveError::Lost(_) | ArchiveError::Vanished(_)) => {
                 tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "the archive is not whole");
             }
             Some(error) => tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "cannot archive"),

@@ -21,6 +21,10 @@ pub(super) struct SessionArgs {
 }
 
 impl SessionArgs {
+    pub(super) const fn are_kept(self) -> bool {
+        self.keep_sessions
+    }
+
     /// The sessions to restore, out of `all`. Prints a warning if the operator wants to keep them.
     pub(super) fn kept(self, all: BTreeMap<SessionId, i32>) -> BTreeMap<SessionId, i32> {
         if !self.keep_sessions {

@@ -36,6 +36,10 @@ impl Prep<'_> {
         if !parent.is_new && self.check_acl(parent.acl, Perms::ADMIN).is_err() {
             return None;
         }
+        // But nobody could replace the root or a reserved znode.
+        if (parent_path == "/" || parent_path.starts_with("/zookeeper")) && wanted > i32::MAX / 2 {
+            return None;
+        }
         let cversion = wanted.max(parent.cversion.saturating_add(1));
         self.set_pending(parent_path, Some(Pending { cversion, ..parent.to_pending() }));
         let (acl, kind) = (AclList::OPEN, CreateKind::Persistent);

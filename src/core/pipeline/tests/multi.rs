@@ -240,6 +240,8 @@ fn a_counter_rises_in_one_step_and_never_falls() {
     }
     assert_eq!(results(&bench.multi(&counting(&child, "7"))), [0; 2]);
     assert_eq!(counter(&bench, "/a"), i32::MAX);
+    bench.multi(&counting(&format!("/{COUNTING_CHILD}"), "2147483647"));
+    assert!(counter(&bench, "/") < 10);
 }
 
 #[test]

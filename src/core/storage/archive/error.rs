@@ -35,6 +35,9 @@ pub enum ArchiveError {
     /// The archive could restore this zxid earlier.
     #[error("the archive no longer restores {0}, because it has lost objects or awaits a snapshot")]
     Lost(Zxid),
+    /// The timeline with this number is gone, although the server was writing it.
+    #[error("timeline {0} has vanished from the store, and with it all earlier states")]
+    Vanished(u32),
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]
     OutOfReach(String),
@@ -76,6 +79,7 @@ impl ArchiveError {
             Self::Source(_) => "the server's own files cannot be read",
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
+            Self::Vanished(_) => "the archive has lost its history",
             Self::Lost(_) => "the archive no longer restores the newest state",
             Self::OutOfReach(_) | Self::UnclearTime(_) | Self::Ambiguous(..) => "the archive does not cover the target",
             Self::Foreign => "the archive belongs to another ensemble",
@@ -97,7 +101,7 @@ impl ArchiveError {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
                  restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
             }
-            Self::Lost(_) => {
+            Self::Lost(_) | Self::Vanished(_) => {
                 "the servers archive their present data again; check that the store is mounted, and that nothing else \
                  removes its objects. `zoo-server backup list` shows what can be restored"
             }

@@ -114,8 +114,11 @@ fn choose<'a>(
             let time = if let Target::Time(time) = target { time } else { WallTime(i64::MAX) };
             let chosen = all.iter().rfind(|timeline| timeline.start.written <= time).unwrap_or(&all[0]);
             let is_rival = |other: &&Timeline| match other.number.cmp(&chosen.number) {
-                // Two ensembles have written at the same time, such as the original and a restored copy.
-                std::cmp::Ordering::Less => other.end().time > chosen.start.written && !has_rested(all, other),
+                // Two ensembles have written at the same time, such as the original and a restored copy. Or a
+                // clock was wrong, which matters only for the times that both have.
+                std::cmp::Ordering::Less => {
+                    other.end().time > chosen.start.written && (time <= other.end().time || !has_rested(all, other))
+                }
                 // A timeline begins with the snapshot that the server had, so it can reach back before its start.
                 std::cmp::Ordering::Greater => chosen.end().time < time && other.start.last.time <= time,
                 std::cmp::Ordering::Equal => false,

@@ -93,6 +93,7 @@ fn refusals() {
     for (words, refusal) in [
         ("member no-autocreate", Refusal::Empty),
         ("member no-autocreate .zoo-server.lock origin lost+found", Refusal::Empty),
+        ("member no-autocreate log.N.gz snapshot.N.bak snapshot.N.tmp log.txt log.marker", Refusal::Empty),
         ("has-log", Refusal::LogLost),
         ("snapshot.N uncompared", Refusal::LogLost),
         ("snapshot.N restore.staged.1.2", Refusal::LogLost),

@@ -19,6 +19,7 @@ fn complete(state: State) -> Health {
         held_bytes: 11,
         failures: 12,
         gaps: 13,
+        is_failing: false,
         error: Some("the store is away".to_owned()),
     };
     Health {

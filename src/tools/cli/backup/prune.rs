@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use zoo_core::storage::archive::{self, ArchiveError, Keep, Retention, Store, Timeline};
+use zoo_core::storage::archive::{self, ArchiveError, Keep, Retention, Store, Target, Timeline};
 use zoo_core::time::WallTime;
 use zoo_runtime::rt::clock;
 
-use super::common::{ProgressLine, failure, mebibytes, parse_time, stamp_text};
+use super::common::{
+    ProgressLine, failure, mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options,
+};
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
 use crate::store::Location;
@@ -57,13 +59,13 @@ pub(super) fn run(args: &PruneArgs) -> Result<(), Failure> {
 
 fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     let mut others = archive::timelines(store)?;
-    let Some(number) = args.timeline.or(others.last().copied()) else {
+    let Some(number) = args.timeline.or_else(|| others.last().copied()) else {
         return Err(ArchiveError::OutOfReach("the archive has no data yet".to_owned()));
     };
     let position = others.iter().position(|&other| other == number);
     others.remove(position.ok_or_else(|| ArchiveError::OutOfReach(format!("the archive has no timeline {number}")))?);
     if args.all && !can_restore_any(store, &others)? {
-        return Err(ArchiveError::OutOfReach(format!("only timeline {number} can be restored, so it must stay")));
+        return Err(ArchiveError::OutOfReach(format!("no timeline but {number} can be restored, so it must stay")));
     }
     if args.all && !args.even_last && others.iter().all(|&other| other < number) {
         return Err(ArchiveError::OutOfReach(format!(
@@ -97,12 +99,14 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     Ok(())
 }
 
+/// Loads the newest state of one timeline after the other, as a restore would.
 fn can_restore_any(store: &dyn Store, numbers: &[u32]) -> Result<bool, ArchiveError> {
-    for &number in numbers {
-        match Timeline::read(store, number).and_then(|timeline| timeline.spans(store)) {
-            Ok(spans) if spans.last().is_some_and(|span| span.from.is_some()) => return Ok(true),
-            Err(error) if !error.is_damage() => return Err(error),
-            _ => {}
+    let options = recovery_options(tree_options());
+    for &number in numbers.iter().rev() {
+        match archive::load(store, Some(number), Target::Newest, &options, &mut progress()) {
+            Ok(_) => return Ok(true),
+            Err(error @ ArchiveError::Store(_)) => return Err(error),
+            Err(_) => {}
         }
     }
     Ok(false)

@@ -23,6 +23,15 @@ struct Item {
     object: Object,
 }
 
+impl Item {
+    fn is_in(&self, timeline: &Timeline) -> bool {
+        match self.object {
+            Object::Log => timeline.log.binary_search_by_key(&self.zxid, |listed| listed.before).is_ok(),
+            Object::Manifest | Object::Part(_) => timeline.snapshots.contains(&self.zxid),
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Object {
     /// A part of the snapshot at that zxid.
@@ -69,33 +78,35 @@ impl Audit {
         if self.timeline != timeline.id() {
             *self = Self { timeline: timeline.id(), ..Self::default() };
         }
-        self.findings.retain(|item, _| match item.object {
-            Object::Log => timeline.log.binary_search_by_key(&item.zxid, |listed| listed.before).is_ok(),
-            Object::Manifest | Object::Part(_) => timeline.snapshots.contains(&item.zxid),
-        });
+        self.findings.retain(|item, _| item.is_in(timeline));
     }
 
-    /// Checks the next objects. Returns `false` if one seems damaged, but the listing is not fresh: a removal by
-    /// somebody else looks the same.
-    pub(super) fn step(&mut self, store: &dyn Store, timeline: &Timeline, is_fresh: bool) -> bool {
-        self.failure = None;
+    /// Checks the next objects. Returns `false` if it has met damage, which may also mean that the listing is outdated.
+    pub(super) fn step(&mut self, store: &dyn Store, timeline: &Timeline) -> bool {
+        let result = self.try_step(store, timeline);
+        self.failure = result.as_ref().err().cloned();
+        result != Ok(false)
+    }
+
+    fn try_step(&mut self, store: &dyn Store, timeline: &Timeline) -> Result<bool, ArchiveError> {
         for _ in 0..READS_MAX {
             let Some(item) = self.next(timeline) else {
                 self.position = None;
                 break;
             };
             match self.check(store, timeline, item) {
-                Ok(()) => _ = self.findings.remove(&item),
-                Err(error) if !error.is_damage() => {
-                    self.failure = Some(error);
-                    break;
+                Ok(()) => (self.position, _) = (Some(item), self.findings.remove(&item)),
+                Err(error) if error.is_damage() => {
+                    // What the retention has removed is in no later listing. Other losses leave a hole there.
+                    if item.is_in(&Timeline::read(store, timeline.number)?) {
+                        (self.position, _) = (Some(item), self.findings.insert(item, error));
+                    }
+                    return Ok(false);
                 }
-                Err(_) if !is_fresh => return false,
-                Err(error) => _ = self.findings.insert(item, error),
+                Err(error) => return Err(error),
             }
-            self.position = Some(item);
         }
-        true
+        Ok(true)
     }
 
     fn next(&self, timeline: &Timeline) -> Option<Item> {

@@ -138,6 +138,8 @@ pub struct Archiver {
     is_stopping: bool,
     /// The furthest that the archive was seen to restore.
     reached: Option<Zxid>,
+    /// The number of a timeline that has vanished under this server, and until when that is reported.
+    vanished: Option<(u32, Instant)>,
     next_round: Instant,
     /// The pause after the last failure, or zero after a success.
     pause: Duration,
@@ -170,6 +172,7 @@ impl Archiver {
             has_marker: false,
             is_stopping: false,
             reached: None,
+            vanished: None,
             next_round: Instant(0),
             pause: Duration::ZERO,
             silence: Silence::default(),
@@ -261,6 +264,8 @@ impl Archiver {
             self.reached = self.reached.max(restorable);
             loss = self.reached.filter(|_| restorable < self.reached).map(ArchiveError::Lost);
         }
+        let loss =
+            self.vanished.filter(|&(_, until)| now < until).map(|(number, _)| ArchiveError::Vanished(number)).or(loss);
         self.status.is_checked = self.attachment.is_some();
         self.status.complete_at = self.lag.complete_at();
         self.status.needs_snapshot = self.jobs.needs_snapshot();

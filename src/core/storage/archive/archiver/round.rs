@@ -21,6 +21,8 @@ use crate::time::Instant;
 const TAKEOVER_ROUNDS: u32 = 3;
 /// The number of silent rounds before a member leaves a gap. Another one may still have the records.
 const GAP_ROUNDS: u32 = 2 * TAKEOVER_ROUNDS;
+/// The loss of a timeline is reported for this many intervals, so that an alert fires although a new one begins at once.
+const VANISHED_INTERVALS: u32 = 30;
 /// How often the archive is listed again, and retention runs.
 const RENEWAL: Duration = Duration::from_hours(1);
 
@@ -134,14 +136,13 @@ impl Archiver {
         {
             attachment = None;
         }
-        let is_fresh = attachment.is_none();
         let mut attachment = match attachment.map_or_else(|| self.attach(store, local, now), Ok) {
             Err(error) if self.may_become_known(&error, local) && self.count_silence(None, true) < TAKEOVER_ROUNDS => {
                 return Ok(None);
             }
             attachment => attachment?,
         };
-        self.inspect(store, &mut attachment, is_fresh)?;
+        self.inspect(store, &mut attachment)?;
         self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
         let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();
@@ -169,9 +170,9 @@ impl Archiver {
     }
 
     /// Continues the audit, and then finds the snapshots that can be restored if that may have changed.
-    fn inspect(&mut self, store: &dyn Store, attachment: &mut Attachment, is_fresh: bool) -> Result<(), ArchiveError> {
+    fn inspect(&mut self, store: &dyn Store, attachment: &mut Attachment) -> Result<(), ArchiveError> {
         let was_damaged = self.audit.damage().is_some();
-        if !self.is_stopping && !self.audit.step(store, &attachment.timeline, is_fresh) {
+        if !self.is_stopping && !self.audit.step(store, &attachment.timeline) {
             attachment.expires = Instant(0);
         }
         // Another member may have left a gap.
@@ -222,6 +223,9 @@ impl Archiver {
         let root = self.read_root(store)?;
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
+        if let Some(number) = self.status.timeline.filter(|number| !root.timelines.contains(number)) {
+            self.vanished = Some((number, now.instant + VANISHED_INTERVALS * self.options.interval));
+        }
         let is_forced = self.options.mode == Mode::NewTimeline && self.known.is_none();
         let committed = local.committed.zxid;
         let is_current = self.is_urgent() || self.unproven_at.is_some_and(|before| before < committed);

@@ -81,8 +81,10 @@ fn a_vanished_archive_is_reported_until_it_is_back() {
         assert!(since.is_some() && status.failing_since == since);
         assert!(!status.is_checked || status.first_snapshot.is_none());
         server.round(&store);
-        assert_eq!(server.archiver.status().failing_since, None);
+        assert_eq!(server.archiver.status().error, Some(ArchiveError::Vanished(1)));
         server.assert_restores_newest(&store);
+        (0..30).for_each(|_| server.round(&store));
+        assert_eq!(server.archiver.status().failing_since, None);
     }
 }
 

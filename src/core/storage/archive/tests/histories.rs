@@ -188,4 +188,6 @@ fn a_clock_that_was_ahead_does_not_make_an_abandoned_timeline_a_rival() {
     let mut member = restored(&original, 2, original.archiver.status().timeline_id.unwrap());
     member.round(&store);
     member.assert_restores_newest(&store);
+    let time = original.states[&Zxid(60)].0;
+    assert_eq!(restore(&store, None, Target::Time(time)).err(), Some(ArchiveError::Ambiguous(1, 2)));
 }

@@ -135,7 +135,7 @@ fn a_wrong_clock_removes_nothing_that_is_needed() {
                 }
                 day(&mut server, &store).unwrap();
                 prune(&store, 1, Keep::Last(KEEP), WallTime(server.now().0 + 300 * DAY_MS));
-                let first = *oldest.get_or_insert(server.last());
+                let first = *oldest.get_or_insert_with(|| server.last());
                 let mut needed =
                     server.states.range(first..).filter(|(_, (time, _))| server.now().since(*time) <= KEEP);
                 let zxid = *needed.next().unwrap().0;

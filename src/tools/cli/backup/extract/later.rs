@@ -10,7 +10,7 @@ use zoo_core::wire::txn::{Txn, TxnRecord};
 use crate::cli::backup::common::{ProgressLine, is_within, operations};
 use crate::cli::logging::print_error;
 
-/// The first change of an archived znode after the target. The operator chose the target to undo it.
+/// What has happened to archived znodes after the target. A deletion counts even after updates, which may be routine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
     Deletion,
@@ -71,7 +71,10 @@ impl<'a> Later<'a> {
             Txn::SetData { path, .. } | Txn::SetAcl { path, .. } => (path, Mistake::Update),
             _ => return,
         };
-        if self.mistake.is_none() && is_within(top, path) && archived.znode(path).is_some_and(|it| !it.is_ephemeral()) {
+        if self.mistake != Some(Mistake::Deletion)
+            && is_within(top, path)
+            && archived.znode(path).is_some_and(|it| !it.is_ephemeral())
+        {
             self.mistake = Some(mistake);
         }
     }

@@ -89,7 +89,7 @@ fn recovery_options() -> recovery::Options {
 
 fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError> {
     let numbers = archive::timelines(store)?;
-    let number = args.timeline.or(numbers.last().copied());
+    let number = args.timeline.or_else(|| numbers.last().copied());
     let number = number.ok_or_else(|| ArchiveError::OutOfReach("the archive has no data yet".to_owned()))?;
     let timeline = Timeline::read(store, number)?;
     // The last transaction may have come from a clock that was ahead.
