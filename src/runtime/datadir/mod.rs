@@ -41,5 +41,5 @@ pub(crate) use load::Recovered;
 pub(crate) use lock::Folder;
 pub use lock::{DataDir, Locked, Rules};
 pub(crate) use start::Opened;
-pub use timeline::{Contents, Recovery, Stopped};
+pub use timeline::{Contents, RecoverRequest, Stopped};
 pub use upload::Finished;

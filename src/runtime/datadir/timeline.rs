@@ -131,14 +131,14 @@ impl<'a> Locked<'a> {
 
 /// What the operator has asked of `recover`.
 #[derive(Clone, Copy, Debug)]
-pub struct Recovery {
+pub struct RecoverRequest {
     /// Where the old data ends.
     pub last: Zxid,
     /// Whether the sessions stay.
     pub keeps_sessions: bool,
 }
 
-impl Recovery {
+impl RecoverRequest {
     /// A zxid is never negative, so its highest bit is free.
     fn source(self) -> u64 {
         self.last.0.cast_unsigned() | u64::from(self.keeps_sessions) << 63
@@ -151,7 +151,7 @@ impl Stopped<'_> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn resume_recovery(&mut self, asked: Recovery) -> Result<Option<Zxid>, Error> {
+    pub fn resume_recovery(&mut self, asked: RecoverRequest) -> Result<Option<Zxid>, Error> {
         match self.dir.intent()? {
             Some(Intent::Recover(Stage::Begun(plan))) => self.resume(plan),
             Some(Intent::Recover(Stage::Done { source, first })) => {
@@ -177,7 +177,7 @@ impl Stopped<'_> {
     ///
     /// # Errors
     /// If `dataDir` is not writable.
-    pub fn end_recovery(self, asked: Recovery, first: Zxid) -> Result<(), Error> {
+    pub fn end_recovery(self, asked: RecoverRequest, first: Zxid) -> Result<(), Error> {
         record::save(&self.dir.layout, Intent::Recover(Stage::Done { source: asked.source(), first }), None)
     }
 

@@ -16,7 +16,7 @@ use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::archive::{self, Committed, Source};
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::timeline::{EPOCH_MAX, State};
-use zoo_runtime::datadir::{Contents, DataDir, Error, Locked, Recovery, Stopped, archived};
+use zoo_runtime::datadir::{Contents, DataDir, Error, Locked, RecoverRequest, Stopped, archived};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::server::options::Options;
 
@@ -91,7 +91,7 @@ impl<'a> Recovery<'a> {
         let is_repeated = self.data_dir.intent().map_err(|error| self.failed(error))?.is_some_and(is_own);
         let members = (self.config.quorum.is_some() || !is_repeated).then(|| self.new_members()).transpose()?;
         let (mut folder, contents) = self.open(is_own)?;
-        let asked = Recovery { last, keeps_sessions: self.args.sessions.are_kept() };
+        let asked = RecoverRequest { last, keeps_sessions: self.args.sessions.are_kept() };
         let zxid = match folder.resume_recovery(asked).map_err(|error| self.failed(error))? {
             Some(zxid) => zxid,
             None => self.install(&mut folder, contents, last)?,
