@@ -239,6 +239,7 @@ def test_newer_data_stays(site):
     for name in "", "/again", "/acl", "/equal", "/gone", "/lock", "/updated":
         assert client.create(f"/app{name}", b"then").err == OK
     then, point = contents(znodes(client)), mark(server, client)
+    assert client.set("/app/updated", b"routine").err == OK
     assert {client.delete(f"/app/{name}") for name in ("again", "acl", "equal", "gone", "lock")} == {OK}
     assert client.create("/app/again", b"now").err == client.create("/app/equal", b"then").err == OK
     assert client.create("/app/acl", b"then", acls=[(READ, "world", "anyone")]).err == OK
@@ -253,6 +254,16 @@ def test_newer_data_stays(site):
     succeeds(*command("/app", *point, "--only-missing"))
     fails(1, "1 znodes are conflicts", *command("/app", *point, "--overwrite", *SUPER))
     assert contents(znodes(client)) == then | {"/app/lock": now["/app/lock"]}
+
+
+def test_newer_data_stays_if_the_archive_lacks_the_deletion(server, tmp_path):
+    with Client(server) as client:
+        assert client.create("/app", b"then").err == client.create("/app/gone").err == OK
+        succeeds("backup", "create", server.config_file, "--to", tmp_path)
+        assert client.delete("/app/gone") == client.set("/app", b"now").err == OK
+        for _ in range(2):
+            fails(1, "1 znodes are conflicts", "backup", "extract", tmp_path, "/app", "--into", server.address)
+            assert (client.get("/app").data, client.children("/app")) == (b"now", ["gone"])
 
 
 def test_a_wrong_set_is_undone(site):

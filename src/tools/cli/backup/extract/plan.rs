@@ -70,7 +70,7 @@ impl Conflict {
     pub(super) fn line(self, path: &str) -> String {
         let reason = match self {
             Self::CreatedAgain => "it was created again, with other data or another ACL",
-            Self::Changed => "it was changed, and the first change after the target was a deletion",
+            Self::Changed => "it was changed, and may be newer than the deletion in this subtree",
             Self::Ephemeral => "it is now an ephemeral znode of a live session",
             Self::Unreadable => "its ACL does not let this client compare it",
         };
@@ -83,6 +83,8 @@ pub(super) struct Plan<'a> {
     /// In the order of execution: counters, then data with parents before their children, and then ACLs.
     pub(super) changes: Vec<Change<'a>>,
     pub(super) conflicts: Vec<(&'a str, Conflict)>,
+    /// Whether an archived znode of the subtree is missing, or has been created again.
+    pub(super) shows_deletion: bool,
     /// The archived znodes that are left out because they are ephemeral.
     ephemerals: usize,
     /// The live znodes that the archive lacks, without their descendants. They stay.
@@ -241,6 +243,11 @@ impl<'a> Planner<'a, '_> {
 
     /// Plans the writes to one znode, of which `missing` children will be created.
     fn visit(&self, plan: &mut Plan<'a>, znode: &'a Znode, live: &Live, missing: i32) -> Result<(), Error> {
+        plan.shows_deletion |= match live {
+            Live::Missing => true,
+            Live::Listed(_, stat) => !is_same_znode(&znode.stat(), stat),
+            Live::Unreadable(_) => false,
+        };
         let mut add = |action| plan.changes.push(Change { znode, action });
         let conflict = match live {
             Live::Missing => {
