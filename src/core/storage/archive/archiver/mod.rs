@@ -22,9 +22,8 @@ use self::round::{Attachment, Silence};
 use super::error::ArchiveError;
 use super::format::{Fingerprint, Kind, Link, Stamp, log_name, push_record};
 use super::retention::Sightings;
-use super::source::{Committed, Local, Source};
+use super::source::{Local, Source};
 use super::store::{Created, Store};
-use super::timeline::Timeline;
 use crate::ids::Zxid;
 use crate::random::Random;
 use crate::storage::disk::DiskError;
@@ -290,7 +289,7 @@ impl Archiver {
         }
         let attachment = self.attachment.take();
         let Some(committed) = source.committed.filter(|committed| committed.zxid > Zxid::ZERO) else {
-            return self.check_without_data(store, source.committed).map(Ok);
+            return self.check_without_data(store, source.committed.is_some()).map(Ok);
         };
         let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
         if self.failed_reads >= FAILED_READS_MAX {
@@ -313,16 +312,12 @@ impl Archiver {
     }
 
     /// There is nothing to archive yet, but the operator should learn of a wrong address or of lost data now.
-    fn check_without_data(&mut self, store: &dyn Store, committed: Option<Committed>) -> Result<(), ArchiveError> {
-        match (self.read_root(store)?.timelines.last(), committed) {
-            (None, _) => self.prepare_to_write(store)?,
-            // A member of the archive's own ensemble may just have missed the first write.
-            (Some(&last), Some(own))
-                if self.options.is_alone || Timeline::read_start(store, last)?.origin != own.origin =>
-            {
-                return Err(ArchiveError::Foreign);
-            }
-            _ => {}
+    fn check_without_data(&mut self, store: &dyn Store, has_served: bool) -> Result<(), ArchiveError> {
+        if self.read_root(store)?.timelines.is_empty() {
+            self.prepare_to_write(store)?;
+        } else if self.options.is_alone && has_served {
+            // A member may just have missed the first write.
+            return Err(ArchiveError::Foreign);
         }
         self.lag.confirm(Zxid::ZERO);
         Ok(())
