@@ -168,7 +168,7 @@ fn every_sabotage_is_found_out() {
 /// archivers that miss a gap or the first write.
 #[test]
 fn seeds_that_have_failed() {
-    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_022_188] {
+    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_022_188, 2_025_456] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }
