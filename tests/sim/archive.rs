@@ -49,6 +49,11 @@ impl Archive {
     }
 }
 
+/// Without an origin, a leap of the epoch looks like a restore. A member that has never met the archive then refuses it.
+fn has_leapt(own: Committed) -> bool {
+    own.origin == HistoryId::UNKNOWN && own.zxid.epoch().0 >= Epoch::RESTORE_LEAP
+}
+
 impl World {
     /// Runs one step of the server's archiver. Call this after a turn of the replica, when the ledger has seen all that is published.
     pub fn archive_turn(&mut self, server: usize) {
@@ -76,7 +81,7 @@ impl World {
         if let Err(error) = thread.archiver.step(&archive.store, source, now.instant, now.wall) {
             let is_possible = match error {
                 ArchiveError::Source(_) | ArchiveError::Unproven(_) => true,
-                ArchiveError::Foreign => !self.plan.interventions.is_empty(),
+                ArchiveError::Foreign => !self.plan.interventions.is_empty() || thread.committed.is_some_and(has_leapt),
                 _ => false,
             };
             self.trace(|| format!("server {server} cannot archive: {error}"));

@@ -165,10 +165,10 @@ fn every_sabotage_is_found_out() {
 }
 
 /// A member that stops on a hung disk, one that has diverged while the epochs are short, second hangs of a disk, and
-/// archivers that miss a gap or the first write.
+/// archivers that miss a gap, the first write or a leap of the epoch.
 #[test]
 fn seeds_that_have_failed() {
-    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_022_188, 2_025_456] {
+    for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_022_188, 2_025_456, 2_036_568] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }
