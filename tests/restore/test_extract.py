@@ -239,7 +239,6 @@ def test_newer_data_stays(site):
     for name in "", "/again", "/acl", "/equal", "/gone", "/lock", "/updated":
         assert client.create(f"/app{name}", b"then").err == OK
     then, point = contents(znodes(client)), mark(server, client)
-    assert client.set("/app/updated", b"routine").err == OK
     assert {client.delete(f"/app/{name}") for name in ("again", "acl", "equal", "gone", "lock")} == {OK}
     assert client.create("/app/again", b"now").err == client.create("/app/equal", b"then").err == OK
     assert client.create("/app/acl", b"then", acls=[(READ, "world", "anyone")]).err == OK
@@ -256,14 +255,14 @@ def test_newer_data_stays(site):
     assert contents(znodes(client)) == then | {"/app/lock": now["/app/lock"]}
 
 
-def test_newer_data_stays_if_the_archive_lacks_the_deletion(server, tmp_path):
-    with Client(server) as client:
-        assert client.create("/app", b"then").err == client.create("/app/gone").err == OK
-        succeeds("backup", "create", server.config_file, "--to", tmp_path)
-        assert client.delete("/app/gone") == client.set("/app", b"now").err == OK
-        for _ in range(2):
-            fails(1, "1 znodes are conflicts", "backup", "extract", tmp_path, "/app", "--into", server.address)
-            assert (client.get("/app").data, client.children("/app")) == (b"now", ["gone"])
+def test_data_from_after_a_deletion_stays_despite_an_earlier_set(site):
+    server, client, command = site
+    assert client.create("/app", b"then").err == client.create("/app/gone").err == OK
+    point = mark(server, client)
+    assert client.set("/app", b"routine").err == client.delete("/app/gone") == client.set("/app", b"now").err == OK
+    mark(server, client)
+    fails(1, "1 znodes are conflicts", *command("/app", *point))
+    assert (client.get("/app").data, client.children("/app")) == (b"now", ["gone"])
 
 
 def test_a_wrong_set_is_undone(site):

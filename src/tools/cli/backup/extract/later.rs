@@ -10,7 +10,7 @@ use zoo_core::wire::txn::{Txn, TxnRecord};
 use crate::cli::backup::common::{ProgressLine, is_within, operations};
 use crate::cli::logging::print_error;
 
-/// What has happened to archived znodes after the target. A deletion counts even after updates, which may be routine.
+/// The first change of an archived znode after the target. The operator chose the target to undo it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
     Deletion,
@@ -21,6 +21,7 @@ pub(super) enum Mistake {
 #[derive(Default)]
 pub(super) struct Later<'a> {
     pub(super) mistake: Option<Mistake>,
+    first_deletion: Option<Zxid>,
     /// Clients draw numbers after the target too, even during a recursive delete.
     counters: HashMap<&'a str, i32>,
 }
@@ -48,7 +49,7 @@ impl<'a> Later<'a> {
             timeline.records(store, from.zxid.max(archived.zxid()), &mut |zxid: Zxid, payload| {
                 line.show(|| format!("looking for later sequence numbers: at {zxid} of {}", timeline.end().zxid));
                 if let Ok(record) = TxnRecord::decode(payload) {
-                    operations(&record).for_each(|(_, txn)| self.add(archived, top, txn));
+                    operations(&record).for_each(|(_, txn)| self.add(archived, top, zxid, txn));
                 }
                 true
             })?;
@@ -56,7 +57,7 @@ impl<'a> Later<'a> {
         Ok(())
     }
 
-    fn add(&mut self, archived: &'a View, top: &str, txn: &Txn<'_>) {
+    fn add(&mut self, archived: &'a View, top: &str, zxid: Zxid, txn: &Txn<'_>) {
         let (path, mistake) = match txn {
             Txn::Create(create) => {
                 let parent = &create.path[..create.path.rfind('/').unwrap_or_default().max(1).min(create.path.len())];
@@ -71,12 +72,17 @@ impl<'a> Later<'a> {
             Txn::SetData { path, .. } | Txn::SetAcl { path, .. } => (path, Mistake::Update),
             _ => return,
         };
-        if self.mistake != Some(Mistake::Deletion)
-            && is_within(top, path)
-            && archived.znode(path).is_some_and(|it| !it.is_ephemeral())
-        {
-            self.mistake = Some(mistake);
+        if is_within(top, path) && archived.znode(path).is_some_and(|it| !it.is_ephemeral()) {
+            self.mistake.get_or_insert(mistake);
+            if mistake == Mistake::Deletion {
+                self.first_deletion.get_or_insert(zxid);
+            }
         }
+    }
+
+    /// Whether data that was written at `zxid` is newer than a deletion. The application has then gone on with it.
+    pub(super) fn follows_deletion(&self, zxid: Zxid) -> bool {
+        self.first_deletion.is_some_and(|deletion| deletion < zxid)
     }
 
     /// The lowest number that no sequential child at the znode's path has had, as far as the archive knows.

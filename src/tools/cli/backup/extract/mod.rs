@@ -39,7 +39,7 @@ const REPEAT: &str = "remove the cause, and run the command again; it continues 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Missing znodes are created with their data, ACL and sequence counter, and so are missing ancestors. Changed znodes get
-their archived data and ACL back, unless a part of the subtree was deleted since. Then they are conflicts, and so
+their archived data and ACL back, unless they were changed after a deletion in the subtree. Then they are conflicts, and so
 are znodes that were created again. Conflicts stay as they are, and the command exits with 1. Nothing is deleted, and
 ephemeral znodes are left out.
 
@@ -117,13 +117,8 @@ fn extract(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
         Some(Mistake::Deletion) => Reset::Nothing,
         Some(Mistake::Update) | None => Reset::Originals,
     };
-    let plan_with = |reset| Planner { archived, later: &later, client, reset }.plan(&args.path);
-    let mut plan = plan_with(reset).map_err(|error| failed(&error, args))?;
-    // A deletion may not have reached the archive.
-    let resets = plan.count(|action| matches!(action, Action::SetData(_) | Action::SetAcl(_)));
-    if reset == Reset::Originals && plan.shows_deletion && resets > 0 {
-        plan = plan_with(Reset::Nothing).map_err(|error| failed(&error, args))?;
-    }
+    let plan = Planner { archived, later: &later, client, reset }.plan(&args.path);
+    let plan = plan.map_err(|error| failed(&error, args))?;
     if later.mistake.is_none() && plan.count(|action| matches!(action, Action::Create { counter: 1.. })) > 0 {
         print_error(
             "zoo-server: warning: the archive does not show the deletion. Sequence numbers from after its end may be given \

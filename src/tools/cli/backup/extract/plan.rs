@@ -22,7 +22,7 @@ pub(super) enum Reset {
     Skip,
     /// None. Each is a conflict.
     Nothing,
-    /// Those that have not been created again.
+    /// Those that have not been created again, and whose data is not newer than a deletion.
     Originals,
     /// All but the ephemeral ones.
     All,
@@ -70,7 +70,7 @@ impl Conflict {
     pub(super) fn line(self, path: &str) -> String {
         let reason = match self {
             Self::CreatedAgain => "it was created again, with other data or another ACL",
-            Self::Changed => "it was changed, and may be newer than the deletion in this subtree",
+            Self::Changed => "it was changed after a deletion in this subtree",
             Self::Ephemeral => "it is now an ephemeral znode of a live session",
             Self::Unreadable => "its ACL does not let this client compare it",
         };
@@ -83,8 +83,6 @@ pub(super) struct Plan<'a> {
     /// In the order of execution: counters, then data with parents before their children, and then ACLs.
     pub(super) changes: Vec<Change<'a>>,
     pub(super) conflicts: Vec<(&'a str, Conflict)>,
-    /// Whether an archived znode of the subtree is missing, or has been created again.
-    pub(super) shows_deletion: bool,
     /// The archived znodes that are left out because they are ephemeral.
     ephemerals: usize,
     /// The live znodes that the archive lacks, without their descendants. They stay.
@@ -243,11 +241,6 @@ impl<'a> Planner<'a, '_> {
 
     /// Plans the writes to one znode, of which `missing` children will be created.
     fn visit(&self, plan: &mut Plan<'a>, znode: &'a Znode, live: &Live, missing: i32) -> Result<(), Error> {
-        plan.shows_deletion |= match live {
-            Live::Missing => true,
-            Live::Listed(_, stat) => !is_same_znode(&znode.stat(), stat),
-            Live::Unreadable(_) => false,
-        };
         let mut add = |action| plan.changes.push(Change { znode, action });
         let conflict = match live {
             Live::Missing => {
@@ -327,7 +320,7 @@ impl<'a> Planner<'a, '_> {
             _ if actions.iter().any(is_replaced) => Err(Conflict::CreatedAgain),
             _ if actions.is_empty() || is_unfinished && actions.len() == 1 => Ok(actions),
             Reset::All => Ok(actions),
-            Reset::Originals if is_original => Ok(actions),
+            Reset::Originals if is_original && !self.later.follows_deletion(live.mzxid) => Ok(actions),
             _ if is_original => Err(Conflict::Changed),
             _ => Err(Conflict::CreatedAgain),
         })
