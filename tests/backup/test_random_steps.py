@@ -149,7 +149,7 @@ class Site:
             reports = self.reports()
             is_complete = all(zxid >= last for _, zxid in reports)
             settled = {None: is_complete and not any(warns for warns, _ in reports),
-                       "full": is_complete or any(warns for warns, _ in reports),
+                       "full": is_complete or any(warns for warns, _ in reports) and all(zxid >= 0 for _, zxid in reports),
                        "away": reports == [(True, -1)] * len(reports)}
             return settled[self.fault] and reports
         promised = max(zxid for _, zxid in wait_for(f"the health reports fit a store that is {self.fault or 'well'}", is_settled))

@@ -1,7 +1,7 @@
 //! Performs the plan of a start.
 
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::archive::{self, ArchiveError};
@@ -16,7 +16,7 @@ use super::load::Recovered;
 use super::lock::{Folder, Locked};
 use super::record;
 use super::upload::Finished;
-use crate::rt::limits;
+use crate::rt::{clock, limits};
 
 /// How long an empty server waits for its store. One that is away must not prevent a first start.
 const ARCHIVE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -125,8 +125,8 @@ impl Locked<'_> {
                 std::thread::sleep(ARCHIVE_PAUSE);
             }
         });
-        let (deadline, mut error) = (Instant::now() + ARCHIVE_TIME_MAX, "the store does not answer".to_owned());
-        while let Ok(answer) = answer.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+        let (deadline, mut error) = (clock::now() + ARCHIVE_TIME_MAX, "the store does not answer".to_owned());
+        while let Ok(answer) = answer.recv_timeout(deadline.since(clock::now())) {
             match answer {
                 Ok(timelines) if !timelines.is_empty() => return Ok(true),
                 Ok(_) | Err(ArchiveError::NoArchive(_)) => {
