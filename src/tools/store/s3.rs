@@ -51,9 +51,9 @@ impl S3Store {
         if let Some(client) = &*client {
             return Ok(client.clone());
         }
-        check_encryption()?;
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
         let builder = AmazonS3Builder::from_env().with_bucket_name(&self.bucket).with_retry(retry);
+        check_encryption(&builder)?;
         // Some services lack the request that removes many objects, and it would not keep their order anyway.
         let s3 = builder.with_disable_bulk_delete(true).with_http_connector(Connector::ARCHIVE).build();
         let s3 = s3.map_err(|error| describe(&error))?;
@@ -85,13 +85,14 @@ impl S3Store {
 }
 
 /// `object_store` ignores a key without a kind of encryption, and names wrong kinds in its own error.
-fn check_encryption() -> Result<(), String> {
+fn check_encryption(builder: &AmazonS3Builder) -> Result<(), String> {
     const KINDS: [&str; 4] = ["AES256", "aws:kms", "aws:kms:dsse", "sse-c"];
-    match std::env::var("AWS_SERVER_SIDE_ENCRYPTION").ok() {
+    let value = |key: &str| builder.get_config_value(&key.parse().ok()?);
+    match value("aws_server_side_encryption") {
         Some(kind) if !KINDS.contains(&kind.as_str()) => {
             Err(format!("AWS_SERVER_SIDE_ENCRYPTION must be one of {}", KINDS.join(", ")))
         }
-        None if std::env::var_os("AWS_SSE_KMS_KEY_ID").is_some() => {
+        None if value("aws_sse_kms_key_id").is_some() => {
             Err("AWS_SSE_KMS_KEY_ID has no effect without AWS_SERVER_SIDE_ENCRYPTION=aws:kms".to_owned())
         }
         _ => Ok(()),
