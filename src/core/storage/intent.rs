@@ -1,7 +1,7 @@
 //! The record of an operation that changes a data directory in several steps.
 //!
 //! The record is a file in `dataDir`, and its name holds everything. So it cannot be torn, needs no block on a full disk,
-//! and works whoever owns it.
+//! and the owner of the file does not matter.
 
 use super::timeline::Plan;
 use crate::ids::{Epoch, HistoryId, Zxid};

@@ -1,7 +1,7 @@
-//! Checks that the store still has what it was given, so that the status is no mere memory.
+//! Checks that the store still has what it was given, so that the status stays true.
 //!
 //! Each round reads a few objects, from the newest to the oldest, and then begins again. A small archive is thus checked
-//! every few rounds, and a large one within hours. Of a long object, only the header is read.
+//! every few rounds, and a large one within hours. Of a long object, only the header is checked.
 
 use std::collections::BTreeMap;
 
@@ -136,11 +136,11 @@ impl Audit {
             Object::Part(number) => {
                 let part = self.manifest.expect("parts follow their manifest").part(number);
                 let name = part.name(timeline.number);
-                let checked = part.check_header(timeline.id(), &read_start(store, &name)?);
+                let checked = part.check_header(timeline.id(), &read_header(store, &name)?);
                 checked.map_err(|what| ArchiveError::damaged(&name, what))?;
             }
             Object::Log => {
-                let end = timeline.decode_link(zxid, &read_start(store, &log_name(timeline.number, zxid))?)?.last.zxid;
+                let end = timeline.decode_link(zxid, &read_header(store, &log_name(timeline.number, zxid))?)?.last.zxid;
                 // A listing may lack an object that was written while it ran.
                 if timeline.log_after(zxid).get(1).is_some_and(|next| next.before != end) {
                     timeline.read_link(store, end)?;
@@ -151,8 +151,8 @@ impl Audit {
     }
 }
 
-/// Reads the first bytes of an object. If that is all of it, checks its body.
-fn read_start(store: &dyn Store, name: &str) -> Result<bytes::Bytes, ArchiveError> {
+/// Returns the header of an object. If the object is short, also checks its body.
+fn read_header(store: &dyn Store, name: &str) -> Result<bytes::Bytes, ArchiveError> {
     let object = read(store, name, WHOLE_LEN_MAX)?;
     if object.len() < WHOLE_LEN_MAX {
         format::body(&object).map_err(|what| ArchiveError::damaged(name, what))?;
