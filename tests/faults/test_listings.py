@@ -8,7 +8,8 @@ import pytest
 
 from tests.faults.helpers import GIB, limit
 from tests.lib.client import OK, SYSTEM_ERROR, Client
-from tests.lib.frames import Op, Reader, path_watch, set_watches_body, string
+from tests.lib.frames import Op, Reader, multi_body, path_watch, set_watches_body, string
+from tests.lib.keeper import BAD_ARGUMENTS, flags, list_with
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.lib.web import admin_keys, fetch
 
@@ -42,6 +43,30 @@ def test_listings_of_too_many_ephemerals(start_server):
     for path in ("children?path=/", f"session?id={owner.session:#x}", "sessions"):
         assert fetch(server, f"/console/api/{path}", headers={"X-Zoo-Console": "1"}).json()["rows"], path
     assert "sid=" in server.four_letters("cons")
+    server.check_healthy()
+
+
+def test_long_reads_that_exceed_the_memory(start_server):
+    """Responses may use 128 MiB of 1 GiB. Six clients ask for more at once, and each gets an error."""
+    server = limited_server(start_server)
+    clients = [Client(server) for _ in range(6)]
+    clients[0].create("/fat")
+    for number in range(140):
+        assert clients[0].create(f"/fat/{number}", bytes(1_000_000)).err == OK
+    assert all(map(flags, clients))
+    before = server.memory("VmHWM")
+    for client in clients:
+        client.push(*list_with("/fat", watch=True))
+    assert [client.take().err for client in clients] == [BAD_ARGUMENTS] * 6 and server.memory("VmHWM") - before < 24
+    wait_for("the log names the limit", lambda: "the memory for responses" in server.log())
+    assert server.mntr()["zk_watch_count"] == "0"
+    for number in range(100, 140):
+        clients[0].delete(f"/fat/{number}")
+    # The data of each list fits, so only building them shows that the whole response does not.
+    for client in clients:
+        client.push(Op.MULTI_READ, multi_body([list_with("/fat")] * 3))
+    assert [client.take().err for client in clients] == [BAD_ARGUMENTS] * 6 and server.memory("VmHWM") - before < 256
+    assert len(clients[0].ask(*list_with("/fat")).body) > 100_000_000
     server.check_healthy()
 
 

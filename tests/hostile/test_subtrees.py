@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hostile.arena import TooSlow, fill
+from tests.hostile.arena import fill
 from tests.lib.client import OK
 from tests.lib.frames import Op, auth_body, multi_body, path_watch, set_watches_body
 from tests.lib.keeper import (BAD_ARGUMENTS, NOT_EMPTY, check_not_exists, create_if_not_exists, filtered_list, flags, list_recursive,
@@ -66,7 +66,7 @@ def test_many_checks_of_few_long_identities(arena):
 
 @pytest.mark.full
 def test_the_largest_lists_of_names(arena):
-    """Lists that look at 90,000 znodes each delay no one."""
+    """Lists that look at 90,000 znodes each delay no one. Neither do 10,000 of them in one request."""
     fill(arena.client(), "/wide", 90_000)
     arena.check_latency(flood(arena, filtered_list("/wide", 2), 10, OK))
     for request in (filtered_list("/wide"), filtered_list("/wide", 2), list_recursive("/")):
@@ -75,27 +75,22 @@ def test_the_largest_lists_of_names(arena):
 
 @pytest.mark.full
 @pytest.mark.parametrize("kind", ["lists", "watches"])
-def test_the_largest_reads_of_data(arena, request, kind):
-    """Reads of the data and stats of 90,000 znodes get their response, and should delay no one."""
+def test_the_largest_reads_of_data(arena, kind):
+    """Reads of the data and stats of 90,000 znodes get their response, and delay no one."""
     fill(arena.client(), "/wide", 90_000)
     if kind == "lists":
-        strike = flood(arena, (Op.MULTI_READ, multi_body([list_with("/wide")] * 10_000)), 2, BAD_ARGUMENTS)
+        arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body([list_with("/wide")] * 10_000)), 2, BAD_ARGUMENTS))
+        reads = [list_with("/wide")] * 3
     else:
         reads = [(Op.GET_DATA, path_watch(f"/wide/{number}", True)) for number in range(100_000)]
-        strike = flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK)
-    strike()
-    arena.check_unharmed()
-    request.applymarker(pytest.mark.xfail(reason="such a read takes about 100 ms; see the compatibility guide", raises=TooSlow))
-    arena.check_latency(strike)
+    arena.check_latency(flood(arena, (Op.MULTI_READ, multi_body(reads)), 1, OK))
 
 
 def test_lists(arena):
-    """Others wait for one list of 10,000 children, not for a flood of them. Lists of 100 MB cost no memory."""
+    """Others wait for one list of 10,000 children, not for a flood of them. A list that exceeds the memory costs none."""
     client = arena.client()
     fill(client, "/wide", 10_000)
     for request in (filtered_list("/wide", 2), list_with("/wide"), list_recursive("/")):
         arena.check_latency(flood(arena, request, 10, OK))
-    client.create("/fat")
-    for number in range(100):
-        client.create(f"/fat/{number}", bytes(1_000_000))
-    arena.check_memory(flood(arena, list_with("/fat"), 10, BAD_ARGUMENTS))
+    client.create("/fat", bytes(1_000_000))
+    arena.check_memory(flood(arena, (Op.MULTI_READ, multi_body([(Op.GET_DATA, path_watch("/fat", False))] * 3000)), 10, BAD_ARGUMENTS))

@@ -98,11 +98,27 @@ def test_a_batch_of_reads_takes_few_requests(start_server, clickhouse):
     assert requests["true"] < 100 and requests["false"] > 5000
 
 
-def test_a_table_whose_keys_exceed_maxbuffer(server, clickhouse):
-    house = clickhouse([server])
-    for start in range(0, 70_000, 5000):
+@pytest.mark.parametrize("use_xid_64", [0, 1])
+def test_a_full_select_of_large_tables(server, clickhouse, use_xid_64):
+    """One table has more rows than the server looks up at once, and one more data than `multiRead.maxResponseBytes`."""
+    house = clickhouse([server], use_xid_64=use_xid_64)
+    for start in range(0, 250_000, 5000):
         house(f"INSERT INTO t SELECT number, 1 FROM numbers({start}, 5000)")
-    assert house("SELECT sum(v) FROM t SETTINGS max_threads = 1") == "70000"
+    assert house("SELECT sum(v) FROM t SETTINGS max_threads = 1, max_block_size = 1000000") == "250000"
+    house("CREATE TABLE wide (k UInt64, v String) ENGINE = KeeperMap('/wide') PRIMARY KEY k")
+    for start in range(0, 8000, 80):
+        house(f"INSERT INTO wide SELECT number, repeat('x', 10000) FROM numbers({start}, 80)")
+    assert house("SELECT sum(length(v)) FROM wide SETTINGS max_threads = 1") == "80000000"
+    house("DROP TABLE t SYNC")
+    assert Client(server).children("/maps") == ["wide"] and not MISUNDERSTOOD.search(house.log())
+
+
+def test_an_oversized_insert_loses_its_connection_as_with_apache(server, clickhouse):
+    house = clickhouse([server])
+    with pytest.raises(QueryFailed, match=LOST):
+        house("INSERT INTO t SELECT number, 1 FROM numbers(50000) SETTINGS insert_keeper_max_retries = 0")
+    house("INSERT INTO t SELECT number, 1 FROM numbers(5)")
+    assert house("SELECT sum(v) FROM t") == "5"
 
 
 @contextlib.contextmanager

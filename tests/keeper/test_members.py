@@ -17,12 +17,11 @@ def snapshot(ensemble, identity):
     ensemble.wait("the snapshot is written", lambda: int(ensemble[identity].four_letters("lgif").split()[-1]) >= zxid)
 
 
-def test_the_writes_survive_the_loss_of_a_member(new_ensemble):
-    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config={
+def test_the_flags_depend_neither_on_a_member_that_is_down_nor_on_the_session_key(new_ensemble):
+    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config=APACHE_PASSWORDS | {
         "localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true", "4lw.commands.whitelist": "*,csnp"})
     ensemble.start([1, 2, 4])
-    wait_advertised(ensemble, DEFAULT_FLAGS - WRITE_FLAGS)
-    connect(ensemble[1]).end()
+    assert all(flags(connect(ensemble[identity])) == DEFAULT_FLAGS for identity in (1, 2, 4))
     leader = ensemble.start([3])
     snapshot(ensemble, 3)
     wait_advertised(ensemble, DEFAULT_FLAGS)
@@ -38,7 +37,27 @@ def test_the_writes_survive_the_loss_of_a_member(new_ensemble):
         snapshot(ensemble, identity)
     ensemble.kill(*others)
     ensemble.start(others)
-    wait_advertised(ensemble, DEFAULT_FLAGS)
+    assert all(flags(connect(ensemble[identity])) == DEFAULT_FLAGS for identity in others)
+
+
+def test_a_replica_gets_past_an_oversized_batch_on_every_member(new_ensemble):
+    """ClickHouse repeats a failed batch while its session lives. After a lost connection it starts with one entry, and doubles."""
+    ensemble = new_ensemble()
+    leader = ensemble.start()
+    for identity, member in ensemble.members.items():
+        client, batch, left = connect(member), 100, 24
+        entry = Op.CREATE, create_body(f"/{identity}/queue-", bytes(51_000), OPEN, 2)
+        client.create(f"/{identity}")
+        while left:
+            assert flags(client) == DEFAULT_FLAGS and client.get("/keeper/max_request_size").data == b"0"
+            try:
+                assert client.ask(Op.MULTI, multi_body([entry] * min(batch, left))).err == OK
+                batch, left = 2 * batch, left - min(batch, left)
+            except Gone:
+                assert batch == 100
+                client, batch = connect(member), 1
+        assert len(client.children(f"/{identity}")) == 24
+    assert ensemble.wait_settled() == leader
 
 
 @pytest.mark.parametrize("end", ["kill", "stop"])

@@ -33,19 +33,24 @@ def test_only_a_connection_that_asks_gets_the_dialect(server):
     client, old, other = Client(server), Client(server), Client(server)
     assert flags(client) == advertised(server) == DEFAULT_FLAGS
     assert old.get("/keeper/api_version").data == b"2" and server.four_letters("apiv") == "2"
-    assert client.get("/keeper/max_request_size").data == b"8388608"
+    assert client.get("/keeper/max_request_size").data == b"0"
     for each in (client, old):
         assert call_all(each, Op.MULTI_READ, [MISSING] * 2000) == [NO_NODE] * 2000
     assert other.children("/") == ["zookeeper"] and other.exists("/keeper") is None and speaks_apache(other)
     assert other.ask(Op.MULTI_READ, multi_body([filtered_list("/")])).err == MARSHALLING_ERROR
 
 
-def test_a_real_znode_wins(server):
-    client = Client(server)
-    client.create("/keeper")
-    assert flags(client) == advertised(server) == set()
-    client.create("/keeper/feature_flags", b"mine")
-    assert client.get("/keeper/feature_flags").data == b"mine" and speaks_apache(client)
+@pytest.mark.parametrize("is_on", [True, False])
+def test_a_tree_that_was_copied_from_keeper_changes_no_flag(start_server, is_on):
+    server = start_server({"zoo.keeperExtensions": str(is_on).lower()})
+    copier, client, old = Client(server), Client(server), Client(server)
+    create_all(copier, "/keeper")
+    for name, data in {"feature_flags": b"\xff\xff", "api_version": b"2", "max_request_size": b"100", "config": b"mine"}.items():
+        assert copier.create(f"/keeper/{name}", data).err == OK
+    assert flags(client) == advertised(server) == (DEFAULT_FLAGS if is_on else set())
+    assert old.get("/keeper/api_version").data == (b"2" if is_on else b"0")
+    assert [speaks_apache(each) for each in (client, old)] == [not is_on] * 2
+    assert [copier.get(f"/keeper/{name}").data for name in ("max_request_size", "config")] == [b"0", b"mine"] and speaks_apache(copier)
 
 
 def test_the_key_turns_everything_off(start_server):
@@ -95,16 +100,31 @@ def test_a_rejected_multi_read_keeps_only_the_earlier_watches(start_server):
     assert [event.path for event in client.events] == ["/earlier"]
 
 
-def test_only_a_multi_read_may_exceed_maxbuffer(server):
+def test_only_a_multi_read_in_keepers_dialect_may_exceed_maxbuffer(server):
+    """ClickHouse repeats a batch after an error, and sends a smaller one only after a lost connection."""
     client = Client(server)
     flags(client)
-    assert call_all(client, Op.MULTI_READ, [MISSING] * 100_000) == [NO_NODE] * 100_000
-    assert client.ask(Op.MULTI_READ, multi_body([MISSING] * 100_001)).err == BAD_ARGUMENTS
-    assert client.create("/a", bytes(1 << 20)).err == BAD_ARGUMENTS and client.exists("/a") is None
-    wait_for("the log names the limit", lambda: "request exceeds jute.maxbuffer" in server.log())
-    for each, length in ((client, (8 << 20) + 1), (Client(server), 1 << 20)):
-        each.send(i32(length))
-        assert each.socket.receive(20) == CLOSED
+    missing = Op.GET_DATA, path_watch("/" + "m" * 1000, False)
+    assert call_all(client, Op.MULTI_READ, [missing] * 10_000) == [NO_NODE] * 10_000
+    for is_keeper, op in ((True, Op.MULTI), (True, Op.CREATE), (True, Op.GET_DATA), (False, Op.MULTI_READ)):
+        client = Client(server)
+        assert not is_keeper or flags(client)
+        client.send(i32(1 << 20) + i32(1) + i32(op))
+        assert client.socket.receive(20) == CLOSED
+    wait_for("the log names the limit", lambda: "exceeds jute.maxbuffer" in server.log())
+
+
+def test_only_a_configured_limit_applies_to_keepers_reads_and_each_refusal_is_logged(start_server):
+    server = start_server()
+    client, read = Client(server), (Op.GET_DATA, path_watch("/big", False))
+    client.create("/big", bytes(1_000_000))
+    for times, reason in ((70, "multiRead.maxResponseBytes"), (1001, "multiRead.maxOps")):
+        assert client.ask(Op.MULTI_READ, multi_body([read] * times)).err == BAD_ARGUMENTS
+        wait_for("the log names the limit", lambda: reason in server.log())
+    flags(client)
+    assert [len(data) for data, _ in call_all(client, Op.MULTI_READ, [read] * 70)] == [1_000_000] * 70
+    assert client.ask(Op.MULTI_READ, multi_body([read] * 3000)).err == BAD_ARGUMENTS
+    wait_for("the log names the memory", lambda: "the memory for responses" in server.log())
 
 
 def test_acls(server):

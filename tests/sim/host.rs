@@ -154,7 +154,7 @@ fn limits(plan: &Plan) -> (Options, usize) {
         options.multi_bytes_max = sometimes(100, options.multi_bytes_max);
         options.unsent_pause_bytes = sometimes(100, options.unsent_pause_bytes);
         socket_bytes = sometimes(3_000, socket_bytes);
-        options.list_bytes_at_once = sometimes(16, options.list_bytes_at_once);
+        options.read_bytes_at_once = sometimes(16, options.read_bytes_at_once);
         // The clock stands still during a turn, so only a slice of no time ever ends.
         options.time_slice = Duration::ZERO;
     }

@@ -5,23 +5,25 @@
 //! its read and its watch, because both use the same tree version. The caller triggers watches for later changes only
 //! after `answer` returns.
 //!
-//! [`begin`] does the same, but leaves the end of each long list to [`Unfinished`], which adds it in slices.
+//! [`begin`] does the same, but stops a list or a `multiRead` after one slice of work. [`Unfinished`] does the rest.
 //!
 //! Answering getData, exists or getChildren allocates memory only when the output buffer must grow.
 
 mod keeper;
 mod list;
+mod multi;
 mod unfinished;
 
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::Arc;
 
+use thiserror::Error;
+
+use self::keeper::KEEPER_PREFIX;
 pub use self::keeper::{Dialect, KeeperOffer};
-use self::keeper::{LOOKUPS_MAX, requested_watch};
-use self::list::{List, Source};
+use self::list::Read;
 pub use self::unfinished::Unfinished;
-use self::unfinished::{Gap, Gaps};
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
@@ -31,8 +33,7 @@ use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
-use crate::wire::keeper::KeeperRead;
-use crate::wire::multi::{MultiHeader, MultiOp, MultiResult, decode_multi, operations};
+use crate::wire::multi::operations;
 use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
 use crate::wire::watch_event::{EventType, put_event_frame};
@@ -50,7 +51,7 @@ pub struct Requester<'a> {
     pub session: SessionId,
     /// The client's identities, in the order that [`auth::add_identity`] maintains.
     pub identities: &'a [Id<'static>],
-    /// The size limit for a list of children or ephemerals. A request for a longer list fails with `SYSTEMERROR`.
+    /// The memory for the reply to a list or a `multiRead`, in bytes. A request for more is [refused](Refusal).
     pub list_bytes_max: usize,
     /// The limits of a `multiRead`.
     pub multi_read: MultiReadLimits,
@@ -62,7 +63,8 @@ pub struct Requester<'a> {
 
 impl Requester<'_> {
     fn multi_read_bytes_max(&self) -> usize {
-        self.list_bytes_max.min(self.multi_read.bytes_max as usize)
+        let MultiReadLimits { bytes_max, keeper_bytes_max, .. } = self.multi_read;
+        (if self.dialect.get() == Dialect::Apache { bytes_max } else { keeper_bytes_max }) as usize
     }
 }
 
@@ -119,6 +121,9 @@ pub enum NewWatches<'a> {
     Many,
 }
 
+/// [`new_watches`] assumes that a longer `multiRead` sets watches. Searching it would take too long.
+const SEARCHED_BYTES_MAX: usize = 256 << 10;
+
 /// Finds out which watches [`answer`] may set for this request, without executing it.
 pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
     let body = &mut Reader::new(body);
@@ -137,7 +142,10 @@ pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
             path: request.path,
         }),
         OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => NewWatches::Many,
-        OpCode::MULTI_READ if operations(body.rest()).any(|op| requested_watch(&op).is_some()) => NewWatches::Many,
+        OpCode::MULTI_READ if body.rest().len() > SEARCHED_BYTES_MAX => NewWatches::Many,
+        OpCode::MULTI_READ if operations(body.rest()).filter_map(Read::of).any(|read| read.watch().is_some()) => {
+            NewWatches::Many
+        }
         _ => NewWatches::None,
     }
 }
@@ -157,21 +165,60 @@ pub fn answer(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> ErrorCode {
-    match begin(view, options, watches, requester, usize::MAX, RequestHeader { xid, op }, body, out) {
-        Begun::Answered(err) => err,
-        Begun::Unfinished(_) => unreachable!("no list has `usize::MAX` bytes"),
+    /// The slices only bound how far a reply can exceed its limit.
+    const SLICE_BYTES: usize = 64 << 10;
+    match begin(view, options, watches, requester, SLICE_BYTES, RequestHeader { xid, op }, body, out) {
+        Begun::Answered(outcome) => outcome.err,
+        Begun::Unfinished(mut unfinished) => loop {
+            if let Some((frame, outcome)) = unfinished.resume(view, options, watches, requester, body, SLICE_BYTES) {
+                if outcome.err != ErrorCode::OK {
+                    unfinished.remove_watch(watches, requester.watcher);
+                }
+                out.extend_from_slice(&frame);
+                return outcome.err;
+            }
+        },
     }
 }
 
 /// How far [`begin`] has got.
 pub enum Begun {
-    /// The output has the whole reply, with this error code.
-    Answered(ErrorCode),
-    /// The watches are set, but the output is unchanged. The caller must send the reply before any later event.
+    /// The output has the whole reply.
+    Answered(Outcome),
+    /// The output is unchanged.
     Unfinished(Box<Unfinished>),
 }
 
-/// Like [`answer`], but stops each list of children or ephemerals after about `slice_bytes`.
+/// How a read has ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Outcome {
+    /// The error code of the reply.
+    pub err: ErrorCode,
+    /// The limit that has caused the error, if any.
+    pub refusal: Option<Refusal>,
+}
+
+impl From<ErrorCode> for Outcome {
+    fn from(err: ErrorCode) -> Self {
+        Self { err, refusal: None }
+    }
+}
+
+/// A limit that a valid read exceeds. The error code does not name it, so the operator needs it in the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum Refusal {
+    /// See [`MultiReadLimits::ops_max`].
+    #[error("it has more operations than multiRead.maxOps")]
+    Operations,
+    /// See [`MultiReadLimits::bytes_max`].
+    #[error("its response exceeds multiRead.maxResponseBytes")]
+    ResponseBytes,
+    /// See [`Requester::list_bytes_max`].
+    #[error("its response exceeds 2 GiB or the memory for responses, which is an eighth of the server's memory")]
+    Memory,
+}
+
+/// Like [`answer`], but stops a list or a `multiRead` after as much work as listing `slice_bytes` takes.
 #[expect(clippy::too_many_arguments, reason = "the arguments are unrelated, and callers hold them separately")]
 pub fn begin(
     view: &View,
@@ -179,16 +226,21 @@ pub fn begin(
     watches: &mut WatchTable,
     requester: &Requester<'_>,
     slice_bytes: usize,
-    RequestHeader { xid, op }: RequestHeader,
+    header @ RequestHeader { xid, op }: RequestHeader,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Begun {
-    let mut answer = Answer::new(view, options, watches, requester, slice_bytes);
+    let mut answer = Answer::new(view, options, watches, requester);
     if matches!(op, OpCode::SET_WATCHES | OpCode::SET_WATCHES2) {
         // `set_watches` appends the events that the client missed, so they are sent before the reply.
         let err = answer.set_watches(op, &mut Reader::new(body), out).err().map_or(ErrorCode::OK, ReadError::code);
         put_frame(out, |out| ReplyHeader { xid, zxid: view.zxid(), err }.encode(out));
-        return Begun::Answered(err);
+        return Begun::Answered(err.into());
+    }
+    if matches!(op, OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 | OpCode::GET_EPHEMERALS | OpCode::MULTI_READ)
+        || op.is_keeper_read()
+    {
+        return answer.begin(header, body, slice_bytes, out);
     }
     let start = out.len();
     let mut err = ErrorCode::OK;
@@ -196,15 +248,7 @@ pub fn begin(
         ReplyHeader { xid, zxid: view.zxid(), err }.encode(out);
         let body_start = out.len();
         if let Err(refused) = answer.body(op, &mut Reader::new(body), out) {
-            if !matches!(refused, ReadError::Midway) {
-                out.truncate(body_start);
-                answer.gaps = None;
-                if out.capacity() - out.len() > SPARE_BYTES_MAX {
-                    // A huge reply was just discarded. Shrink the buffer, because memory accounting does not count
-                    // unused capacity.
-                    out.shrink_to_fit();
-                }
-            }
+            out.truncate(body_start);
             err = refused.code();
         }
     });
@@ -212,13 +256,7 @@ pub fn begin(
         let at = start + 4 + ReplyHeader::LEN - 4;
         out[at..at + 4].copy_from_slice(&err.0.to_be_bytes());
     }
-    match answer.gaps {
-        None => Begun::Answered(err),
-        Some(gaps) => {
-            let header = ReplyHeader { xid, zxid: view.zxid(), err };
-            Begun::Unfinished(Unfinished::new(header, requester.watcher, *gaps, out, start))
-        }
-    }
+    Begun::Answered(err.into())
 }
 
 /// Appends the missed events that `setWatches` could not check, as far as the client may now read their znodes. Call
@@ -231,7 +269,7 @@ pub fn send_missed_events(
     out: &mut Vec<u8>,
 ) {
     let unchecked = watches.unchecked().take(requester.watcher);
-    let mut answer = Answer::new(view, options, watches, requester, usize::MAX);
+    let mut answer = Answer::new(view, options, watches, requester);
     for UncheckedWatch { path, list, seen } in unchecked {
         if let Some(event) = answer.restore(&path, list, seen) {
             answer.watches.remove(&path, list.watcher_type(), requester.watcher);
@@ -244,46 +282,24 @@ pub fn send_missed_events(
 /// large znode 60,000 times (CVE-2026-100302). [`Requester::list_bytes_max`] also limits the whole reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MultiReadLimits {
-    /// The number of operations (`multiRead.maxOps`).
+    /// The number of operations in Apache's dialect (`multiRead.maxOps`).
     pub ops_max: u32,
-    /// The size of the reply's body (`multiRead.maxResponseBytes`).
+    /// The size of the reply's body in Apache's dialect (`multiRead.maxResponseBytes`).
     pub bytes_max: u32,
+    /// The same in Keeper's dialect, and for Keeper's lists that look at znodes. ClickHouse gets the same data from
+    /// Apache with single reads, so by default there is no limit.
+    pub keeper_bytes_max: u32,
 }
 
 impl MultiReadLimits {
-    /// Apache's defaults.
-    pub const DEFAULT: Self = Self { ops_max: 1000, bytes_max: 64 << 20 };
-}
-
-/// A `multiRead` lists no more children once it has listed this many. They take much longer than the same bytes of data.
-const MULTI_READ_CHILDREN_MAX: usize = 224 << 10;
-
-/// A longer `multiRead` adds up its data before it copies any. Copying 64 MiB in vain would delay other clients.
-const UNSIZED_OPS_MAX: usize = 16;
-
-/// The unused capacity that the output may keep after a reply was discarded.
-const SPARE_BYTES_MAX: usize = 8 << 20;
-
-/// What the lists of one request have cost so far.
-#[derive(Default)]
-struct Work {
-    /// The names that were copied. See [`MULTI_READ_CHILDREN_MAX`].
-    children: usize,
-    /// The znodes that were looked up. See [`LOOKUPS_MAX`].
-    lookups: usize,
-}
-
-/// The path of an operation that reads one znode. It is empty for any other operation.
-fn single_path<'a>(op: &'a MultiOp<'_>) -> &'a str {
-    match op {
-        MultiOp::GetData(request) | MultiOp::KeeperRead(KeeperRead::Exists(request)) => &request.path,
-        _ => "",
-    }
+    /// Apache's and Keeper's defaults.
+    pub const DEFAULT: Self = Self { ops_max: 1000, bytes_max: 64 << 20, keeper_bytes_max: u32::MAX };
 }
 
 /// Why a read failed.
 enum ReadError {
     Code(ErrorCode),
+    Refused(Refusal, ErrorCode),
     Undecodable,
     /// Decoding the request failed after part of the reply had been written. The client still receives that part, as it
     /// does from Apache.
@@ -293,7 +309,7 @@ enum ReadError {
 impl ReadError {
     const fn code(self) -> ErrorCode {
         match self {
-            Self::Code(code) => code,
+            Self::Code(code) | Self::Refused(_, code) => code,
             Self::Undecodable | Self::Midway => ErrorCode::MARSHALLING_ERROR,
         }
     }
@@ -317,10 +333,6 @@ struct Answer<'a> {
     watches: &'a mut WatchTable,
     requester: &'a Requester<'a>,
     check_cache: CheckCache,
-    /// See [`begin`].
-    slice_bytes: usize,
-    /// What the reply lacks so far.
-    gaps: Option<Box<Gaps>>,
 }
 
 impl<'a> Answer<'a> {
@@ -330,17 +342,16 @@ impl<'a> Answer<'a> {
         options: &'a auth::Options,
         watches: &'a mut WatchTable,
         requester: &'a Requester<'a>,
-        slice_bytes: usize,
     ) -> Self {
-        Self { view, options, watches, requester, check_cache: CheckCache::default(), slice_bytes, gaps: None }
+        Self { view, options, watches, requester, check_cache: CheckCache::default() }
     }
 
     fn body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         match op {
             OpCode::GET_DATA => {
                 let request = PathWatchRequest::decode(body)?;
-                if let Err(err) = self.get_data(&request, out) {
-                    self.get_keeper_znode(&request.path, out).ok_or(err)?;
+                if !(request.path.starts_with(KEEPER_PREFIX) && self.get_keeper_znode(&request.path, out)) {
+                    self.get_data(&request, out)?;
                 }
             }
             OpCode::EXISTS => {
@@ -352,37 +363,21 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    /// Answers all reads except `getData` and `exists`. This function is not inlined, because its large stack frame
+    /// Answers the short reads except `getData` and `exists`. This function is not inlined, because its large stack frame
     /// would slow down `getData` and `exists`. [`Self::set_watches`] is not inlined for the same reason.
     #[inline(never)]
     fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         match op {
-            OpCode::GET_CHILDREN => {
-                let request = PathWatchRequest::decode(body)?;
-                self.get_children(&request, &mut Work::default(), out)?;
-            }
-            OpCode::GET_CHILDREN2 => {
-                let request = PathWatchRequest::decode(body)?;
-                self.get_children(&request, &mut Work::default(), out)?.stat().encode(out);
-            }
             OpCode::GET_ACL => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
                 self.get_acl(&path, out)?;
             }
             OpCode::GET_ALL_CHILDREN_NUMBER => {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
-                let znode = self.find(&path).ok_or(ErrorCode::NO_NODE)?;
-                self.check_acl(znode, Perms::READ)?;
+                let znode = self.find_readable(&path)?;
                 // If the path is empty, Apache counts the root itself in addition to its descendants.
                 out.put_len(self.view.all_children_number(znode.path()) + usize::from(path.is_empty()));
             }
-            OpCode::GET_EPHEMERALS => {
-                let prefix = decode_path(body)?.unwrap_or_default();
-                let trimmed = prefix.trim_matches(|c| c <= ' ');
-                let all = matches!(trimmed, "" | "/");
-                self.begin_list(Source::Ephemerals(self.requester.session, if all { "" } else { &prefix }), out)?;
-            }
-            OpCode::MULTI_READ => self.multi_read(body, out)?,
             OpCode::ADD_WATCH => {
                 let request = decode_path_kind(body)?;
                 let kind = WatchKind::from_add_watch_mode(request.kind).ok_or(ReadError::Undecodable)?;
@@ -414,8 +409,6 @@ impl<'a> Answer<'a> {
                 }
             }
             OpCode::PING => {}
-            _ if op.is_keeper_read() && self.requester.keeper.is_off() => return Err(ErrorCode::UNIMPLEMENTED.into()),
-            _ if op.is_keeper_read() => self.keeper_read(&KeeperRead::decode(op, body)?, &mut Work::default(), out)?,
             other => panic!("{other} is not a read: it must not be passed to `answer`"),
         }
         Ok(())
@@ -456,137 +449,6 @@ impl<'a> Answer<'a> {
         out.put_buffer(znode.data());
         znode.stat().encode(out);
         Ok(())
-    }
-
-    fn get_children(
-        &mut self,
-        request: &PathWatchRequest<'_>,
-        work: &mut Work,
-        out: &mut Vec<u8>,
-    ) -> Result<&'a Znode, ErrorCode> {
-        let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
-        self.check_acl(znode, Perms::READ)?;
-        work.children += znode.num_children();
-        self.begin_list(Source::Children(znode), out)?;
-        if let Some(gaps) = &mut self.gaps
-            && request.watch
-            && !self.watches.contains(&request.path, WatcherType::Children, self.requester.watcher)
-        {
-            gaps.new_watches.push((request.path.as_ref().into(), WatcherType::Children));
-        }
-        self.add_watch_if_requested(request, WatchKind::Child)?;
-        Ok(znode)
-    }
-
-    /// Appends the first slice of a list, and notes a gap if there is more.
-    fn begin_list(&mut self, source: Source<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
-        let (count_at, mut cursor) = (out.len(), None);
-        self.put_list(out, |list| cursor = source.fill(self.view, None, self.slice_bytes, list))?;
-        if let Some(cursor) = cursor {
-            let gaps = self.gaps.get_or_insert_with(Gaps::new);
-            gaps.list.push_back(Gap::new(source, cursor, count_at, out.len()));
-            gaps.limit(self.requester.list_bytes_max - (out.len() - count_at), List::TOO_LONG);
-        }
-        Ok(())
-    }
-
-    /// Appends the strings that `fill` provides, as a vector. After an error, the caller must discard the output.
-    fn put_list(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut List<'_>)) -> Result<(), ErrorCode> {
-        let at = out.len();
-        out.put_i32(0);
-        List::extend(out, at, at.saturating_add(self.requester.list_bytes_max), fill)
-    }
-
-    /// Answers a `multiRead`. Each read gets its own result or error. Apache's dialect ignores watch flags.
-    fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
-        let is_keeper = self.requester.dialect.get() != Dialect::Apache;
-        // ClickHouse reads a whole block of rows at once, so `ops_max` would fail its queries.
-        let lookups = if is_keeper { operations(body.rest()).take(LOOKUPS_MAX + 1).count() } else { 0 };
-        if lookups > LOOKUPS_MAX {
-            return Err(ErrorCode::BAD_ARGUMENTS.into());
-        }
-        let ops = match decode_multi(body) {
-            Err(DecodeError::NullPath) => {
-                MultiHeader::END.encode(out);
-                return Err(ReadError::Midway);
-            }
-            ops => ops?,
-        };
-        if !is_keeper && ops.iter().any(MultiOp::is_keepers) {
-            return Err(ReadError::Undecodable);
-        }
-        let is_too_long = !is_keeper && ops.len() > self.requester.multi_read.ops_max as usize;
-        let bytes_max = self.requester.multi_read_bytes_max();
-        if is_too_long || ops.len() > UNSIZED_OPS_MAX && self.data_bytes(&ops) > bytes_max {
-            return Err(ErrorCode::BAD_ARGUMENTS.into());
-        }
-        let watcher = self.requester.watcher;
-        let requested = ops.iter().filter(|_| is_keeper).filter_map(requested_watch);
-        let new: Vec<_> = requested.filter(|(path, kind)| !self.watches.contains(path, *kind, watcher)).collect();
-        let result = self.read_each(&ops, Work { children: 0, lookups }, out);
-        if result.is_err() {
-            new.into_iter().for_each(|(path, kind)| _ = self.watches.undo_add(path, kind, watcher));
-        } else if let Some(gaps) = &mut self.gaps {
-            gaps.new_watches = new.into_iter().map(|(path, kind)| (path.into(), kind)).collect();
-        }
-        result
-    }
-
-    /// Appends the results of a `multiRead`. After an error, the caller must remove the watches that it has set.
-    fn read_each(&mut self, ops: &[MultiOp<'_>], mut work: Work, out: &mut Vec<u8>) -> Result<(), ReadError> {
-        let is_keeper = self.requester.dialect.get() != Dialect::Apache;
-        let (whole, bytes_max, mut discarded) = (out.len(), self.requester.multi_read_bytes_max(), 0);
-        for (op, _) in ops.iter().zip(self.view.prefetching(ops.iter().map(single_path))) {
-            let (number, start) = (op.op(), out.len());
-            if work.children > MULTI_READ_CHILDREN_MAX && !matches!(number, OpCode::GET_DATA | OpCode::EXISTS) {
-                return Err(ErrorCode::BAD_ARGUMENTS.into());
-            }
-            MultiHeader { op: number, done: false, err: ErrorCode::OK.0 }.encode(out);
-            let result = match op {
-                MultiOp::GetData(request) => {
-                    self.get_data(&PathWatchRequest { watch: is_keeper && request.watch, ..request.clone() }, out)
-                }
-                MultiOp::GetChildren(request) => {
-                    let request = PathWatchRequest { watch: is_keeper && request.watch, ..request.clone() };
-                    self.get_children(&request, &mut work, out).map(drop)
-                }
-                MultiOp::KeeperRead(read) => self.keeper_read(read, &mut work, out),
-                _ => {
-                    out.truncate(start);
-                    MultiHeader::END.encode(out);
-                    return Err(ReadError::Midway);
-                }
-            };
-            let space = bytes_max.checked_sub(out.len() - whole + discarded).filter(|_| work.lookups <= LOOKUPS_MAX);
-            let space = space.ok_or(ErrorCode::BAD_ARGUMENTS)?;
-            if let Some(gaps) = &mut self.gaps {
-                gaps.limit(space, ErrorCode::BAD_ARGUMENTS);
-                gaps.list.pop_back_if(|gap| result.is_err() && gap.follows(start));
-            }
-            if let Err(err) = result {
-                // A list may fail after it was written, if its watch is rejected. That must not repeat without end.
-                discarded += out.len() - start - MultiHeader::LEN;
-                out.truncate(start);
-                if is_keeper {
-                    MultiHeader { op: number, done: false, err: err.0 }.encode(out);
-                } else {
-                    MultiResult::Error(err).encode(out);
-                }
-            }
-        }
-        MultiHeader::END.encode(out);
-        Ok(())
-    }
-
-    /// The bytes of znode data that these operations return.
-    fn data_bytes(&self, ops: &[MultiOp<'_>]) -> usize {
-        let paths = ops.iter().filter(|op| op.op() == OpCode::GET_DATA).map(single_path);
-        let readable = self
-            .view
-            .prefetching(paths)
-            .filter_map(|path| self.find(path))
-            .filter(|znode| self.check_acl(znode, Perms::READ).is_ok());
-        readable.map(|znode| znode.data().map_or(0, <[u8]>::len)).sum()
     }
 
     /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not
@@ -651,6 +513,12 @@ impl<'a> Answer<'a> {
     /// Looks up a znode. Like Apache, it treats the empty path as the root.
     fn find(&self, path: &str) -> Option<&'a Znode> {
         self.view.znode(if path.is_empty() { "/" } else { path })
+    }
+
+    #[inline]
+    fn find_readable(&self, path: &str) -> Result<&'a Znode, ErrorCode> {
+        let znode = self.find(path).ok_or(ErrorCode::NO_NODE)?;
+        self.check_acl(znode, Perms::READ).map(|()| znode)
     }
 
     fn acl_of(&self, znode: &Znode) -> &'a Arc<AclEntry> {

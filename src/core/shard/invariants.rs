@@ -19,15 +19,14 @@ impl Shard {
             self.postponed.is_none() || self.schedule.has_job(|job| matches!(job, Job::Fire)),
             "postponed watches will fire"
         );
-        if let Some(read) = &self.long_read {
-            assert!(self.schedule.has_job(|job| matches!(job, Job::LongRead)), "a long read will go on");
-            let wait = self.connection(read.connection).map(|connection| connection.wait);
-            assert_eq!(wait, Some(Wait::LongRead), "no request overtakes a long read");
-        }
+        assert!(
+            self.long_reads.is_empty() || self.schedule.has_job(|job| matches!(job, Job::LongRead)),
+            "long reads will go on"
+        );
         for connection in self.connections.values().filter(|connection| !matches!(connection.phase, Phase::Closed)) {
             let (id, wait, sending) = (connection.id, connection.wait, connection.sending);
             let will_send = match sending {
-                Sending::Ready if self.has_long_read(id) => !connection.output.is_sendable(),
+                Sending::Ready if self.long_reads.has(id) => !connection.output.is_sendable(),
                 Sending::Ready => !connection.has_unsent() && !connection.is_closing(),
                 Sending::Deferred => self.schedule.has_job(|job| matches!(job, Job::Send(own) if *own == id)),
                 Sending::Blocked => connection.has_unsent(),
@@ -40,7 +39,7 @@ impl Shard {
                 Wait::Responses => !connection.queue.is_empty(),
                 Wait::Client => connection.has_unsent(),
                 Wait::Slice => self.schedule.has_job(|job| matches!(job, Job::Requests(own) if *own == id)),
-                Wait::LongRead => self.has_long_read(id),
+                Wait::LongRead => self.long_reads.has(id),
                 Wait::For(resource) => self.schedule.is_waiting(resource, id),
             };
             assert!(will_run || connection.is_closing(), "the requests of {id:?} are stuck in {wait:?}");

@@ -11,8 +11,8 @@ use crate::wire::translator::{Translator, Untranslatable};
 
 impl Shard {
     /// The flags that a client would read now.
-    pub fn keeper_features(&self) -> Features {
-        self.keeper.advertised(&self.version)
+    pub const fn keeper_features(&self) -> Features {
+        self.keeper.advertised()
     }
 
     pub(super) fn offer_keeper_writes(&mut self, are_known: bool) {

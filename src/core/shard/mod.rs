@@ -54,7 +54,7 @@ use lease::LeaseCopy;
 pub use limits::connection_throttle;
 use limits::memory::MemoryUsage;
 pub use options::{FRAME_BYTES_MAX, Options};
-use requests::LongRead;
+use requests::LongReads;
 use schedule::Schedule;
 pub use shared::{Lease, Shared};
 use stats::Turn;
@@ -80,8 +80,8 @@ pub struct Shard {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<PostponedChanges>>,
-    /// The one read whose response is being built in slices.
-    long_read: Option<LongRead>,
+    /// The reads whose responses are being built in slices.
+    long_reads: LongReads,
     connections: Slots<Connection>,
     /// The slots of the connections that the next flush must visit.
     dirty: Vec<u32>,
@@ -109,12 +109,12 @@ impl Shard {
             serving_state,
             since: clock.now(),
             last_tick: clock.now(),
-            keeper: options.keeper.keeping_writes(serving_state == ServingState::Standalone),
+            keeper: options.keeper,
             lease: LeaseCopy::new(serving_state),
             version,
             watches: WatchTable::new(options.hash_seed),
             postponed: None,
-            long_read: None,
+            long_reads: LongReads::default(),
             connections: Slots::default(),
             dirty: Vec::new(),
             closed: Vec::new(),

@@ -25,9 +25,9 @@ pub struct Options {
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
     /// the rest in slices. Must be at least 1.
     pub watch_visits_max: usize,
-    /// How many bytes of a list of children or ephemerals a shard builds without serving its other clients. It builds
-    /// the rest in slices.
-    pub list_bytes_at_once: usize,
+    /// How much of a list or a `multiRead` a shard builds without serving its other clients. It builds the rest in
+    /// slices. The unit is the work of listing one byte.
+    pub read_bytes_at_once: usize,
     /// The limits of a `multiRead`.
     pub multi_read: pipeline::read::MultiReadLimits,
     /// The extensions of ClickHouse Keeper. A member offers their writes only while its replica allows that.
@@ -83,9 +83,9 @@ impl Options {
         self.watch_visits_max.saturating_mul(4)
     }
 
-    /// One step of a long read adds this many bytes. By default, that takes about half a time slice.
-    pub(crate) const fn list_step_bytes(&self) -> usize {
-        self.list_bytes_at_once / 16
+    /// The work of one step of a long read. By default, that takes at most half a time slice.
+    pub(crate) const fn read_step_bytes(&self) -> usize {
+        self.read_bytes_at_once / 4
     }
 
     /// Once a turn has visited this many watches, the remaining changes fire in bursts. A visit takes time even if it
@@ -103,8 +103,8 @@ impl Default for Options {
             buffered_bytes_max: 256 << 20,
             // Visiting this many watches takes about 2 ms.
             watch_visits_max: 128 << 10,
-            // This takes about 10 ms. Java's client accepts no longer response by default.
-            list_bytes_at_once: 1 << 20,
+            // This takes at most 2 ms.
+            read_bytes_at_once: 256 << 10,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,
             keeper: pipeline::read::KeeperOffer::new(&pipeline::Options::default(), FRAME_BYTES_MAX as u32),
             throttled_op_wait: None,

@@ -35,7 +35,7 @@ pub(crate) enum Job {
     Release(u32),
     /// Fire the watches of the postponed changes.
     Fire,
-    /// Build the response of the long read.
+    /// Build the responses of the long reads.
     LongRead,
     /// Work of the host. It returns whether it has another step.
     Host(Box<dyn FnMut(&mut Shard) -> bool>),
@@ -70,7 +70,7 @@ pub(crate) struct Schedule {
 impl Schedule {
     pub(crate) fn push(&mut self, job: Job) {
         let jobs = &mut self.jobs[job.kind()];
-        // One job fires all postponed changes, and one builds whichever long read the shard has.
+        // One job fires all postponed changes, and one builds all long reads.
         if jobs.is_empty() || !matches!(job, Job::Fire | Job::LongRead) {
             jobs.push_back(job);
         }
@@ -122,8 +122,7 @@ impl Shard {
         match wait {
             Wait::For(resource) => self.schedule.waiting[resource as usize].push_back(connection.id),
             Wait::Slice => self.schedule.push(Job::Requests(connection.id)),
-            Wait::LongRead => self.schedule.push(Job::LongRead),
-            Wait::Input | Wait::Session | Wait::Responses | Wait::Client | Wait::Login => {}
+            Wait::Input | Wait::Session | Wait::Responses | Wait::Client | Wait::Login | Wait::LongRead => {}
         }
     }
 
@@ -137,7 +136,7 @@ impl Shard {
                 let own = self.version.zxid();
                 own >= self.connections[slot].required || own >= self.shared.newest()
             }
-            Resource::LongRead => self.long_read.is_none(),
+            Resource::LongRead => self.long_reads.has_space(),
             Resource::Watches => self.postponed.is_none(),
             Resource::Multi => self.memory.multi_bytes.get() < self.options.multi_bytes_max,
             Resource::Space => {
@@ -249,7 +248,7 @@ impl Shard {
             Job::Send(id) => self.send_deferred(*id),
             Job::Release(slot) => !self.release_some(*slot),
             Job::Fire => self.fire_some_postponed(),
-            Job::LongRead => self.continue_long_read(),
+            Job::LongRead => self.continue_long_reads(),
             Job::Host(step) => step(self),
         }
     }

@@ -121,6 +121,26 @@ impl View {
         std::iter::from_fn(next_group).flatten()
     }
 
+    /// Passes the children of `parent` to `visit`, in no particular order, until that returns false. Returns where to go
+    /// on, or `None` at the end. A cursor is valid only for this parent in this version.
+    pub fn visit_child_znodes<'v>(
+        &'v self,
+        parent: &'v Znode,
+        from: Option<&Cursor>,
+        mut visit: impl FnMut(&'v Znode) -> bool,
+    ) -> Option<Cursor> {
+        let children = || from.map_or_else(|| parent.children.iter(), |cursor| parent.children.iter_from(cursor));
+        // Prefetching reads ahead, so the cursor needs an iterator of its own.
+        let mut visited = children();
+        for path in self.prefetching(children().map(|child| &*child.0)) {
+            visited.next();
+            if !visit(self.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"))) {
+                return Some(visited.cursor());
+            }
+        }
+        None
+    }
+
     /// All znodes, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &Znode> {
         self.nodes.iter()

@@ -86,7 +86,7 @@ impl<'a> MultiOp<'a> {
     }
 
     /// Decodes an operation of type `op`.
-    fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+    pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
                 Self::Create(op, CreateRequest::decode(op, reader)?)

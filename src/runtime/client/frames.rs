@@ -9,8 +9,7 @@ use zoo_core::wire::op::OpCode;
 
 /// Maximum length of a frame from a server. A longer one means that the stream is not ZooKeeper's protocol.
 ///
-/// The limit is far above any sensible `jute.maxbuffer` (1 MiB by default), because a response such as a long child
-/// list can be longer than `jute.maxbuffer`.
+/// The client applies it only to a connection's first frame, because a list can be as long as the protocol allows.
 const FRAME_LEN_MAX: usize = 256 << 20;
 
 /// The number of bytes that one read requests.
@@ -41,8 +40,13 @@ pub const fn next_xid(xid: i32) -> i32 {
 /// 4-byte length prefix.
 #[inline]
 pub fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, &'static str> {
+    frame_within(bytes, FRAME_LEN_MAX)
+}
+
+#[inline]
+fn frame_within(bytes: &[u8], len_max: usize) -> Result<Option<&[u8]>, &'static str> {
     let Some((len, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
-    let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= FRAME_LEN_MAX);
+    let len = usize::try_from(i32::from_be_bytes(*len)).ok().filter(|len| *len <= len_max);
     Ok(rest.get(..len.ok_or("invalid frame length")?))
 }
 
@@ -54,6 +58,7 @@ pub(super) struct FrameReader {
     start: usize,
     /// The offset in `buffer` at which the received bytes end.
     end: usize,
+    has_returned_frame: bool,
 }
 
 impl FrameReader {
@@ -75,9 +80,11 @@ impl FrameReader {
 
     /// Returns the payload of the next frame, if it is complete.
     pub(super) fn next_frame(&mut self) -> io::Result<Option<&[u8]>> {
-        let frame = first_frame(&self.buffer[self.start..self.end])
+        let len_max = if self.has_returned_frame { usize::MAX } else { FRAME_LEN_MAX };
+        let frame = frame_within(&self.buffer[self.start..self.end], len_max)
             .map_err(|problem| io::Error::new(ErrorKind::InvalidData, problem))?;
         self.start += frame.map_or(0, |payload| 4 + payload.len());
+        self.has_returned_frame |= frame.is_some();
         Ok(frame)
     }
 }

@@ -53,7 +53,7 @@ impl Client {
     }
 
     /// Returns the paths of all znodes below `path`, parents first. Omits the znodes that this client may not read, and
-    /// their descendants. With the extensions, a list of up to 100,000 znodes shows one state of the tree.
+    /// their descendants. With the extensions, the list shows one state of the tree, unless the server refuses it.
     pub fn descendants(&self, path: &str) -> Result<Vec<String>, Error> {
         let listed = self.on_path("descendants", path, |at| {
             let listed = self.on_subtree(Features::GET_CHILDREN_RECURSIVE, OpCode::LIST_RECURSIVE, at, decode_strings);

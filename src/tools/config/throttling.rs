@@ -19,7 +19,7 @@ pub(super) struct Throttling {
 
 impl Throttling {
     pub(super) fn read(settings: &mut Settings) -> Self {
-        let MultiReadLimits { ops_max, bytes_max } = MultiReadLimits::DEFAULT;
+        let MultiReadLimits { ops_max, bytes_max, keeper_bytes_max } = MultiReadLimits::DEFAULT;
         let mut limit = |key, default: u32| {
             let number = settings.lenient_long(key, default.into());
             u32::try_from(number).ok().filter(|&number| number > 0).unwrap_or(u32::MAX)
@@ -27,6 +27,7 @@ impl Throttling {
         let multi_read = MultiReadLimits {
             ops_max: limit("multiRead.maxOps", ops_max),
             bytes_max: limit("multiRead.maxResponseBytes", bytes_max),
+            keeper_bytes_max: limit("multiRead.maxResponseBytes", keeper_bytes_max),
         };
         let wait_ms = u64::try_from(settings.lenient_int("throttled_op_wait_time", 0)).ok().filter(|&ms| ms > 0);
         Self { multi_read, op_wait: wait_ms.map(Duration::from_millis), connections: read_bucket(settings) }

@@ -1,64 +1,339 @@
-//! Writes the lists of a reply, at once or in slices.
+//! The reads that may be part of a long read. A list can stop after any entry, and go on later in the same version.
 
-use crate::ids::SessionId;
-use crate::tree::{Cursor, View, Znode};
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use super::Answer;
+use crate::tree::{Cursor, Znode};
+use crate::watch::WatchKind;
+use crate::wire::acl::Perms;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::jute::Put;
+use crate::wire::jute::{DecodeError, Put, Reader};
+use crate::wire::keeper::{Details, Filter, KeeperRead};
+use crate::wire::multi::MultiOp;
+use crate::wire::op::OpCode;
+use crate::wire::request::{PathWatchRequest, decode_path};
+use crate::wire::stat::Stat;
 
-/// A vector of strings in a reply. It stops growing once the output is longer than `end`.
-pub(super) struct List<'o> {
-    out: &'o mut Vec<u8>,
-    count: i32,
-    end: usize,
+/// Looking up a znode takes about as long as listing this many bytes.
+const LOOKUP_BYTES: usize = 128;
+
+/// The size of a string's length, or of a vector's count.
+const LEN_BYTES: usize = 4;
+
+/// A reply's frame during one slice. Positions count from the start of the frame.
+pub(super) struct Draft<'o> {
+    pub(super) out: &'o mut Vec<u8>,
+    start: usize,
+    /// The slice ends when `out` has this length. Work without output lowers it.
+    until: usize,
+    /// The bytes that this slice has skipped or discarded. They count towards the limit of the reply. Otherwise a
+    /// request could repeat a list that nothing passes, and keep its version for hours.
+    pub(super) omitted: usize,
 }
 
-impl List<'_> {
-    /// The error for a list that exceeds its limit.
-    pub(super) const TOO_LONG: ErrorCode = ErrorCode::SYSTEM_ERROR;
+impl<'o> Draft<'o> {
+    /// The frame begins at `start` in `out`. The slice does about `bytes` of work.
+    pub(super) const fn new(out: &'o mut Vec<u8>, start: usize, bytes: usize) -> Self {
+        Self { until: out.len().saturating_add(bytes), out, start, omitted: 0 }
+    }
 
-    /// Lets `fill` add to the list that has its count at `count_at`, and ends where `out` ends.
-    pub(super) fn extend(
-        out: &mut Vec<u8>,
-        count_at: usize,
-        end: usize,
-        fill: impl FnOnce(&mut List<'_>),
-    ) -> Result<(), ErrorCode> {
-        let count = i32::from_be_bytes(*out[count_at..].first_chunk().expect("a list begins with its count"));
-        let mut list = List { out, count, end };
-        fill(&mut list);
-        let count = list.count;
-        out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
-        if out.len() <= end { Ok(()) } else { Err(Self::TOO_LONG) }
+    pub(super) const fn len(&self) -> usize {
+        self.out.len() - self.start
+    }
+
+    /// The work that is left in this slice.
+    pub(super) const fn left(&self) -> usize {
+        self.until.saturating_sub(self.out.len())
+    }
+
+    pub(super) const fn spend(&mut self, bytes: usize) {
+        self.until = self.until.saturating_sub(bytes);
+    }
+
+    pub(super) const fn spend_on_lookup(&mut self, path: &str) {
+        self.spend(LOOKUP_BYTES + path.len());
+    }
+
+    /// Discards the bytes from `at` on.
+    pub(super) fn truncate(&mut self, at: usize) {
+        let discarded = self.len() - at;
+        self.out.truncate(self.start + at);
+        self.omitted += discarded;
+        self.spend(discarded);
+    }
+}
+
+/// A request that lists znodes, or an operation of a `multiRead`.
+pub(super) struct Read<'a> {
+    pub(super) op: OpCode,
+    pub(super) request: PathWatchRequest<'a>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Data,
+    Exists,
+    Children(Filter, Option<Details>),
+    /// At most this many.
+    Descendants(u32),
+    /// The path is their prefix.
+    Ephemerals,
+}
+
+impl<'a> Read<'a> {
+    /// Returns `None` for a write.
+    pub(super) fn of(operation: MultiOp<'a>) -> Option<Self> {
+        let op = operation.op();
+        let (request, kind) = match operation {
+            MultiOp::GetData(request) => (request, Kind::Data),
+            MultiOp::KeeperRead(KeeperRead::Exists(request)) => (request, Kind::Exists),
+            MultiOp::GetChildren(request) | MultiOp::KeeperRead(KeeperRead::GetChildren2(request)) => {
+                (request, Kind::Children(Filter::All, None))
+            }
+            MultiOp::KeeperRead(KeeperRead::List(request, filter, details)) => {
+                (request, Kind::Children(filter, details))
+            }
+            MultiOp::KeeperRead(KeeperRead::ListRecursive(root)) => {
+                (unwatched(root.path), Kind::Descendants(root.limit))
+            }
+            _ => return None,
+        };
+        Some(Self { op, request, kind })
+    }
+
+    /// Decodes a list that stands alone.
+    pub(super) fn decode(op: OpCode, body: &'a [u8]) -> Result<Self, DecodeError> {
+        let body = &mut Reader::new(body);
+        if op != OpCode::GET_EPHEMERALS {
+            return Self::of(MultiOp::decode(op, body)?).ok_or(DecodeError::BadType(op.0));
+        }
+        let is_prefix = |prefix: &Cow<'_, str>| !matches!(prefix.trim_matches(|c| c <= ' '), "" | "/");
+        let prefix = decode_path(body)?.filter(is_prefix).unwrap_or_default();
+        Ok(Self { op, request: unwatched(prefix), kind: Kind::Ephemerals })
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.request.path
+    }
+
+    /// The watch that the client asks for.
+    pub(super) fn watch(&self) -> Option<WatchKind> {
+        let is_on_children = matches!(self.kind, Kind::Children(..));
+        self.request.watch.then_some(if is_on_children { WatchKind::Child } else { WatchKind::Data })
+    }
+
+    /// Whether the read lists names without looking at their znodes, as Apache's lists do.
+    pub(super) fn lists_only_names(&self) -> bool {
+        match self.kind {
+            Kind::Children(filter, details) => {
+                filter == Filter::All && details.unwrap_or_default() == Details::default()
+            }
+            kind => kind == Kind::Ephemerals,
+        }
+    }
+}
+
+const fn unwatched(path: Cow<'_, str>) -> PathWatchRequest<'_> {
+    PathWatchRequest { path, watch: false }
+}
+
+/// How far a list has got.
+#[derive(Default)]
+pub(super) struct List {
+    vector: Vector,
+    /// The position of the number of names, and that number.
+    count_at: usize,
+    count: usize,
+    cursor: Option<Cursor>,
+    /// The bytes of stats and data that must still follow for the names so far.
+    pub(super) promised: usize,
+    /// In a recursive list: the position of the path whose children are being listed, and those of the next ones.
+    parent: Option<u32>,
+    parents: VecDeque<u32>,
+}
+
+/// The vectors of a list with details. Each takes one pass over the children.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Vector {
+    #[default]
+    Names,
+    Stats,
+    Data,
+}
+
+impl List {
+    fn begin(draft: &mut Draft<'_>) -> Self {
+        let count_at = draft.len();
+        draft.out.put_len(0);
+        Self { count_at, ..Self::default() }
     }
 
     #[inline]
-    pub(super) fn push(&mut self, string: &str) {
-        if self.out.len() <= self.end {
-            self.out.put_ustring(string);
-            self.count += 1;
+    fn push(&mut self, name: &str, draft: &mut Draft<'_>) {
+        draft.out.put_ustring(name);
+        self.count += 1;
+    }
+
+    /// Adds what the current vector says about `child`.
+    fn push_child(&mut self, child: &Znode, name: &str, wanted: Details, draft: &mut Draft<'_>) {
+        let data_len = LEN_BYTES + child.data().map_or(0, <[u8]>::len);
+        match self.vector {
+            Vector::Names => {
+                self.push(name, draft);
+                self.promised += usize::from(wanted.with_stat) * Stat::LEN + usize::from(wanted.with_data) * data_len;
+            }
+            Vector::Stats => {
+                child.stat().encode(draft.out);
+                self.promised -= Stat::LEN;
+            }
+            Vector::Data => {
+                draft.out.put_buffer(child.data());
+                self.promised -= data_len;
+            }
         }
     }
 }
 
-/// The contents of a list that can be resumed.
-#[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
-    /// The names of this znode's children.
-    Children(&'a Znode),
-    /// The paths of a session's ephemerals that have this prefix.
-    Ephemerals(SessionId, &'a str),
-}
+impl<'a> Answer<'a> {
+    /// Appends the result of `read`, or one slice of it, and sets no watch. Returns whether the result is complete.
+    /// If not, call it again with the same `list`. After an error, the caller must discard the result.
+    pub(super) fn read(
+        &mut self,
+        read: &Read<'_>,
+        list: &mut Option<List>,
+        draft: &mut Draft<'_>,
+    ) -> Result<bool, ErrorCode> {
+        draft.spend_on_lookup(read.path());
+        let root = match read.kind {
+            Kind::Data => return self.get_data(&unwatched(read.path().into()), draft.out).map(|()| true),
+            Kind::Exists => return self.exists(&unwatched(read.path().into()), draft.out).map(|()| true),
+            Kind::Ephemerals => None,
+            _ if list.is_some() => self.find(read.path()),
+            _ => Some(self.find_readable(read.path())?),
+        };
+        let list = list.get_or_insert_with(|| List::begin(draft));
+        let is_complete = match (read.kind, root) {
+            (Kind::Children(filter, details), Some(root)) => self.children(root, read, filter, details, list, draft)?,
+            (Kind::Descendants(limit), Some(root)) => self.descendants(root, limit as usize, list, draft),
+            _ => self.ephemerals(read.path(), list, draft),
+        };
+        draft.out[draft.start + list.count_at..][..LEN_BYTES].copy_from_slice(&(list.count as u32).to_be_bytes());
+        Ok(is_complete)
+    }
 
-impl Source<'_> {
-    /// Visits about `bytes` of entries, and at least one. Returns where to go on, or `None` at the end.
-    pub(super) fn fill(self, view: &View, from: Option<&Cursor>, bytes: usize, list: &mut List<'_>) -> Option<Cursor> {
-        match self {
-            Self::Children(znode) => znode.visit_children(from, bytes, |name| list.push(name)),
-            Self::Ephemerals(session, prefix) => view.visit_ephemerals(session, from, bytes, |path| {
-                if path.starts_with(prefix) {
-                    list.push(path);
+    /// Roughly the least that the result of `read` counts towards the limit of its reply.
+    pub(super) fn result_bytes_min(&self, read: &Read<'_>, draft: &mut Draft<'_>) -> usize {
+        let Ok(znode) = self.find_readable(read.path()) else { return 0 };
+        let entries = match read.kind {
+            Kind::Data => return znode.data().map_or(0, <[u8]>::len),
+            Kind::Exists | Kind::Ephemerals => 0,
+            Kind::Children(..) => znode.num_children(),
+            Kind::Descendants(limit) => {
+                let descendants = self.view.all_children_number(znode.path());
+                draft.spend(descendants * LOOKUP_BYTES);
+                descendants.min(limit as usize)
+            }
+        };
+        entries * (LEN_BYTES + 1)
+    }
+
+    fn children(
+        &self,
+        parent: &'a Znode,
+        read: &Read<'_>,
+        filter: Filter,
+        details: Option<Details>,
+        list: &mut List,
+        draft: &mut Draft<'_>,
+    ) -> Result<bool, ErrorCode> {
+        let wanted = details.unwrap_or_default();
+        loop {
+            list.cursor = match list.vector {
+                Vector::Names if read.lists_only_names() => {
+                    parent.visit_children(list.cursor.take().as_ref(), draft.left(), |name| list.push(name, draft))
                 }
-            }),
+                Vector::Stats if !wanted.with_stat => None,
+                Vector::Data if !wanted.with_data => None,
+                _ => self.look_at_children(parent, filter, wanted, list, draft)?,
+            };
+            if list.cursor.is_some() {
+                return Ok(false);
+            }
+            if list.vector == Vector::Names && read.op != OpCode::GET_CHILDREN {
+                parent.stat().encode(draft.out);
+            }
+            let (next, is_wanted) = match list.vector {
+                Vector::Names if details.is_some() => (Vector::Stats, wanted.with_stat),
+                Vector::Stats => (Vector::Data, wanted.with_data),
+                Vector::Names | Vector::Data => return Ok(true),
+            };
+            list.vector = next;
+            draft.out.put_len(if is_wanted { list.count } else { 0 });
         }
+    }
+
+    /// Goes on with a vector that needs the children's znodes. Returns where to go on, or `None` at its end.
+    fn look_at_children(
+        &self,
+        parent: &'a Znode,
+        filter: Filter,
+        wanted: Details,
+        list: &mut List,
+        draft: &mut Draft<'_>,
+    ) -> Result<Option<Cursor>, ErrorCode> {
+        let (name_start, mut access) = (parent.path().trim_end_matches('/').len() + 1, Ok(()));
+        let cursor = self.view.visit_child_znodes(parent, list.cursor.take().as_ref(), |child| {
+            draft.spend_on_lookup(child.path());
+            // Even the filter tells something about the child that `exists` would not tell this client.
+            access = self.check_acl(child, Perms::READ);
+            let name = &child.path()[name_start..];
+            if filter == Filter::All || child.is_ephemeral() == (filter == Filter::Ephemeral) {
+                list.push_child(child, name, wanted, draft);
+            } else if list.vector == Vector::Names {
+                draft.omitted += LEN_BYTES + name.len();
+            }
+            access.is_ok() && draft.left() > 0
+        });
+        access.map(|()| cursor)
+    }
+
+    /// Lists breadth first. Skips the znodes that the client may not read, and their descendants.
+    fn descendants(&self, root: &'a Znode, limit: usize, list: &mut List, draft: &mut Draft<'_>) -> bool {
+        while list.count < limit {
+            let parent = list.parent.map_or(root, |at| {
+                let path = Reader::new(&draft.out[draft.start + at as usize..]).ustring();
+                path.ok().and_then(|path| self.find(&path)).expect("the path was listed from this version")
+            });
+            list.cursor = self.view.visit_child_znodes(parent, list.cursor.take().as_ref(), |child| {
+                draft.spend_on_lookup(child.path());
+                if self.check_acl(child, Perms::READ).is_ok() {
+                    list.parents.extend((child.num_children() > 0).then_some(draft.len() as u32));
+                    list.push(child.path(), draft);
+                } else {
+                    draft.omitted += LEN_BYTES + child.path().len();
+                }
+                list.count < limit && draft.left() > 0
+            });
+            if list.cursor.is_some() {
+                return list.count == limit;
+            }
+            list.parent = list.parents.pop_front();
+            if list.parent.is_none() {
+                break;
+            }
+        }
+        true
+    }
+
+    fn ephemerals(&self, prefix: &str, list: &mut List, draft: &mut Draft<'_>) -> bool {
+        let from = list.cursor.take();
+        list.cursor = self.view.visit_ephemerals(self.requester.session, from.as_ref(), draft.left(), |path| {
+            if path.starts_with(prefix) {
+                list.push(path, draft);
+            }
+        });
+        list.cursor.is_none()
     }
 }

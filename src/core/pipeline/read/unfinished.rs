@@ -1,160 +1,220 @@
-//! Finishes a read in slices.
+//! Runs the reads whose cost has no bound, one slice at a time: all lists, and `multiRead`.
 //!
-//! [`begin`](super::begin) runs the whole request at once: it checks the ACLs, sets the watches and writes a *draft* of
-//! the reply. The draft lacks only the ends of its long lists. Each such *gap* has a cursor. [`Unfinished`] copies the
-//! draft and fills the gaps, from the same version of the tree.
+//! The first slice writes directly into the connection's output, and nearly every request ends in it. Any other becomes
+//! an [`Unfinished`], which has its own frame. The caller keeps the request and the version, and passes them to each
+//! slice.
 //!
-//! Only one thing can still fail: the reply may turn out too long. It is then replaced by an error, and its watches are
-//! removed. If one has fired meanwhile, the client gets an event for a watch that it never registered, and ignores it.
+//! A list that stands alone sets its watch in the first slice. It can still fail later, and its watch may have fired by
+//! then. The client then gets an event for a watch that it never registered, and ignores it.
 
-use std::collections::VecDeque;
 use std::mem;
 
-use super::list::{List, Source};
-use crate::ids::SessionId;
-use crate::tree::{Cursor, View};
+use super::list::{Draft, List, Read};
+use super::multi::MultiRead;
+use super::{Answer, Begun, Outcome, ReadError, Refusal, Requester};
+use crate::pipeline::acl::CheckCache;
+use crate::pipeline::auth;
+use crate::tree::{Change, View};
 use crate::watch::{WatchTable, Watcher, WatcherType};
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::ReplyHeader;
-use crate::wire::response::put_header_reply;
+use crate::wire::header::{ReplyHeader, RequestHeader};
+use crate::wire::op::OpCode;
 
-/// Copying less of the draft is not worth a step.
-const COPY_BYTES_MIN: usize = 256;
+/// The size of a frame's length and header.
+const HEAD_BYTES: usize = 4 + ReplyHeader::LEN;
 
-/// A [`Source`] that borrows nothing.
-enum SavedSource {
-    Children(Box<str>),
-    Ephemerals(SessionId, Box<str>),
+/// The longest reply that a frame can hold, without its head and the end of a `multiRead`.
+const REPLY_BYTES_MAX: usize = i32::MAX as usize - 64;
+
+/// How far a request has got.
+struct Progress {
+    header: RequestHeader,
+    /// The sum of [`Draft::omitted`] over the slices so far.
+    omitted: usize,
+    form: Form,
 }
 
-/// The missing end of one list.
-pub(super) struct Gap {
-    source: SavedSource,
-    cursor: Cursor,
-    /// The positions of the list's count and of the gap in the draft.
-    count_at: usize,
-    at: usize,
+enum Form {
+    List {
+        list: Option<List>,
+        /// The path of its watch, unless the client had that before.
+        new_watch: Option<Box<str>>,
+    },
+    Multi(Box<MultiRead>),
 }
 
-impl Gap {
-    pub(super) fn new(source: Source<'_>, cursor: Cursor, count_at: usize, at: usize) -> Self {
-        let source = match source {
-            Source::Children(znode) => SavedSource::Children(Box::from(&**znode.path())),
-            Source::Ephemerals(session, prefix) => SavedSource::Ephemerals(session, prefix.into()),
+impl Progress {
+    /// Does about `bytes` of work on the frame that begins at `start` in `out`. Returns the outcome of the last slice.
+    fn resume(
+        &mut self,
+        answer: &mut Answer<'_>,
+        body: &[u8],
+        bytes: usize,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Option<Outcome> {
+        let draft = &mut Draft::new(out, start, bytes);
+        let result = match &mut self.form {
+            Form::List { list, new_watch } => answer.list(self.header.op, body, self.omitted, list, new_watch, draft),
+            Form::Multi(multi) => multi.resume(answer, body, self.omitted, draft),
         };
-        Self { source, cursor, count_at, at }
+        self.omitted += draft.omitted;
+        let outcome = match result {
+            Ok(false) => return None,
+            Ok(true) => ErrorCode::OK.into(),
+            Err(error) => {
+                if !matches!(error, ReadError::Midway) {
+                    out.truncate(start + HEAD_BYTES);
+                }
+                let refusal = if let ReadError::Refused(refusal, _) = error { Some(refusal) } else { None };
+                Outcome { err: error.code(), refusal }
+            }
+        };
+        let len = u32::try_from(out.len() - start - 4).expect("the limit of a reply fits its frame");
+        let (xid, zxid) = (self.header.xid.0.to_be_bytes(), answer.view.zxid().0.to_be_bytes());
+        let head = &mut out[start..start + HEAD_BYTES];
+        head[..4].copy_from_slice(&len.to_be_bytes());
+        head[4..8].copy_from_slice(&xid);
+        head[8..16].copy_from_slice(&zxid);
+        head[16..].copy_from_slice(&outcome.err.0.to_be_bytes());
+        Some(outcome)
     }
+}
 
-    pub(super) const fn follows(&self, position: usize) -> bool {
-        self.at > position
-    }
-
-    fn source<'a>(&'a self, view: &'a View) -> Source<'a> {
-        match &self.source {
-            SavedSource::Children(path) => Source::Children(view.znode(path).expect("the version is the same")),
-            SavedSource::Ephemerals(session, prefix) => Source::Ephemerals(*session, prefix),
+impl Answer<'_> {
+    /// Runs the first slice of a list or a `multiRead`.
+    #[inline(never)]
+    pub(super) fn begin(mut self, header: RequestHeader, body: &[u8], bytes: usize, out: &mut Vec<u8>) -> Begun {
+        let form = match header.op {
+            OpCode::MULTI_READ => Form::Multi(Box::default()),
+            _ => Form::List { list: None, new_watch: None },
+        };
+        let (mut progress, start) = (Progress { header, omitted: 0, form }, out.len());
+        out.extend_from_slice(&[0; HEAD_BYTES]);
+        if let Some(outcome) = progress.resume(&mut self, body, bytes, out, start) {
+            return Begun::Answered(outcome);
         }
-    }
-}
-
-/// The gaps of a draft, and what happens if they turn out too long.
-pub(super) struct Gaps {
-    pub(super) list: VecDeque<Gap>,
-    /// The watches that the client did not have before this request.
-    pub(super) new_watches: Vec<(Box<str>, WatcherType)>,
-    bytes_max: usize,
-    too_long: ErrorCode,
-}
-
-impl Gaps {
-    pub(super) fn new() -> Box<Self> {
-        Box::new(Self { list: VecDeque::new(), new_watches: Vec::new(), bytes_max: 0, too_long: List::TOO_LONG })
+        let frame = out.split_off(start);
+        // Memory accounting does not count unused capacity.
+        out.shrink_to_fit();
+        Begun::Unfinished(Box::new(Unfinished { progress, check_cache: self.check_cache, frame }))
     }
 
-    /// Makes the request fail with `too_long` if all gaps together exceed `bytes_max`. The last call counts.
-    pub(super) const fn limit(&mut self, bytes_max: usize, too_long: ErrorCode) {
-        (self.bytes_max, self.too_long) = (bytes_max, too_long);
+    /// One slice of a list that stands alone. Returns whether it is complete.
+    fn list(
+        &mut self,
+        op: OpCode,
+        body: &[u8],
+        omitted: usize,
+        list: &mut Option<List>,
+        new_watch: &mut Option<Box<str>>,
+        draft: &mut Draft<'_>,
+    ) -> Result<bool, ReadError> {
+        if op.is_keeper_read() && self.requester.keeper.is_off() {
+            return Err(ErrorCode::UNIMPLEMENTED.into());
+        }
+        let (read, is_first) = (Read::decode(op, body)?, list.is_none());
+        let is_complete = self.read(&read, list, draft)?;
+        if read.lists_only_names() {
+            let too_long = |_| ReadError::Refused(Refusal::Memory, ErrorCode::SYSTEM_ERROR);
+            self.check_size(draft, omitted, None, usize::MAX).map_err(too_long)?;
+        } else {
+            // Such a list replaces a `multiRead` of the children.
+            self.check_size(draft, omitted, list.as_ref(), self.requester.multi_read.keeper_bytes_max as usize)?;
+        }
+        if let Some(kind) = read.watch().filter(|_| is_first) {
+            if !is_complete && !self.watches.contains(read.path(), WatcherType::Children, self.requester.watcher) {
+                *new_watch = Some(read.path().into());
+            }
+            self.watch(read.path(), kind)?;
+        }
+        Ok(is_complete)
+    }
+
+    /// Applies [`Self::check_len`] to the reply so far, to what it has omitted, and to what its list must still add.
+    pub(super) fn check_size(
+        &self,
+        draft: &Draft<'_>,
+        omitted: usize,
+        list: Option<&List>,
+        configured_max: usize,
+    ) -> Result<(), ReadError> {
+        let promised = list.map_or(0, |list| list.promised);
+        self.check_len(draft.len() - HEAD_BYTES + omitted + draft.omitted + promised, configured_max)
+    }
+
+    /// Refuses a reply whose body of `len` bytes exceeds `multiRead.maxResponseBytes` or the memory.
+    pub(super) fn check_len(&self, len: usize, configured_max: usize) -> Result<(), ReadError> {
+        let memory_max = self.requester.list_bytes_max.min(REPLY_BYTES_MAX);
+        let refusal = if configured_max < memory_max { Refusal::ResponseBytes } else { Refusal::Memory };
+        let fits = len <= configured_max.min(memory_max);
+        if fits { Ok(()) } else { Err(ReadError::Refused(refusal, ErrorCode::BAD_ARGUMENTS)) }
     }
 }
 
 /// A read whose reply is not complete. See the module documentation.
 pub struct Unfinished {
-    header: ReplyHeader,
-    watcher: Watcher,
-    gaps: Gaps,
-    draft: Vec<u8>,
-    /// The part of `draft` that is in `frame`.
-    copied: usize,
-    /// The size of the gaps that are completely filled.
-    filled: usize,
+    progress: Progress,
+    check_cache: CheckCache,
     frame: Vec<u8>,
 }
 
 impl Unfinished {
-    /// Takes the draft out of `out`, where it begins at `start`.
-    #[cold]
-    pub(super) fn new(
-        header: ReplyHeader,
-        watcher: Watcher,
-        mut gaps: Gaps,
-        out: &mut Vec<u8>,
-        start: usize,
-    ) -> Box<Self> {
-        let draft = out.split_off(start);
-        // Memory accounting does not count unused capacity.
-        out.shrink_to_fit();
-        gaps.list.iter_mut().for_each(|gap| (gap.count_at, gap.at) = (gap.count_at - start, gap.at - start));
-        Box::new(Self { header, watcher, gaps, draft, copied: 0, filled: 0, frame: Vec::new() })
+    /// The memory of the read so far, without its request.
+    pub fn bytes(&self) -> usize {
+        self.frame.len() + if let Form::Multi(multi) = &self.progress.form { multi.bytes() } else { 0 }
     }
 
-    /// The memory of the reply so far.
-    pub const fn bytes(&self) -> usize {
-        self.draft.len() + self.frame.len()
-    }
-
-    /// Does about `bytes` of work. After the last slice, returns the reply's frame and its error code.
-    ///
-    /// # Panics
-    /// If `view` is not the version in which the read began.
-    pub fn resume(&mut self, view: &View, watches: &mut WatchTable, bytes: usize) -> Option<(Vec<u8>, ErrorCode)> {
-        assert_eq!(view.zxid(), self.header.zxid, "a read shows one version");
-        let until = self.gaps.list.front().map_or(self.draft.len(), |gap| gap.at);
-        if self.copied < until {
-            let len = bytes.max(COPY_BYTES_MIN).min(until - self.copied);
-            self.frame.extend_from_slice(&self.draft[self.copied..][..len]);
-            self.copied += len;
-            return None;
-        }
-        let Some(gap) = self.gaps.list.front_mut() else { return Some((self.take_frame(), self.header.err)) };
-        let (end, mut cursor) = (gap.at.saturating_add(self.gaps.bytes_max), None);
-        let fill = |list: &mut List<'_>| cursor = gap.source(view).fill(view, Some(&gap.cursor), bytes, list);
-        if List::extend(&mut self.frame, gap.count_at + self.filled, end, fill).is_err() {
-            self.remove_watches(watches);
-            let mut frame = Vec::new();
-            put_header_reply(&mut frame, self.header.xid, self.header.zxid, self.gaps.too_long);
-            return Some((frame, self.gaps.too_long));
-        }
-        if let Some(cursor) = cursor {
-            gap.cursor = cursor;
-        } else {
-            self.filled = self.frame.len() - gap.at;
-            self.gaps.list.pop_front();
-        }
-        None
-    }
-
-    /// Removes the watches that this read has set. The client must have sent no other request since it began.
-    pub fn remove_watches(&mut self, watches: &mut WatchTable) {
-        for (path, kind) in self.gaps.new_watches.drain(..) {
-            watches.undo_add(&path, kind, self.watcher);
+    /// Whether the read has taken effect, in the version that its last slice saw. If so, the caller must pass that version
+    /// from now on, call [`Self::set_watches_for`] with all later changes, and send the reply before their events.
+    pub fn has_version(&self) -> bool {
+        match &self.progress.form {
+            Form::List { .. } => true,
+            Form::Multi(multi) => multi.has_version(),
         }
     }
 
-    fn take_frame(&mut self) -> Vec<u8> {
-        let mut frame = mem::take(&mut self.frame);
-        let len = i32::try_from(frame.len() - 4).expect("a frame is far below 2 GiB");
-        frame[..4].copy_from_slice(&len.to_be_bytes());
-        frame.shrink_to_fit();
-        frame
+    /// Does about `bytes` of work. After the last slice, returns the reply's frame and the outcome.
+    pub fn resume(
+        &mut self,
+        view: &View,
+        options: &auth::Options,
+        watches: &mut WatchTable,
+        requester: &Requester<'_>,
+        body: &[u8],
+        bytes: usize,
+    ) -> Option<(Vec<u8>, Outcome)> {
+        let mut answer = Answer { view, options, watches, requester, check_cache: mem::take(&mut self.check_cache) };
+        let outcome = self.progress.resume(&mut answer, body, bytes, &mut self.frame, 0);
+        self.check_cache = answer.check_cache;
+        outcome.map(|outcome| {
+            self.frame.shrink_to_fit();
+            (mem::take(&mut self.frame), outcome)
+        })
+    }
+
+    /// Sets those of the read's watches that `changes` will fire. Call this before they fire. `view` is the read's version.
+    pub fn set_watches_for<'c>(
+        &mut self,
+        view: &View,
+        options: &auth::Options,
+        watches: &mut WatchTable,
+        requester: &Requester<'_>,
+        changes: impl Iterator<Item = &'c Change>,
+    ) {
+        if let Form::Multi(multi) = &mut self.progress.form
+            && multi.wants_watches()
+        {
+            let mut answer = Answer::new(view, options, watches, requester);
+            changes.for_each(|change| multi.set_watches_for(&mut answer, change));
+        }
+    }
+
+    /// Removes the watch of a list that has failed or is dropped. The client must have sent no later request, which could
+    /// rely on the same watch.
+    pub fn remove_watch(&mut self, watches: &mut WatchTable, watcher: Watcher) {
+        if let Form::List { new_watch: Some(path), .. } = &self.progress.form {
+            watches.undo_add(path, WatcherType::Children, watcher);
+        }
     }
 }

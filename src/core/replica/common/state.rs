@@ -45,8 +45,8 @@ pub(crate) struct Common {
     schedule: Schedule,
     meter: Meter,
     cut_off: CutOff,
-    /// What the shards were last told about Keeper's writes.
-    offers_keeper_writes: Option<bool>,
+    /// Whether the shards advertise Keeper's writes.
+    offers_keeper_writes: bool,
     actions: VecDeque<Action>,
 }
 
@@ -88,7 +88,7 @@ impl Common {
             schedule: Schedule::new(options, now.instant),
             meter: Meter::default(),
             cut_off: CutOff::default(),
-            offers_keeper_writes: None,
+            offers_keeper_writes: true,
             actions: VecDeque::new(),
         }
     }
@@ -175,15 +175,15 @@ impl Common {
 
     /// Tells the shards whether they may advertise ClickHouse Keeper's writes, if that has changed.
     pub(crate) fn offer_keeper_writes(&mut self, offers: bool) {
-        if self.offers_keeper_writes.replace(offers) != Some(offers) {
+        if std::mem::replace(&mut self.offers_keeper_writes, offers) != offers {
             self.send_to_shards(&ToShard::KeeperWrites(offers));
         }
     }
 
-    /// Whether this member advertised Keeper's writes when it last served. After a restart, the session key is the best
-    /// hint: it is in use only while no member is Apache's.
-    pub(crate) fn offered_keeper_writes(&self) -> bool {
-        self.offers_keeper_writes.unwrap_or_else(|| self.pipeline.view().uses_session_key())
+    /// Whether this member advertised Keeper's writes when it last served. After a restart it assumes so, because
+    /// ClickHouse stops features for good when their flags are missing.
+    pub(crate) const fn offered_keeper_writes(&self) -> bool {
+        self.offers_keeper_writes
     }
 
     /// Closes a connection whose write is dropped. Its later writes must be dropped too, also in the next role.

@@ -35,7 +35,7 @@ use crate::wire::header::RequestHeader;
 use crate::metrics::Counter;
 
 use super::Shard;
-use super::connection::{OUT_MAX_BYTES, Queued, Resource, Wait};
+use super::connection::{Queued, Resource, Wait};
 use crate::watch::Watcher;
 use fan_out::FanOut;
 pub(crate) use postponed::PostponedChanges;
@@ -58,6 +58,9 @@ struct Progress {
 impl Shard {
     pub(crate) fn publish(&mut self, published: &Arc<Published>) {
         let mut fan_out = FanOut::new(self.budget_for(published));
+        if !self.long_reads.is_empty() {
+            self.set_watches_of_long_reads(published);
+        }
         let now = self.clock.now();
         self.check_lease();
         let own = |sub_batch: &SubBatch| sub_batch.replies[usize::from(self.number)].len() as u64;
@@ -198,7 +201,7 @@ impl Shard {
         let Some(connection) = self.connections.live(id).filter(|own| own.queue.is_ready_next()) else { return false };
         match connection.queue.pop() {
             // The next flush closes the connection, so skip the work.
-            _ if connection.output.bytes() > OUT_MAX_BYTES => {}
+            _ if connection.output.is_overfull() => {}
             Some(Queued::Read { xid, op, body, received }) => {
                 if self.options.is_monitored {
                     self.stats.reads.waited(now.since(received));

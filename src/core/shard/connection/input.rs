@@ -61,7 +61,7 @@ impl InputBuffer {
     }
 
     /// Marks the first `len` bytes as handled.
-    fn consume(&mut self, len: usize) {
+    pub(crate) fn consume(&mut self, len: usize) {
         self.consumed += len;
         let rest = self.len();
         if rest == 0 {

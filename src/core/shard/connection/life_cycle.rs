@@ -1,5 +1,6 @@
 //! Opens and closes connections.
 
+use std::mem;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -110,10 +111,11 @@ impl Shard {
         connection.mark_dirty(&mut self.dirty);
     }
 
-    /// Like [`Self::close_after_output`], but waits neither for a slow client nor for the lease.
+    /// Like [`Self::close_after_output`], but waits neither for a slow client nor for the lease or a long read.
     pub(crate) fn close_gracefully(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.live(id) else { return };
-        if self.lease.is_expired() || connection.sending == Sending::Blocked || connection.output.is_empty() {
+        let must_wait = connection.sending == Sending::Blocked || connection.wait == Wait::LongRead;
+        if self.lease.is_expired() || must_wait || connection.output.is_empty() {
             self.abort(id);
         } else {
             self.close_after_output(id.slot);
@@ -130,11 +132,13 @@ impl Shard {
     /// Closes a connection, and discards its output. Its session continues.
     pub fn abort(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.find(id).filter(|own| !matches!(own.phase, Phase::Closed)) {
+            if mem::take(&mut connection.building) > 0 {
+                self.long_reads.abort(id);
+            }
             connection.output = Output::default();
             connection.stop(Phase::Closed);
             connection.socket.abort();
             self.closed.push(id.slot);
-            self.long_read.take_if(|read| read.connection == id);
         }
     }
 

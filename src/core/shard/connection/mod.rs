@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 pub(crate) use identities::{Identities, TooMany};
 use input::InputBuffer;
-pub(crate) use output::{Block, Output};
+pub(crate) use output::{Block, Output, Place};
 pub(crate) use queue::Queued;
 use queue::RequestQueue;
 pub use slots::Slots;
@@ -31,10 +31,6 @@ use crate::replica::message::ConnectionId;
 use crate::time::{Instant, WallTime};
 use crate::wire::connect::Password;
 use crate::wire::translator::Translator;
-
-/// A connection is closed if its unsent output exceeds this many bytes. Only watch events and the responses to queued
-/// reads can make it that large.
-pub(crate) const OUT_MAX_BYTES: usize = 256 << 20;
 
 /// The life cycle of a connection.
 #[derive(Debug)]
@@ -118,6 +114,8 @@ pub struct Connection {
     pub(crate) excused_until: Instant,
     pub(crate) queue: RequestQueue,
     pub(crate) output: Output,
+    /// The memory of its unfinished long reads.
+    pub(crate) building: usize,
     pub(crate) sending: Sending,
     /// When the output was last flushed.
     pub(crate) flushed_at: Instant,
@@ -167,6 +165,7 @@ impl Connection {
             excused_until: now,
             queue: RequestQueue::new(memory.clone()),
             output: Output::default(),
+            building: 0,
             sending: Sending::Ready,
             flushed_at: now,
             is_dirty: false,
@@ -229,7 +228,7 @@ impl Connection {
 
     /// The total bytes of unsent output and unhandled input, including events that other connections share.
     pub(crate) fn backlog(&self) -> usize {
-        self.output.bytes() + self.read_ahead
+        self.output.bytes() + self.building + self.read_ahead
     }
 
     /// Whether the shard keeps reading this connection's requests although it cannot execute them yet.
@@ -255,7 +254,7 @@ impl Connection {
     /// Updates the shard's memory count. Shared events are not included: the shard counts them only once.
     #[inline]
     pub(crate) fn account_buffers(&mut self) {
-        let now = self.output.own_bytes() + self.read_ahead;
+        let now = self.output.own_bytes() + self.building + self.read_ahead;
         if now != self.buffered {
             self.memory.account(self.buffered, now);
             self.buffered = now;

@@ -29,6 +29,10 @@ use bytes::Bytes;
 use crate::shard::LENGTH_FIELD_LEN;
 use crate::shard::limits::memory::MemoryUsage;
 
+/// A connection is closed if its unsent output exceeds its longest response by this many bytes. Only watch events and
+/// the responses to queued reads can make it that large.
+const OUT_MAX_BYTES: usize = 256 << 20;
+
 /// The capacity that an empty output buffer may keep. `trim` frees a larger one.
 const OUT_KEEP_BYTES: usize = 4096;
 
@@ -107,9 +111,13 @@ enum Piece {
     Shared(Rc<Block>, Events),
     /// The unsent rest of a listing. Its memory counts towards the limit for listings.
     Listing(Bytes),
-    /// The place of a response that is being built. There is at most one.
-    Reserved,
+    /// The place of a response that is being built.
+    Reserved(Place),
 }
+
+/// Tells the reserved places of one output apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Place(u32);
 
 /// Counts the watch events that one slice has copied. `bytes` is their
 /// total size, without the length prefix of each frame.
@@ -168,8 +176,9 @@ pub(crate) struct Output {
     pieces: VecDeque<Piece>,
     /// The memory of `head` and `pieces`, without the blocks.
     own: usize,
-    /// The part of `own` that the response for [`Piece::Reserved`] takes so far.
-    reserved: usize,
+    last_place: Place,
+    /// The length of the longest response that has filled a place.
+    longest: usize,
     /// The size of the shared blocks that `pieces` keeps in memory.
     pinned: usize,
     /// New frames are appended here.
@@ -185,7 +194,7 @@ impl Output {
     /// Whether there is output that does not wait for an unfinished response.
     #[inline]
     pub(crate) fn is_sendable(&self) -> bool {
-        !(self.is_empty() || self.head.is_empty() && matches!(self.pieces.front(), Some(Piece::Reserved)))
+        !(self.is_empty() || self.head.is_empty() && matches!(self.pieces.front(), Some(Piece::Reserved(_))))
     }
 
     /// Whether anything precedes `tail`.
@@ -210,6 +219,12 @@ impl Output {
         self.own_bytes() + self.pinned
     }
 
+    /// Whether the client has left so much unread that its connection must close.
+    #[inline]
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.bytes() > OUT_MAX_BYTES + self.longest
+    }
+
     /// Appends the selected `events` of `block`, without copying them. Returns how many bytes of memory this adds.
     pub(crate) fn push_events(&mut self, block: &Rc<Block>, events: Events) -> usize {
         self.pinned += block.bytes;
@@ -222,22 +237,18 @@ impl Output {
     }
 
     /// Reserves the next place for a response that is not complete yet.
-    pub(crate) fn reserve(&mut self) {
-        self.push(Piece::Reserved);
-    }
-
-    /// Counts `bytes` as the memory of that response.
-    pub(crate) const fn set_reserved_bytes(&mut self, bytes: usize) {
-        self.own = self.own - self.reserved + bytes;
-        self.reserved = bytes;
+    pub(crate) fn reserve(&mut self) -> Place {
+        self.last_place.0 = self.last_place.0.wrapping_add(1);
+        self.push(Piece::Reserved(self.last_place));
+        self.last_place
     }
 
     /// Puts the complete response in its place.
-    pub(crate) fn fill_reserved(&mut self, frame: Vec<u8>) {
-        self.set_reserved_bytes(0);
+    pub(crate) fn fill(&mut self, place: Place, frame: Vec<u8>) {
         self.own += frame.len();
-        let place = self.pieces.iter_mut().find(|piece| matches!(piece, Piece::Reserved));
-        *place.expect("the response has a place") = Piece::Own(frame);
+        self.longest = self.longest.max(frame.len());
+        let piece = self.pieces.iter_mut().find(|piece| matches!(piece, Piece::Reserved(own) if *own == place));
+        *piece.expect("the response has a place") = Piece::Own(frame);
     }
 
     fn push(&mut self, piece: Piece) {
@@ -284,7 +295,7 @@ impl Output {
             && let Some(piece) = self.pieces.front_mut()
         {
             match piece {
-                Piece::Reserved => break,
+                Piece::Reserved(_) => break,
                 // Copying a long list would take too long, so it becomes a slice of its own.
                 Piece::Own(bytes) if bytes.len() > COPIED_BYTES_MAX => {
                     if !self.head.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use super::{OUT_MAX_BYTES, Phase, Sending, Wait};
+use super::{Phase, Sending, Wait};
 use crate::ids::SessionId;
 use crate::metrics::Counter;
 use crate::replica::message::ConnectionId;
@@ -45,7 +45,7 @@ impl Shard {
         let connection = &mut self.connections[slot];
         let id = connection.id;
         connection.is_dirty = false;
-        if connection.output.bytes() > OUT_MAX_BYTES {
+        if connection.output.is_overfull() {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, "client does not read its responses, closing connection"

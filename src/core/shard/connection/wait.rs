@@ -24,7 +24,7 @@ pub(crate) enum Wait {
 /// What connections wait for in a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Resource {
-    /// The turn to build a long read. A shard builds one at a time.
+    /// A place among the few long reads that a shard builds at a time.
     LongRead,
     /// Space among the `multi` requests that the replica has not answered.
     Multi,

@@ -50,6 +50,16 @@ impl MemoryUsage {
         self.buffered.get() > self.buffered_max && self.buffered_total.load(Ordering::Relaxed) > self.buffered_total_max
     }
 
+    /// The limit for all shards together.
+    pub(crate) const fn total_max(&self) -> usize {
+        self.buffered_total_max
+    }
+
+    /// How many more bytes all shards together may buffer.
+    pub(crate) fn unused(&self) -> usize {
+        self.buffered_total_max.saturating_sub(self.buffered_total.load(Ordering::Relaxed))
+    }
+
     /// Whether the shard may read ahead, which means buffering further requests from a paused connection. A shard that
     /// exceeds its memory limit may have to close connections. To avoid that, the shard stops reading ahead at half of
     /// the limit.

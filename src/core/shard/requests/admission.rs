@@ -6,7 +6,6 @@ use crate::shard::Shard;
 use crate::shard::connection::{Resource, Wait};
 use crate::time::Instant;
 use crate::tree::View;
-use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
 use crate::wire::keeper::Filter;
 use crate::wire::op::OpCode;
@@ -74,11 +73,11 @@ fn is_large(view: &View, op: OpCode, body: &[u8]) -> bool {
     })
 }
 
-/// The cost of a read, given the length and the error of its response. It is `Long` whenever [`is_large`] holds for a
+/// The cost of a read, given the length of its response. It is `Long` whenever [`is_large`] holds for a
 /// permitted read, but needs no second lookup.
 #[inline]
-pub(super) fn cost_of_read(op: OpCode, len: usize, err: ErrorCode) -> Cost {
-    // Each name takes at least its length field. A list that is rejected as too long was built first.
-    let is_long = len >= LARGE_CHILDREN * size_of::<i32>() || err == ErrorCode::SYSTEM_ERROR || read::is_long(op);
+pub(super) fn cost_of_read(op: OpCode, len: usize) -> Cost {
+    // Each name takes at least its length field.
+    let is_long = len >= LARGE_CHILDREN * size_of::<i32>() || read::is_long(op);
     if is_long { Cost::Long } else { Cost::Short }
 }

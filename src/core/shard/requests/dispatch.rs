@@ -4,14 +4,15 @@ use std::cell::Cell;
 
 use smallvec::SmallVec;
 
-use super::Cost;
 use super::admission::cost_of_read;
+use super::long_read::Body;
+use super::{Cost, read_bytes_max};
 use crate::ids::{SessionId, Zxid};
-use crate::metrics::{Counter, ResponseBytes};
+use crate::metrics::ResponseBytes;
 use crate::pipeline::{auth, multi_cost, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
-use crate::shard::connection::{Identities, OUT_MAX_BYTES, Phase, Queued, Wait};
-use crate::shard::{Options, Shard};
+use crate::shard::connection::{Identities, Phase, Queued, Wait};
+use crate::shard::{Connection, Options, Shard};
 use crate::time::Instant;
 use crate::watch::Watcher;
 use crate::wire::error_code::ErrorCode;
@@ -19,9 +20,6 @@ use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_header_reply;
-
-/// A list may be this long, however little memory the server has.
-const LIST_BYTES_MIN: usize = 16 << 20;
 
 impl Shard {
     /// Executes the request in `frame`, or returns what it must wait for.
@@ -35,9 +33,6 @@ impl Shard {
                 let body = reader.rest();
                 self.admit(slot, header.op, body, defers_large)?;
                 return match header.op {
-                    op if frame.len() > self.options.frame_bytes_max && op != OpCode::MULTI_READ => {
-                        Ok(self.reject_oversized(slot, header.xid, frame.len()))
-                    }
                     OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
                     _ => self.execute(slot, header, body),
                 };
@@ -75,30 +70,13 @@ impl Shard {
             self.turn.answered(slot, op, received, received);
             self.count_sent(slot);
         } else {
-            let answered = self.answer_read(slot, header, body, self.options.list_bytes_at_once, received, received);
-            return answered.or_else(|unfinished| self.begin_long_read(slot, header, body, unfinished));
+            let answered = self.answer_read(slot, header, body, received, received);
+            return answered.or_else(|unfinished| self.begin_long_read_or_wait(slot, header, body.len(), unfinished));
         }
         Ok(Cost::Short)
     }
 
-    /// Answers a request that exceeds `jute.maxbuffer`. Only a connection with Keeper's dialect gets this far.
-    #[cold]
-    fn reject_oversized(&mut self, slot: u32, xid: Xid, len: usize) -> Cost {
-        tracing::warn!(
-            target: "client",
-            peer = %self.connections[slot].peer, len, max = self.options.frame_bytes_max,
-            "request exceeds jute.maxbuffer, responding with BADARGUMENTS"
-        );
-        self.connections[slot].stats.received += 1;
-        self.stats.packets_received += 1;
-        self.stats.metrics.add(Counter::LargeRequestsRejected, 1);
-        let mut frame = Vec::new();
-        put_header_reply(&mut frame, xid, Zxid::ZERO, ErrorCode::BAD_ARGUMENTS);
-        self.respond_in_order(slot, frame);
-        Cost::Short
-    }
-
-    /// Answers a read that has waited for a write. It was short when it was admitted, so it needs no slices.
+    /// Answers a read that has waited for a write. It was short when it was admitted, but its list may have grown since.
     pub(crate) fn answer_queued_read(
         &mut self,
         slot: u32,
@@ -107,42 +85,44 @@ impl Shard {
         received: Instant,
         now: Instant,
     ) {
-        let answered = self.answer_read(slot, header, body, usize::MAX, received, now);
-        assert!(answered.is_ok(), "no list has `usize::MAX` bytes");
+        if let Err(unfinished) = self.answer_read(slot, header, body, received, now) {
+            self.begin_long_read(slot, header, Body::Queued(body.into()), received, unfinished);
+        }
     }
 
-    /// Answers a read from the shard's current version of the tree, unless it has a list of more than `slice_bytes`.
+    /// Answers a read from the shard's current version of the tree, unless it needs more than one slice.
     fn answer_read(
         &mut self,
         slot: u32,
         header: RequestHeader,
         body: &[u8],
-        slice_bytes: usize,
         received: Instant,
         now: Instant,
     ) -> Result<Cost, Box<read::Unfinished>> {
-        let connection = &mut self.connections[slot];
-        let requester = requester(
-            &self.options,
-            slot,
-            connection.session,
-            &connection.identities,
-            self.keeper,
-            &connection.dialect,
-        );
-        let (auth, out) = (&self.options.auth, &mut connection.output.tail);
+        let Connection { session, identities, dialect, output, .. } = &mut self.connections[slot];
+        let memory = self.memory.total_max();
+        let requester = requester(&self.options, self.keeper, memory, (slot, *session, identities, dialect));
+        let (auth, bytes, out) = (&self.options.auth, self.options.read_bytes_at_once, &mut output.tail);
         let start = out.len();
-        let err = match read::begin(&self.version, auth, &mut self.watches, &requester, slice_bytes, header, body, out)
-        {
-            read::Begun::Answered(err) => err,
+        let outcome = match read::begin(&self.version, auth, &mut self.watches, &requester, bytes, header, body, out) {
+            read::Begun::Answered(outcome) => outcome,
             read::Begun::Unfinished(unfinished) => return Err(unfinished),
         };
-        if self.options.is_monitored && err == ErrorCode::OK {
+        if self.options.is_monitored && outcome.err == ErrorCode::OK {
             self.stats.reads.answered(header.op, body, &out[start..]);
         }
         let len = out.len() - start;
+        if let Some(refusal) = outcome.refusal {
+            self.log_refusal(slot, header.op, refusal);
+        }
         self.count_read(slot, header, self.version.zxid(), len, received, now);
-        Ok(cost_of_read(header.op, len, err))
+        Ok(cost_of_read(header.op, len))
+    }
+
+    #[cold]
+    pub(super) fn log_refusal(&self, slot: u32, op: OpCode, refusal: read::Refusal) {
+        let Connection { peer, session, .. } = &self.connections[slot];
+        tracing::warn!(target: "client", %peer, %session, %op, reason = %refusal, "read is too large, responding with an error");
     }
 
     /// Counts a read's response of `len` bytes, and schedules a flush.
@@ -212,22 +192,19 @@ impl Shard {
     }
 }
 
+/// `memory` is what the response may use. The connection comes in parts, so that the caller can write to its output.
 #[inline]
 pub(super) fn requester<'a>(
     options: &Options,
-    slot: u32,
-    session: SessionId,
-    identities: &'a Identities,
     keeper: read::KeeperOffer,
-    dialect: &'a Cell<read::Dialect>,
+    memory: usize,
+    (slot, session, identities, dialect): (u32, SessionId, &'a Identities, &'a Cell<read::Dialect>),
 ) -> read::Requester<'a> {
-    // All shards may build a list at the same time, so its limit is one shard's share of the memory for responses.
-    let list_bytes_max = options.buffered_bytes_max.clamp(LIST_BYTES_MIN, OUT_MAX_BYTES);
     read::Requester {
         watcher: Watcher(slot),
         session,
         identities,
-        list_bytes_max,
+        list_bytes_max: read_bytes_max(memory),
         multi_read: options.multi_read,
         keeper,
         dialect,

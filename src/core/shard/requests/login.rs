@@ -59,14 +59,8 @@ impl Shard {
         }
         let connection = &mut self.connections[slot];
         if matches!(connection.phase, Phase::Open) {
-            let requester = requester(
-                &self.options,
-                slot,
-                connection.session,
-                &connection.identities,
-                self.keeper,
-                &connection.dialect,
-            );
+            let client = (slot, connection.session, &connection.identities, &connection.dialect);
+            let requester = requester(&self.options, self.keeper, 0, client);
             let out = &mut connection.output.tail;
             read::send_missed_events(&self.version, &self.options.auth, &mut self.watches, &requester, out);
             connection.mark_dirty(&mut self.dirty);

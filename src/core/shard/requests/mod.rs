@@ -9,18 +9,30 @@ mod prefetch;
 
 use std::mem;
 
-pub(crate) use long_read::LongRead;
+pub(crate) use long_read::LongReads;
 use prefetch::prefetch;
 
 use super::connection::{Phase, Resource, Wait};
 use super::{LENGTH_FIELD_LEN, Shard};
 use crate::latency::Stage;
 use crate::metrics::Counter;
+use crate::pipeline::read::Dialect;
 use crate::replica::message::{ConnectionId, ShardItem};
 use crate::time::Instant;
+use crate::wire::header::RequestHeader;
+use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
 
 /// The shard checks the clock after at most this many short requests. That costs about a tenth as much as a request.
 const UNTIMED_MAX: u64 = 16;
+
+/// A read and its response may be this long, however little memory the server has.
+const READ_BYTES_MIN: usize = 16 << 20;
+
+/// How long a read or its response may be if it can have this much memory.
+fn read_bytes_max(memory: usize) -> usize {
+    memory.max(READ_BYTES_MIN)
+}
 
 /// How long a request may have taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +40,7 @@ pub(crate) enum Cost {
     Short,
     /// The time counts towards the budget for long work.
     Long,
-    /// Like `Long`, and the request has become the shard's [`LongRead`].
+    /// Like `Long`, and the request has become one of the shard's [`LongReads`]. It stays in the input.
     Unfinished,
 }
 
@@ -130,9 +142,8 @@ impl Shard {
             let rest = &bytes[slice.consumed..];
             let Some((head, body)) = rest.split_first_chunk() else { return Some(Wait::Input) };
             let len = i32::from_be_bytes(*head);
-            let fits = |len: &usize| {
-                *len <= self.options.frame_bytes_max || self.keeper.receives(connection.dialect.get(), *len)
-            };
+            let fits =
+                |len: &usize| *len <= self.options.frame_bytes_max || self.may_exceed_maxbuffer(slot, *len, body);
             let Some(len) = usize::try_from(len).ok().filter(fits) else {
                 self.reject_length(slot, len);
                 return None;
@@ -154,7 +165,6 @@ impl Shard {
                 Ok(Cost::Short) => {}
                 Ok(Cost::Long) => (slice.has_long, timed_at) = (true, 0),
                 Ok(Cost::Unfinished) => {
-                    slice.consumed += LENGTH_FIELD_LEN + len;
                     slice.requests += 1;
                     slice.has_long = true;
                     return Some(Wait::LongRead);
@@ -168,6 +178,20 @@ impl Shard {
             slice.consumed += LENGTH_FIELD_LEN + len;
             slice.requests += 1;
         }
+    }
+
+    /// Whether a request of `len` bytes is received although it exceeds `jute.maxbuffer`. `start` has arrived so far.
+    ///
+    /// ClickHouse reads from Apache with many requests what it reads from Keeper with one `multiRead`. That reaches neither
+    /// the log nor another server. Any other request must close the connection, as in Apache. After an error, ClickHouse
+    /// would repeat the same batch for ever.
+    #[cold]
+    fn may_exceed_maxbuffer(&self, slot: u32, len: usize, start: &[u8]) -> bool {
+        let is_other =
+            RequestHeader::decode(&mut Reader::new(start)).is_ok_and(|header| header.op != OpCode::MULTI_READ);
+        self.connections[slot].dialect.get() != Dialect::Apache
+            && !is_other
+            && len <= read_bytes_max(self.memory.total_max())
     }
 
     #[cold]

@@ -2,20 +2,22 @@
 
 use super::*;
 use crate::pipeline::read::MultiReadLimits;
+use crate::random::Random;
 use crate::watch::{Watcher, WatcherType};
 use crate::wire::acl::AclList;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::ReplyHeader;
 use crate::wire::jute::Reader;
-use crate::wire::keeper::{FEATURE_FLAGS_PATH, KeeperRead};
+use crate::wire::keeper::{Details, FEATURE_FLAGS_PATH, Filter, KeeperRead, SubtreeRequest};
 use crate::wire::multi::{MultiOp, encode_multi};
 use crate::wire::request::PathWatchRequest;
 use crate::wire::txn::{CreateKind, CreateTxn};
 
 const CHILDREN: usize = 200;
+const EVERYTHING: Details = Details { with_stat: true, with_data: true };
 
 fn sliced() -> Options {
-    Options { list_bytes_at_once: 320, time_slice: Duration::ZERO, is_monitored: true, ..Options::default() }
+    Options { read_bytes_at_once: 320, time_slice: Duration::ZERO, is_monitored: true, ..Options::default() }
 }
 
 fn watching(path: &str) -> PathWatchRequest<'_> {
@@ -52,13 +54,33 @@ impl Rig {
     }
 
     fn create(&mut self, path: &str, kind: CreateKind) {
-        let (zxid, mut changes) = (Zxid(self.shard.version.zxid().0 + 1), Vec::new());
-        let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op: OpCode::CREATE };
         let create = CreateTxn { path: path.into(), data: None, acl: AclList::OPEN, kind, parent_cversion: -1 };
-        assert_eq!(self.tree.apply(&header, &Txn::Create(create), &mut changes).err, ErrorCode::OK);
+        self.commit(OpCode::CREATE, &Txn::Create(create));
+    }
+
+    fn commit(&mut self, op: OpCode, txn: &Txn<'_>) {
+        let (zxid, mut changes) = (Zxid(self.shard.version.zxid().0 + 1), Vec::new());
+        let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
+        assert_eq!(self.tree.apply(&header, txn, &mut changes).err, ErrorCode::OK);
         let (version, replies) = (self.tree.create_version(), vec![Vec::new()]);
         let sub_batches = vec![SubBatch { version, changes, replies, frames: Vec::new() }];
         self.turn(|shard| shard.handle(ToShard::Published(Arc::new(Published { sub_batches, decided: Instant(0) }))));
+    }
+
+    /// Creates a missing znode, and changes or deletes an existing one.
+    fn change(&mut self, path: &str, deletes: bool) {
+        match self.shard.version.znode(path) {
+            None => self.create(path, CreateKind::Persistent),
+            Some(_) if deletes => self.commit(OpCode::DELETE, &Txn::Delete { path: path.into() }),
+            Some(_) => self.commit(OpCode::SET_DATA, &Txn::SetData { path: path.into(), data: Some(b"x"), version: 1 }),
+        }
+    }
+
+    /// Runs a long read until it has taken effect. Only a reserved place makes the output wait.
+    fn run_until_effect(&mut self, client: u32) {
+        while !self.shard.connections[client].has_unsent() {
+            self.turn(Shard::run_deferred);
+        }
     }
 
     fn send(&mut self, client: usize, op: OpCode, body: &[u8]) {
@@ -101,7 +123,7 @@ fn others_are_served_between_slices_and_later_changes_follow_the_response() {
     rig.send(0, OpCode::GET_CHILDREN2, &body("/a", &[]));
     rig.send(0, OpCode::EXISTS, &body("/a/new0", &[]));
     assert_eq!(rig.frames(0).len(), 1);
-    for step in 0..30 {
+    for step in 0..10 {
         rig.turn(Shard::run_deferred);
         rig.create(&format!("/a/new{step}"), CreateKind::Persistent);
         rig.send(1, OpCode::GET_CHILDREN, &body("/a/0", &[]));
@@ -121,36 +143,46 @@ fn slices_change_no_response() {
         MultiOp::GetChildren(watching("/missing")),
         MultiOp::KeeperRead(KeeperRead::GetChildren2(watching("/b"))),
         MultiOp::GetData(watching("/a")),
+        MultiOp::KeeperRead(KeeperRead::ListRecursive(SubtreeRequest { path: "/".into(), limit: 300 })),
+        MultiOp::KeeperRead(KeeperRead::List(watching("/b"), Filter::All, Some(EVERYTHING))),
     ]);
     let requests = [
         (OpCode::GET_CHILDREN, body("/a", &[])),
         (OpCode::FILTERED_LIST, body("/a", &[0])),
         (OpCode::LIST_WITH_STAT_AND_DATA, body("/a", &[0, 0, 0])),
+        (OpCode::FILTERED_LIST, body("/a", &[1])),
+        (OpCode::LIST_WITH_STAT_AND_DATA, body("/a", &[2, 1, 1])),
+        (OpCode::LIST_WITH_STAT_AND_DATA, body("/a", &[0, 0, 1])),
+        (OpCode::LIST_RECURSIVE, body("/", &[0, 0, 0])),
         (OpCode::GET_EPHEMERALS, body("/", &[])),
         (OpCode::GET_EPHEMERALS, body("/b/19", &[])),
         (OpCode::MULTI_READ, lists),
     ];
-    let mut rigs = [Options::default(), sliced(), Options { list_bytes_at_once: 0, ..sliced() }]
-        .map(|options| Rig::with_lists(1, options));
+    let mut rigs = [
+        Options { read_bytes_at_once: usize::MAX, ..Options::default() },
+        sliced(),
+        Options { read_bytes_at_once: 0, ..sliced() },
+    ]
+    .map(|options| Rig::with_lists(1, options));
     rigs.iter_mut().for_each(|rig| rig.use_keeper_dialect(0));
     for (op, body) in requests {
         let [at_once, some, one] = rigs.each_mut().map(|rig| {
             rig.send(0, op, &body);
             (rig.finish(), rig.frames(0))
         });
-        assert!(at_once.0 == 0 && some.0 > 10 && one.0 >= CHILDREN, "{op}");
+        assert!(at_once.0 == 0 && some.0 > 5 && one.0 >= CHILDREN, "{op}");
         assert_eq!(header(&at_once.1[0]).err, ErrorCode::OK, "{op}");
         assert!(at_once.1 == some.1 && at_once.1 == one.1, "{op}");
     }
 }
 
 #[test]
-fn a_multi_read_keeps_its_exact_limit_and_a_late_failure_removes_only_its_own_watches() {
+fn a_multi_read_keeps_its_exact_limit_and_a_late_failure_sets_no_watch() {
     let lists = multi(&[MultiOp::GetChildren(watching("/a")), MultiOp::GetChildren(watching("/b"))]);
     let len = 2 * (9 + 4 + (0..CHILDREN).map(|child| 4 + child.to_string().len() as u32).sum::<u32>());
-    for (bytes_max, err) in [(len, ErrorCode::OK), (len - 1, ErrorCode::BAD_ARGUMENTS)] {
+    for (keeper_bytes_max, err) in [(len, ErrorCode::OK), (len - 1, ErrorCode::BAD_ARGUMENTS)] {
         for options in [Options::default(), sliced()] {
-            let multi_read = MultiReadLimits { bytes_max, ..MultiReadLimits::DEFAULT };
+            let multi_read = MultiReadLimits { keeper_bytes_max, ..MultiReadLimits::DEFAULT };
             let mut rig = Rig::with_lists(1, Options { multi_read, ..options });
             rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
             rig.finish();
@@ -167,7 +199,7 @@ fn a_multi_read_keeps_its_exact_limit_and_a_late_failure_removes_only_its_own_wa
 
 #[test]
 fn a_list_beyond_the_limit_gets_its_error_and_sets_no_watch() {
-    let mut rig = Rig::with_lists(1, Options { buffered_bytes_max: 16 << 20, ..Options::default() });
+    let mut rig = Rig::with_lists(1, Options { buffered_bytes_max: 8 << 20, ..Options::default() });
     for (parent, children, err) in [("/a", 15, ErrorCode::OK), ("/b", 17, ErrorCode::SYSTEM_ERROR)] {
         let name = "n".repeat(1 << 20);
         (0..children).for_each(|child| rig.create(&format!("{parent}/{child}{name}"), CreateKind::Persistent));
@@ -178,30 +210,129 @@ fn a_list_beyond_the_limit_gets_its_error_and_sets_no_watch() {
     }
 }
 
+/// The twin answers at once, so its events are those of watches that were set before all changes.
 #[test]
-fn long_reads_run_one_at_a_time_and_a_closed_connection_frees_its_own() {
-    let mut rig = Rig::with_lists(3, sliced());
+fn a_multi_read_gets_the_same_events_in_the_same_order_as_if_it_took_no_time() {
+    let paths: Vec<_> = (0..30).map(|number| format!("/a/{}", CHILDREN - 20 + number)).collect();
+    for seed in 0..40 {
+        let mut random = Random::new(seed);
+        let mut ops = vec![MultiOp::GetChildren(watching("/a"))];
+        ops.extend((0..60).map(|_| match (watching(&paths[random.index(paths.len())]), random.index(3)) {
+            (request, 0) => MultiOp::GetData(request),
+            (request, 1) => MultiOp::GetChildren(request),
+            (request, _) => MultiOp::KeeperRead(KeeperRead::Exists(request)),
+        }));
+        let watch_visits_max = [1, 1000][random.index(2)];
+        let mut rigs =
+            [Options::default(), Options { watch_visits_max, ..sliced() }].map(|options| Rig::with_lists(1, options));
+        for rig in &mut rigs {
+            rig.use_keeper_dialect(0);
+            rig.send(0, OpCode::EXISTS, &body(&paths[0], &[]));
+            rig.send(0, OpCode::MULTI_READ, &multi(&ops));
+        }
+        rigs[1].run_until_effect(0);
+        let steps = random.index(8);
+        for _ in 0..100 {
+            let (path, deletes) = (&paths[random.index(paths.len())], random.one_in(2));
+            rigs.iter_mut().for_each(|rig| rig.change(path, deletes));
+            (0..steps).for_each(|_| rigs[1].turn(Shard::run_deferred));
+        }
+        let [at_once, in_slices] = rigs.map(|mut rig| {
+            rig.finish();
+            (rig.frames(0), rig.shard.watches.len())
+        });
+        assert!(at_once.0.len() > 15 && at_once == in_slices, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_long_request_is_scanned_in_slices_and_has_no_effect_if_its_end_is_malformed() {
+    let request = multi(&vec![MultiOp::GetData(watching("/a")); 100]);
+    let keeper = KeeperOffer::new(&crate::pipeline::Options::default(), 100);
+    let mut rig = Rig::with_lists(1, Options { frame_bytes_max: 100, keeper, ..sliced() });
+    rig.use_keeper_dialect(0);
+    let long_path = multi(&[MultiOp::GetData(watching(&"/a".repeat(50)))]);
+    for (malformed, steps_min) in [(&request[..request.len() - 1], 50), (&long_path, 0)] {
+        rig.send(0, OpCode::MULTI_READ, malformed);
+        assert!(rig.finish() >= steps_min && rig.shard.watches.is_empty());
+        assert_eq!(header(&rig.frames(0)[0]).err, ErrorCode::MARSHALLING_ERROR);
+    }
+    rig.send(0, OpCode::GET_DATA, &body("/a/new", &[]));
+    rig.send(0, OpCode::EXISTS, &body("/a/new", &[]));
+    rig.send(0, OpCode::MULTI_READ, &request);
+    rig.create("/a/new", CreateKind::Persistent);
+    rig.finish();
+    let [.., event, response] = &rig.frames(0)[..] else { panic!("the frames are missing") };
+    assert_eq!(header(event).xid, Xid::NOTIFICATION, "the response shows this change");
+    assert_eq!((header(response).err, header(response).zxid), (ErrorCode::OK, rig.shard.version.zxid()));
+}
+
+#[test]
+fn lists_that_have_grown_while_they_waited_for_a_write_are_sliced_and_keep_their_order() {
+    let [at_once, in_slices] = [Options::default(), sliced()].map(|options| {
+        let mut rig = Rig::new(1, options);
+        rig.create("/a", CreateKind::Persistent);
+        rig.request(0, OpCode::SET_DATA, 0);
+        for op in [OpCode::GET_CHILDREN, OpCode::EXISTS, OpCode::GET_CHILDREN2].repeat(3) {
+            rig.send(0, op, &body("/a", &[]));
+        }
+        (0..CHILDREN).for_each(|child| rig.create(&format!("/a/{child}"), CreateKind::Persistent));
+        rig.reply(0, ReplyKind::Answer(0..4));
+        rig.create("/a/later", CreateKind::Persistent);
+        rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
+        (rig.finish(), rig.frames(0))
+    });
+    assert!(at_once.0 == 0 && in_slices.0 > 7 * 10);
+    assert!(at_once.1.len() == 12 && at_once.1 == in_slices.1);
+}
+
+#[test]
+fn a_shorter_read_overtakes_a_longer_one_unless_it_needs_much_memory() {
+    let lists = multi(&vec![MultiOp::GetChildren(watching("/a")); 3]);
+    for (buffered_bytes_max, first) in [(1 << 20, 1), (8 * 1000, 0)] {
+        let mut rig = Rig::with_lists(2, Options { buffered_bytes_max, ..sliced() });
+        rig.send(0, OpCode::MULTI_READ, &lists);
+        rig.send(1, OpCode::GET_CHILDREN, &body("/a", &[]));
+        let step = || {
+            rig.turn(Shard::run_deferred);
+            Some(rig.answered())
+        };
+        assert_eq!(std::iter::from_fn(step).find(|answered| !answered.is_empty()), Some(vec![first]));
+    }
+}
+
+#[test]
+fn few_long_reads_run_at_a_time_and_a_closed_connection_frees_its_own() {
+    let mut rig = Rig::with_lists(6, sliced());
     let received = rig.shard.stats.packets_received;
-    rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
-    let first = rig.shard.memory.buffered.get();
-    (1..3).for_each(|client| rig.send(client, OpCode::GET_CHILDREN, &body("/a", &[])));
+    (0..4).for_each(|client| rig.send(client, OpCode::GET_CHILDREN, &body("/a", &[])));
+    let running = rig.shard.memory.buffered.get();
+    (4..6).for_each(|client| rig.send(client, OpCode::GET_CHILDREN, &body("/a", &[])));
     let all = rig.shard.memory.buffered.get();
-    assert!(first > 320 && all < first + 50, "the others hold only their requests");
-    assert!(!rig.watches_children(1, "/a"));
+    assert!(running > 4 * 150 && all < running + 50, "the others hold only their requests");
+    assert!(!rig.watches_children(4, "/a"));
     rig.turn(Shard::run_deferred);
     assert!(rig.shard.memory.buffered.get() > all);
     let ids: Vec<_> = rig.clients.iter().map(|(id, _)| *id).collect();
     rig.turn(|shard| shard.abort(ids[0]));
-    assert!(rig.shard.has_long_read(ids[1]));
-    while !rig.shard.has_long_read(ids[2]) {
+    assert!(rig.shard.long_reads.has(ids[4]));
+    while !rig.shard.long_reads.has(ids[5]) {
         rig.turn(Shard::run_deferred);
     }
-    assert_eq!(rig.shard.stats.packets_received, received + 3);
+    assert_eq!(rig.shard.stats.packets_received, received + 6);
     let version = rig.tree.create_version();
     rig.turn(|shard| shard.handle(ToShard::ServingState(ServingState::Looking, version)));
-    assert!(rig.shard.long_read.is_none() && rig.shard.memory.buffered.get() == 0);
+    assert!(rig.shard.long_reads.is_empty() && rig.shard.memory.buffered.get() == 0);
     rig.finish();
-    assert_eq!(rig.answered(), [1]);
+    assert_eq!(rig.answered().len(), 1);
+}
+
+#[test]
+fn the_end_of_the_session_ends_its_long_read() {
+    let mut rig = Rig::with_lists(1, sliced());
+    rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
+    rig.reply(0, ReplyKind::Close);
+    assert!(rig.shard.long_reads.is_empty() && rig.shard.connections.get(0).is_none());
 }
 
 #[test]
@@ -210,7 +341,7 @@ fn a_partial_list_goes_first_when_memory_is_short() {
     rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
     rig.clients[1].1.is_full.set(true);
     rig.send(1, OpCode::PING, &[]);
-    assert!(rig.shard.long_read.is_none());
+    assert!(rig.shard.long_reads.is_empty());
     assert_eq!(Vec::from_iter(rig.shard.connections.values().map(|own| own.id.slot)), [1]);
 }
 
@@ -225,7 +356,7 @@ fn the_client_stays_alive_and_the_response_waits_for_the_lease() {
         assert!(matches!(items.last(), Some(ShardItem::Heartbeat { at, .. }) if *at == rig.time.now()));
     }
     rig.finish();
-    assert!(rig.answered().is_empty() && rig.shard.long_read.is_none());
+    assert!(rig.answered().is_empty() && rig.shard.long_reads.is_empty());
     rig.grant_lease();
     rig.finish();
     assert_eq!(rig.answered(), [0]);
