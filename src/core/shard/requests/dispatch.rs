@@ -1,20 +1,17 @@
 //! Executes one request: answers it, queues it, or passes it to the replica.
 
-use std::cell::Cell;
-
 use smallvec::SmallVec;
 
 use super::admission::cost_of_read;
 use super::long_read::Body;
-use super::{Cost, read_bytes_max};
-use crate::ids::{SessionId, Zxid};
+use super::{Cost, requester};
+use crate::ids::Zxid;
 use crate::metrics::ResponseBytes;
 use crate::pipeline::{auth, multi_cost, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
-use crate::shard::connection::{Identities, Phase, Queued, Wait};
-use crate::shard::{Connection, Options, Shard};
+use crate::shard::connection::{Phase, Queued, Wait};
+use crate::shard::{Connection, Shard};
 use crate::time::Instant;
-use crate::watch::Watcher;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::Reader;
@@ -189,24 +186,5 @@ impl Shard {
         } else {
             connection.queue.push(Queued::Response(frame.into()));
         }
-    }
-}
-
-/// `memory` is what the response may use. The connection comes in parts, so that the caller can write to its output.
-#[inline]
-pub(super) fn requester<'a>(
-    options: &Options,
-    keeper: read::KeeperOffer,
-    memory: usize,
-    (slot, session, identities, dialect): (u32, SessionId, &'a Identities, &'a Cell<read::Dialect>),
-) -> read::Requester<'a> {
-    read::Requester {
-        watcher: Watcher(slot),
-        session,
-        identities,
-        list_bytes_max: read_bytes_max(memory),
-        multi_read: options.multi_read,
-        keeper,
-        dialect,
     }
 }

@@ -3,8 +3,7 @@
 //! The host judges each of them first, because it may have to delay a password guess or ask Kerberos. The request stays
 //! in the input meanwhile. So the client's later requests wait too, and a successful login applies to all of them.
 
-use super::Cost;
-use super::dispatch::requester;
+use super::{Cost, requester};
 use crate::ids::Zxid;
 use crate::metrics::Counter;
 use crate::pipeline::auth::{self, EnsembleScheme};

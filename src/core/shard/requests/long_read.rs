@@ -8,8 +8,7 @@
 
 use std::collections::VecDeque;
 
-use super::Cost;
-use super::dispatch::requester;
+use super::{Cost, requester};
 use crate::pipeline::read::{Outcome, Unfinished};
 use crate::replica::batch::Published;
 use crate::replica::message::ConnectionId;

@@ -7,18 +7,21 @@ mod login;
 mod long_read;
 mod prefetch;
 
+use std::cell::Cell;
 use std::mem;
 
 pub(crate) use long_read::LongReads;
 use prefetch::prefetch;
 
-use super::connection::{Phase, Resource, Wait};
-use super::{LENGTH_FIELD_LEN, Shard};
+use super::connection::{Identities, Phase, Resource, Wait};
+use super::{LENGTH_FIELD_LEN, Options, Shard};
+use crate::ids::SessionId;
 use crate::latency::Stage;
 use crate::metrics::Counter;
-use crate::pipeline::read::Dialect;
+use crate::pipeline::read::{self, Dialect};
 use crate::replica::message::{ConnectionId, ShardItem};
 use crate::time::Instant;
+use crate::watch::Watcher;
 use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
@@ -219,5 +222,24 @@ impl Shard {
             }
         }
         now
+    }
+}
+
+/// `memory` is what the response may use. The connection comes in parts, so that the caller can write to its output.
+#[inline]
+fn requester<'a>(
+    options: &Options,
+    keeper: read::KeeperOffer,
+    memory: usize,
+    (slot, session, identities, dialect): (u32, SessionId, &'a Identities, &'a Cell<Dialect>),
+) -> read::Requester<'a> {
+    read::Requester {
+        watcher: Watcher(slot),
+        session,
+        identities,
+        list_bytes_max: read_bytes_max(memory),
+        multi_read: options.multi_read,
+        keeper,
+        dialect,
     }
 }
