@@ -89,6 +89,13 @@ impl Lineage {
         self.terms.first().is_some_and(|first| first.epoch <= epoch)
     }
 
+    /// Whether this history provably passes through `zxid`. A learner that has the same id for that epoch, and ends at
+    /// `zxid`, then has a prefix of this history. A learner with another id or none notices that in [`Self::compare`].
+    pub fn contains(&self, zxid: Zxid) -> bool {
+        zxid > Zxid::ZERO
+            && self.term(zxid.epoch()).is_some_and(|term| term.id != NO_ID && zxid.counter() <= term.records)
+    }
+
     /// The lineage of the history that ends at `position`. A learner saves its leader's lineage before it has the
     /// records, and does not save it again for each record. So only the log shows where the history ends.
     #[must_use]

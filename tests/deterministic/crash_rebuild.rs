@@ -1,5 +1,5 @@
 //! Simulates a power cut after each disk operation of a test run. The runs truncate the log, install snapshots and save
-//! epochs.
+//! epochs. They also drop the tree, and reload it after a failed transfer.
 //!
 //! These tests resemble those in `crash_images.rs`, but some power cuts have more than one valid outcome. After a cut
 //! during a truncation, the folder must hold either the whole old log or the whole truncated log. Installing a snapshot
@@ -36,6 +36,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        keeps_log_for_learners: false,
         scrub_interval: None,
     }
 }
@@ -245,6 +246,25 @@ impl Member {
         self.settle();
     }
 
+    /// Drops the tree, as a member does before it builds another one. The files are then the only copy.
+    fn drop_tree(&mut self) {
+        self.handle(Command::Unload);
+        let mut old = std::mem::replace(&mut self.tree, Tree::new(tree::Options::default()));
+        assert!(self.failed || !old.has_readers(), "the log core still holds the dropped tree");
+    }
+
+    /// Drops the tree while its snapshot is being written, and reloads it because the leader's snapshot does not arrive.
+    fn lose_transfer(&mut self, completions: usize) {
+        self.settle();
+        self.snapshot();
+        self.work(completions);
+        if !self.failed {
+            self.drop_tree();
+            self.settle();
+            self.truncate(Zxid::MAX);
+        }
+    }
+
     fn truncate(&mut self, to: Zxid) {
         if self.failed {
             return;
@@ -252,6 +272,7 @@ impl Member {
         let kept = self.history.through(to);
         let through = kept.end().0;
         self.promise.histories.push((kept, through));
+        self.drop_tree();
         self.handle(Command::Truncate { to });
         self.settle();
     }
@@ -268,6 +289,7 @@ impl Member {
         let base_digest = tree.view().digest();
         self.promise.histories.push((History { base: zxid, base_digest, records: Vec::new() }, zxid));
         let source = Box::new(ImageSource::new(tree.create_version(), vec![(SessionId(9), 5000)]));
+        self.drop_tree();
         self.tree = tree;
         self.handle(Command::Install { source, log_id });
         self.settle();
@@ -322,6 +344,10 @@ fn play(disk: &SimDisk) -> Member {
     member.settle();
     member.truncate(zxid(5, 2));
     member.epochs(Some(6), None);
+    for completions in 0..4 {
+        member.append(6, 2);
+        member.lose_transfer(completions);
+    }
     member.append(6, 30);
     member.snapshot();
     member.settle();
@@ -424,7 +450,7 @@ fn truncations_and_snapshot_installs_survive_a_power_cut_at_every_operation() {
     let whole = SimDisk::new(17);
     let member = play(&whole);
     assert!(!member.failed && member.promise.histories.len() == 1, "an undisturbed run ends");
-    assert_eq!((member.cuts, member.installs), (6, 3));
+    assert_eq!((member.cuts, member.installs), (10, 3));
     check(&whole, &member.promise, "the end");
     let history = whole.history();
     let kinds: BTreeMap<&str, usize> = history.iter().fold(BTreeMap::new(), |mut kinds, line| {

@@ -17,6 +17,7 @@ class Relay:
         self.target, self.port = target, free_port()
         self.rewrite = None         # (old, new): replaces these bytes in what the target sends
         self.is_silent = False      # new connections are accepted, and lead nowhere
+        self.bytes_max = None       # a connection is closed once the target has sent this many bytes on it
         self._sockets, self._cut = [], set()
         self._listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
@@ -57,7 +58,12 @@ class Relay:
     def _pump(self, source, sink, is_from_target):
         with suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            passed = 0
             while (data := source.recv(1 << 16)) and source not in self._cut:
+                passed += len(data)
+                if is_from_target and self.bytes_max and passed > self.bytes_max:
+                    _close(source)
+                    break
                 sink.sendall(data.replace(*self.rewrite) if self.rewrite and is_from_target else data)
         if source not in self._cut:
             _close(sink)

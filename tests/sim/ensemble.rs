@@ -221,6 +221,7 @@ impl World {
         // The leader chooses a DIFF based on its history in memory, which can reach further back than its log (seed
         // 182592). If the log no longer has the records, the learner reconnects and gets a snapshot.
         let may_be_gone = process.was_full || after < process.purgeable_through;
+        let is_diff = process.measured.take_if(|measured| *measured == after).is_some();
         let mut bytes = Vec::new();
         let read = read_between(&mut process.disk, after, through, |records| {
             records.for_each(|record| put_committed(&mut bytes, record.zxid, record.payload));
@@ -230,6 +231,7 @@ impl World {
             Ok(()) => {
                 self.trace(|| format!("server {server} sends {link:?} its log after {after} through {through}"));
                 self.stats.logs_sent += 1;
+                self.stats.log_diffs += u64::from(is_diff);
                 self.send_to_link(server, link, bytes);
                 self.report_when_sent(server, link);
             }

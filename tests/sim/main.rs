@@ -116,6 +116,9 @@ fn seeds() {
             total.kept,
             total.expired,
             total.outlasted,
+            total.freed,
+            total.reloads,
+            total.log_diffs,
         ]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");

@@ -34,6 +34,7 @@ use zoo_core::storage::log::{Batch, BatchBuilder, LogIndex};
 use zoo_core::storage::recovery;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::time::{Instant, WallTime};
+use zoo_core::tree::Tree;
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::trust::Trust;
@@ -211,6 +212,8 @@ pub struct Process {
     pub was_full: bool,
     /// The zxid in the latest `Command::Keep`. That command tells the log core to keep all records after this zxid.
     kept_after: Option<Zxid>,
+    /// The zxid in the latest `Command::Measure`.
+    pub measured: Option<Zxid>,
     /// The records through this zxid may have been purged before the log core was told to keep them.
     pub purgeable_through: Zxid,
     /// The writes of currentEpoch that the disk has not yet confirmed. The next field, `current`, is the last saved
@@ -240,6 +243,7 @@ pub fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
 enum LogWork {
     Core(Command),
     Save(Configurations),
+    Free(Box<Tree>),
 }
 
 const CORE: &str = "a process has a log core";
@@ -287,6 +291,7 @@ impl World {
             record_len_max: RECORD_LEN_MAX,
             force_sync: true,
             snapshots_retained: SNAPSHOTS_RETAINED,
+            keeps_log_for_learners: self.plan.is_ensemble(),
             short_segments: None,
             scrub_interval: None,
         }
@@ -405,6 +410,7 @@ impl World {
                     is_full: false,
                     was_full: false,
                     kept_after: None,
+                    measured: None,
                     purgeable_through: Zxid::ZERO,
                     saving: VecDeque::new(),
                     current: None,
@@ -773,6 +779,7 @@ impl World {
     fn perform(&mut self, server: usize, action: Action) {
         match action {
             Action::Log(command) => self.observe_command(server, command),
+            Action::Free(tree) => self.work(server, LogWork::Free(tree)),
             Action::ToShard(shard, message) => {
                 if shard == 0 {
                     self.check_visible(server, &message);
@@ -861,7 +868,8 @@ impl World {
             }
             Command::Truncate { to } => {
                 self.trace(|| format!("server {server} truncates its log to {to}"));
-                self.stats.truncations += 1;
+                self.stats.truncations += u64::from(to != Zxid::MAX);
+                self.stats.reloads += u64::from(to == Zxid::MAX);
                 self.servers[server].log_copy = None;
                 self.release(server);
                 self.ledger.disk_states[server].truncating = Some(to);
@@ -878,8 +886,16 @@ impl World {
                 }
             }
             Command::Keep(after) => self.note_kept(server, after),
+            Command::Measure(after) => {
+                let Some(process) = self.process(server) else { return };
+                process.measured = Some(after);
+                if process.kept_after.is_none_or(|kept| kept > after) {
+                    self.check(Err(format!("server {server} measures its log after {after} without keeping it")));
+                }
+            }
             Command::Snapshot(_)
             | Command::EmergencySnapshot(_)
+            | Command::Unload
             | Command::Hold(_)
             | Command::Tick
             | Command::Close => {}
@@ -971,6 +987,7 @@ impl World {
                     let Some(process) = self.process(server) else { return };
                     process.core_mut().handle(command);
                 }
+                LogWork::Free(tree) => self.free(server, tree),
                 LogWork::Save(configurations) => {
                     if !self.save_configurations(server, configurations) {
                         return;
@@ -979,6 +996,18 @@ impl World {
             }
         }
         self.log_steps(server);
+    }
+
+    /// Frees a dropped tree. Only a shard that has not had its turn yet may still read it.
+    fn free(&mut self, server: usize, mut tree: Box<Tree>) {
+        let Some(process) = self.process(server) else { return };
+        if process.shards.iter().all(|host| host.inbox.is_empty()) {
+            self.stats.freed += 1;
+            if tree.has_readers() {
+                self.check(Err(format!("server {server} still holds a version of the tree that it has dropped")));
+            }
+        }
+        self.send_to_replica(server, Event::Freed);
     }
 
     /// Runs the log core until it pauses or has to wait for a disk operation to complete.
@@ -1100,6 +1129,8 @@ impl World {
                     }
                     self.trace(|| format!("server {server} has not written its snapshot of {zxid}: {error}"));
                 }
+                // Simulated trees are so small that a snapshot would nearly always be shorter than the log.
+                Report::Measured { ref mut bytes, .. } => *bytes = bytes.map(|bytes| bytes >> (self.plan.seed % 4 * 4)),
                 // These only cause log messages.
                 Report::Purged { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {

@@ -223,6 +223,11 @@ pub struct Stats {
     pub standoffs: u64,
     pub truncations: u64,
     pub installs: u64,
+    /// Dropped trees that were checked for readers, and the times that a member reloaded one after a failure.
+    pub freed: u64,
+    pub reloads: u64,
+    /// DIFFs that began in the log on disk.
+    pub log_diffs: u64,
     /// `logs_sent` counts how often a leader read a part of its log from disk and sent it to a learner. `logs_unread`
     /// counts how often such a read failed.
     pub logs_sent: u64,
@@ -284,6 +289,9 @@ impl Stats {
         self.standoffs += other.standoffs;
         self.truncations += other.truncations;
         self.installs += other.installs;
+        self.freed += other.freed;
+        self.reloads += other.reloads;
+        self.log_diffs += other.log_diffs;
         self.logs_sent += other.logs_sent;
         self.logs_unread += other.logs_unread;
         self.elections += other.elections;

@@ -135,7 +135,7 @@ impl Pipeline {
     }
 
     /// Replaces the state with a snapshot from the leader, or with the state on disk after a log truncation. `last` is
-    /// the last zxid of the new state. If this server is leading, it steps down.
+    /// the last zxid of the new state. If this server is leading, it steps down. Returns the old tree.
     ///
     /// # Panics
     /// Under the same conditions as [`Pipeline::new`].
@@ -145,9 +145,9 @@ impl Pipeline {
         sessions: impl IntoIterator<Item = (SessionId, i32)>,
         last: Zxid,
         mono: Instant,
-    ) {
+    ) -> Tree {
         Self::check_parts(&self.options, &tree, last);
-        self.tree = tree;
+        let old = std::mem::replace(&mut self.tree, tree);
         self.is_fuzzy = false;
         self.sessions.replace(std::iter::empty(), mono);
         self.end_term(last);
@@ -155,6 +155,7 @@ impl Pipeline {
         // A session must never be both local and global. If the new state has the id of a local session, drop the local
         // entry.
         self.forget_local_where_global();
+        old
     }
 
     /// Turns a write that a learner has forwarded into a transaction. This function produces no reply, because the

@@ -58,6 +58,8 @@ pub enum Event {
     /// The state that the caller has reloaded from disk after the log was truncated. The caller sends this event after
     /// [`Report::Truncated`].
     Reloaded(Box<Reloaded>),
+    /// The answer to [`Action::Free`].
+    Freed,
     /// A periodic timer event, sent several times per `tickTime`.
     Tick,
 
@@ -118,6 +120,9 @@ impl From<Recovered> for Reloaded {
 pub enum Action {
     /// Pass this command to the log core. Return the log core's reports to the replica as [`Event::Log`].
     Log(Command),
+    /// Wait until no version of this tree is held, and then free it. Do so after the earlier log commands, and before the
+    /// later ones, which may load another tree. Answer with [`Event::Freed`].
+    Free(Box<Tree>),
     /// Send a message to a shard.
     ToShard(usize, ToShard),
 

@@ -51,6 +51,7 @@ pub use load::{Both, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, Cursor, SharedBytes, SharedStr};
 pub use stat::StatPersisted;
 pub use subtrees::LARGE;
+pub use succession::Outline;
 pub use view::{Descent, Version, View, Walk};
 pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};
 pub use znode::Znode;

@@ -253,6 +253,12 @@ impl Tree {
         is_all
     }
 
+    /// Whether a version is still held. Dropping the tree then frees next to no memory.
+    pub fn has_readers(&mut self) -> bool {
+        self.heap.reclaim_some(0);
+        self.heap.stats().live_versions > 0
+    }
+
     /// Rolls back to an older version, for a leader that steps down with uncommitted writes. Runs in time linear in the
     /// number of znodes.
     ///

@@ -28,11 +28,11 @@
 //!
 //! A synchronization can safely be interrupted at any point. After each durable step, the learner's disk holds a prefix
 //! of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094). DIFF appends committed records in order. TRUNC is one
-//! durable step that completes before any append. SNAP builds the new state beside the old one, then replaces the old
-//! one atomically.
+//! durable step that completes before any append. SNAP writes the new state beside the old files, then replaces
+//! those atomically.
 //!
 //! When [`LearnerAction::Abandon`] interrupts a synchronization, these rules apply:
-//! - The caller discards a partly received snapshot.
+//! - The caller discards a partly received snapshot, and reloads its state from disk.
 //! - The caller lets a pending truncation or snapshot installation finish, and then uses the state on disk.
 //! - Records that were already appended stay in the log. The learner starts the next term from the zxid of the last
 //!   durable record.
@@ -158,6 +158,9 @@ pub struct Options {
     /// DIFF would contain a larger record, the leader sends a snapshot instead. Such a record can only have been
     /// written by an earlier release of this server.
     pub record_bytes_max: usize,
+    /// For a leader: the members whose last DIFF from its log has not ended with UPTODATE. They get a snapshot instead.
+    /// The set outlasts a term, because that term may have failed for lack of such a member.
+    pub unfinished_diffs: BTreeSet<ServerId>,
     /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it. This
     /// value lets a learner join even if it is many epochs behind. Without it, the learner would reject a leader whose
     /// epoch is more than [`Epoch::LEAP_MAX`] above the learner's accepted epoch.
@@ -198,6 +201,7 @@ impl Options {
             epoch_timeout_ms: u64::MAX,
             want_snapshot: false,
             record_bytes_max: usize::MAX,
+            unfinished_diffs: BTreeSet::new(),
             reported_epoch: Epoch(0),
             lineage: Lineage::default(),
             trust: Trust::Complete,

@@ -13,6 +13,7 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, FileEvent, LogCore, Report, ScrubEvent};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
+use zoo_core::tree::Tree;
 
 use crate::admin::scrub::ScrubStatus;
 use crate::datadir::HasLogFile;
@@ -32,6 +33,11 @@ const INBOX_BATCH_MAX: usize = 64;
 /// free for log writes. It also gives other threads on the same core time to answer clients whose writes are now
 /// durable. If a batch must be written, the thread skips the sleep or wakes up early.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
+
+/// How long a dropped tree waits for its readers, and how often it checks. Shards let go at once, but the client of the
+/// admin command `snapshot` may never finish.
+const READERS_WAIT_MAX: Duration = Duration::from_secs(5);
+const READERS_POLL: Duration = Duration::from_millis(1);
 
 /// Why the thread ended.
 #[derive(Debug)]
@@ -76,17 +82,25 @@ pub(super) fn run(
                 LogCommand::Configure(configurations) => {
                     reporter.send(save_configurations(config_store, &configurations));
                 }
+                LogCommand::Free(tree) => {
+                    free(tree);
+                    reporter.send(LogMessage::Freed);
+                }
                 LogCommand::Crash => return Ended::Closed,
             }
         }
         let now = clock::now();
         core.set_time(now);
         activity.set_busy_since(Some(now));
+        let durable = core.durable();
         let again = core.step(&mut *disk);
         reporter.slow.stepped(now..clock::now());
         activity.set_busy_since(core.working_since());
         let mut forwarded = reporter.forward(&mut core);
-        if matches!(forwarded, ControlFlow::Break(Interruption::Truncated)) {
+        if let ControlFlow::Break(Interruption::Truncated(through)) = forwarded {
+            if through < durable {
+                tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
+            }
             core = match reporter.reload(core, &mut *disk, recovery_options) {
                 Ok(core) => core,
                 Err(error) => return failed(error),
@@ -133,6 +147,21 @@ fn tick(core: &mut LogCore) {
     }
 }
 
+/// Frees a tree once its readers have let go. The last reader would otherwise free it, while the next tree already grows.
+fn free(mut tree: Box<Tree>) {
+    let deadline = clock::now() + READERS_WAIT_MAX;
+    while tree.has_readers() {
+        if clock::now() >= deadline {
+            tracing::warn!(target: "storage", "a download still reads the old tree, building the new one beside it");
+            break;
+        }
+        std::thread::sleep(READERS_POLL);
+    }
+    drop(tree);
+    // Other threads build the next tree, and their arenas of the allocator cannot use this memory.
+    process::release_free_memory();
+}
+
 fn save_configurations(store: Option<&dyn ConfigStore>, configurations: &Configurations) -> LogMessage {
     let (committed, last_seen) = (configurations.committed(), configurations.proposed().map(Arc::as_ref));
     let Some(Err(error)) = store.map(|store| store.save(committed, last_seen)) else { return LogMessage::Configured };
@@ -156,8 +185,8 @@ pub(super) struct Reporter<'a> {
 
 /// A report that the log thread must handle itself.
 enum Interruption {
-    /// The log was truncated, and the state must be reloaded.
-    Truncated,
+    /// The log was truncated after this zxid, and the state must be reloaded.
+    Truncated(Zxid),
     /// The log core has closed or failed.
     Ended(Ended),
 }
@@ -177,7 +206,7 @@ impl Reporter<'_> {
         while let Some(report) = core.poll_report() {
             log_report(&report);
             match report {
-                Report::Truncated { .. } => return ControlFlow::Break(Interruption::Truncated),
+                Report::Truncated { through } => return ControlFlow::Break(Interruption::Truncated(through)),
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
@@ -223,8 +252,10 @@ impl Reporter<'_> {
         disk: &mut dyn Disk,
         settings: &recovery::Options,
     ) -> Result<LogCore, StorageError> {
+        // The replica may have dropped a part of the leader's snapshot.
+        process::release_free_memory();
         let (core, recovered) = recovery::reload(core, disk, settings, &mut |_| {})?;
-        tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
+        tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded the data from disk");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)
     }
@@ -241,9 +272,6 @@ fn log_report(report: &Report) {
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Files(event) => log_file_event(event),
         Report::Scrub(event) => log_scrub_event(event),
-        Report::Truncated { through } => {
-            tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
-        }
         Report::TruncateImpossible { to, error } => {
             tracing::warn!(
                 target: "storage",

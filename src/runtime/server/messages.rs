@@ -7,6 +7,7 @@ use zoo_core::replica::event::Reloaded;
 use zoo_core::replica::message::ShardBatch;
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
+use zoo_core::tree::Tree;
 
 use super::shard::{Query, ShardPart};
 
@@ -33,6 +34,8 @@ pub(super) enum LogCommand {
     /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
     /// [`LogMessage::ConfigureFailed`].
     Configure(Configurations),
+    /// Free this tree before running later commands. Answered by [`LogMessage::Freed`].
+    Free(Box<Tree>),
     /// Exit at once, as in a power failure.
     Crash,
 }
@@ -43,6 +46,8 @@ pub(super) enum LogMessage {
     Report(Report),
     /// The state that was read back from disk after the log was truncated.
     Reloaded(Box<Reloaded>),
+    /// The tree from a `Free` command is gone.
+    Freed,
     /// The ensemble configurations from a `Configure` command have been saved durably.
     Configured,
     /// The configurations could not be saved. The reason was logged.

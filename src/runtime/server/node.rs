@@ -196,6 +196,7 @@ fn align_lengths(options: &mut Options) {
         Some(_) => options.storage.record_len_max,
         None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
     };
+    options.storage.keeps_log_for_learners = options.ensemble.is_some();
     let storage = options.storage.clone().with_extra_space(LOG_SPACE_EXTRA_BYTES);
     options.storage = storage.with_short_segments(record_len, LOG_SPACE_EXTRA_BYTES);
     let record_len_max = options.storage.record_len_max;

@@ -9,7 +9,7 @@ use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{DataDir, Finished};
 use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
-use zoo_runtime::rt::{executor, limits, process};
+use zoo_runtime::rt::{executor, limits};
 use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
@@ -22,8 +22,8 @@ use super::logging::{self, print_error, print_text};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
-use crate::config::{self, Config};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, restart, unprotected};
+use crate::config::{self, Config, Source};
 use crate::http::{self, HttpServer};
 
 /// Runs the server until it is stopped or fails.
@@ -91,7 +91,14 @@ fn configuration(args: &RunArgs) -> Result<Config, Failure> {
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let config = configuration(args)?;
     if let Some(path) = &config.security.sasl.pending_krb5_conf {
-        return Err(Failure::new(EXIT_CONFIG, super::krb5_conf::restart_with(path), None, None));
+        return Err(Failure::new(EXIT_CONFIG, restart::with_krb5_conf(path), None, None));
+    }
+    if !args.check {
+        let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
+        check_address_space(address_space)?;
+        // A configuration from a pipe cannot be read again.
+        let can_repeat = !matches!(args.source(), Ok(Source::File(path)) if !path.is_file());
+        restart::with_one_arena_if_tight(&config.storage.data_dir, address_space, can_repeat);
     }
     log_notices(&config);
     if args.check {
@@ -100,9 +107,6 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         return Ok(None);
     }
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
-    let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
-    check_address_space(address_space)?;
-    process::limit_arenas(address_space);
     warn_of_exposed_ports(&config);
     let mut http_options = config.http_options(has_ipv6());
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);

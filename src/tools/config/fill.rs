@@ -232,6 +232,7 @@ impl Config {
                 PurgeWhen::Never => 0,
                 PurgeWhen::AfterSnapshot | PurgeWhen::EveryMs(_) => self.storage.autopurge.retain as usize,
             },
+            keeps_log_for_learners: false,
             short_segments: None,
             scrub_interval: self.storage.scrub_interval,
         }

@@ -1,5 +1,6 @@
 //! The state that a member carries over from one role to the next.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::backoff::Caution;
@@ -29,6 +30,8 @@ pub(crate) struct Carryover {
     caution: Caution,
     /// If this member leads next, the timeouts of the sessions count from this time at the earliest.
     grace_until: Instant,
+    /// See `zab::Options::unfinished_diffs`. The set is emptied when this member serves again.
+    unfinished_diffs: BTreeSet<ServerId>,
     last_dial: u32,
 }
 
@@ -86,7 +89,16 @@ impl Carryover {
         std::mem::replace(&mut self.has_wrong_tree, is_wrong)
     }
 
-    pub(super) const fn note_serving(&mut self) {
+    pub(super) const fn unfinished_diffs(&self) -> &BTreeSet<ServerId> {
+        &self.unfinished_diffs
+    }
+
+    pub(super) fn note_unfinished_diffs(&mut self, members: &BTreeSet<ServerId>) {
+        self.unfinished_diffs.clone_from(members);
+    }
+
+    pub(super) fn note_serving(&mut self) {
+        self.unfinished_diffs.clear();
         (self.declined, self.has_wrong_tree) = (None, false);
     }
 

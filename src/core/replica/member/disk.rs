@@ -9,6 +9,7 @@ use crate::replica::event::Action;
 use crate::storage::core::{Command, FileEvent};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::storage::image::ImageSource;
+use crate::tree::Tree;
 
 /// The saved epochs and the pending storage operations.
 pub(crate) struct Disk {
@@ -27,6 +28,17 @@ pub(crate) struct Disk {
     log_kept: Option<Zxid>,
     /// The log is restoring files that another program has removed or changed.
     has_lost_files: bool,
+    tree: TreeState,
+}
+
+/// Whether the member has its tree in memory. Two large trees do not fit, so it drops one before it builds the next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TreeState {
+    Loaded,
+    /// The member has only an empty tree, but the old one still takes its memory.
+    Freeing,
+    /// The member has only an empty tree, which it must never save or serve.
+    Freed,
 }
 
 #[derive(Debug)]
@@ -55,6 +67,7 @@ impl Disk {
             completed: 0,
             log_kept: None,
             has_lost_files: false,
+            tree: TreeState::Loaded,
         }
     }
 
@@ -103,6 +116,33 @@ impl Disk {
         self.pending.iter().any(|(work, _)| !matches!(work, Work::Save(_)))
     }
 
+    pub(super) const fn tree(&self) -> TreeState {
+        self.tree
+    }
+
+    /// Whether the member has dropped its tree, and has asked the storage neither to reload nor to replace it.
+    pub(super) fn is_unloaded(&self) -> bool {
+        self.tree != TreeState::Loaded && !self.is_rebuilding()
+    }
+
+    /// Frees `tree`, and the versions of it that the log core holds.
+    pub(super) fn unload(&mut self, common: &mut Common, tree: Tree) {
+        self.tree = TreeState::Freeing;
+        common.emit(Action::Log(Command::Unload));
+        common.emit(Action::Free(Box::new(tree)));
+    }
+
+    pub(super) fn note_freed(&mut self) {
+        // A small snapshot may have arrived sooner.
+        if self.tree == TreeState::Freeing {
+            self.tree = TreeState::Freed;
+        }
+    }
+
+    pub(super) const fn note_loaded(&mut self) {
+        self.tree = TreeState::Loaded;
+    }
+
     /// Call this when an election ends. Operations that are requested from now on belong to the new role.
     pub(super) const fn begin_role(&mut self) {
         self.role_number += 1;
@@ -119,7 +159,9 @@ impl Disk {
         common.emit(Action::Log(Command::SaveEpochs(change)));
     }
 
+    /// Cuts the log after `to`, and reloads the tree. With `Zxid::MAX`, it only reloads.
     pub(super) fn truncate(&mut self, common: &mut Common, to: Zxid) {
+        assert!(self.tree != TreeState::Loaded, "a tree is reloaded beside the old one");
         if to < common.log_end() {
             tracing::warn!(
                 target: "ensemble",

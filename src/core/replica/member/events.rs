@@ -14,6 +14,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
     match event {
         Event::Log(report) => return handle_report(role, cx, &report),
         Event::Reloaded(state) => handle_truncated(role, cx, *state),
+        Event::Freed => cx.disk.note_freed(),
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
         Event::Notification { from, bytes } => handle_notification(role, cx, from, &bytes),
@@ -47,6 +48,11 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
         Report::Space { admit_through, full } => handle_space(role, cx, admit_through, full),
+        Report::Measured { after, bytes } => {
+            if let Role::Leading(leading) = role {
+                leading.handle_log_measured(cx, after, bytes);
+            }
+        }
         Report::EpochsSaved => handle_epochs_saved(role, cx),
         Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
         Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
@@ -159,7 +165,7 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 }
 
 /// Handles a failure to save the leader's snapshot. The snapshot has already replaced the state in memory, so the
-/// member reloads its old state from disk.
+/// member drops it, and then reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == RequestedBy::LatestRole && role.has_leader() {
         // Sit out the next election, because this server lacks the disk space to synchronize with any leader. Otherwise
@@ -168,7 +174,7 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }
-    cx.disk.truncate(cx.common, Zxid::MAX);
+    rebuild::drop_tree(cx);
 }
 
 /// Handles another server's vote.

@@ -19,7 +19,9 @@ impl Outbox {
         let is_holding = configurations.is_saving() && !configurations.has_failed();
         loop {
             match self.0.pop_front_if(|_| !is_holding).or_else(|| common.poll_action())? {
-                action @ (Action::Log(_) | Action::ToShard(..) | Action::Configure(_)) => return Some(action),
+                action @ (Action::Log(_) | Action::Free(_) | Action::ToShard(..) | Action::Configure(_)) => {
+                    return Some(action);
+                }
                 action if is_holding => self.0.push_back(action),
                 // A failed save ends the role. Its connections must still be closed.
                 action @ (Action::Listen(_) | Action::CloseLink(_) | Action::HangUp(_)) => return Some(action),

@@ -1,11 +1,28 @@
 //! Replaces the in-memory state with the leader's snapshot, or with the state reloaded from a truncated log.
+//!
+//! The old tree goes first ([`drop_tree`]), because two may not fit into memory. Its files stay until the new state is
+//! durable. If no new state arrives, the member reloads those files before it votes.
 
 use super::context::Context;
 use super::reconfig_common::{self, DataSource};
 use crate::ids::Zxid;
 use crate::replica::event::Reloaded;
 use crate::storage::image::ImageSource;
-use crate::tree::Version;
+use crate::tree::{Tree, Version};
+
+/// Replaces the tree with an empty one, and has the old one freed. The member must have no clients.
+pub(super) fn drop_tree(cx: &mut Context<'_>) {
+    let (now, empty) = (cx.now(), Tree::new(*cx.common.pipeline().tree().options()));
+    let old = cx.common.pipeline_mut().install(empty, [], Zxid::ZERO, now);
+    release_old_versions(cx);
+    cx.disk.unload(cx.common, old);
+}
+
+/// Makes the shards of a member without clients hold the newest version. An older one keeps all data that was replaced.
+pub(super) fn release_old_versions(cx: &mut Context<'_>) {
+    cx.common.publish_head();
+    cx.close_connections();
+}
 
 /// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
 /// background. If the server stops before the save completes, it restarts with its old state.
@@ -14,7 +31,6 @@ use crate::tree::Version;
 pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.common.pipeline_mut().begin_fuzzy();
-    cx.common.publish_head();
     cx.history.reset(zxid);
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.common.pipeline().sessions().iter().collect();
@@ -46,5 +62,7 @@ fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: Data
     let received = cx.common.pipeline_mut().create_version();
     reconfig_common::reconcile_with_data(cx, source);
     cx.common.restart_log_at(zxid);
+    cx.disk.note_loaded();
+    release_old_versions(cx);
     received
 }

@@ -10,7 +10,7 @@ use super::backoff::Backoff;
 use super::carryover::Carryover;
 use super::configurations::ConfigurationStore;
 use super::context::{Context, Step, StepDown};
-use super::disk::Disk;
+use super::disk::{Disk, TreeState};
 use super::full_disk::FullDisk;
 use super::hanging_disk::{HangingDisk, Work};
 use super::kept::Kept;
@@ -235,7 +235,8 @@ impl Member {
     fn watch_disk(&mut self, common: &Common) {
         let (now, durable) = (common.now().instant, common.log_durable());
         let has_work = durable < common.log_end() || self.role.waits_for_log_space() || !self.disk.is_idle();
-        let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || self.disk.is_rebuilding();
+        let is_rebuilding = self.disk.is_rebuilding() || self.disk.tree() == TreeState::Freeing;
+        let has_excuse = common.space().is_disk_full() || self.disk.has_lost_files() || is_rebuilding;
         let progress = (durable, self.disk.completed());
         let work = if !has_work || has_excuse {
             Work::None
@@ -305,7 +306,7 @@ impl Member {
             Role::Following(following) => following.step_down_if_snapshot_is_blocked(cx.common),
             _ => Ok(()),
         });
-        if !self.disk.is_rebuilding() {
+        if self.disk.tree() == TreeState::Loaded && !self.disk.is_rebuilding() {
             common.offer_snapshot();
         }
     }
@@ -428,7 +429,11 @@ impl Member {
     }
 
     pub(crate) fn read_pause(&self) -> Duration {
-        if let Role::Following(following) = &self.role { following.read_pause() } else { Duration::ZERO }
+        if let Role::Following(following) = &self.role {
+            following.read_pause(self.disk.tree())
+        } else {
+            Duration::ZERO
+        }
     }
 
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {

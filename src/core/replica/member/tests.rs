@@ -17,7 +17,7 @@ use crate::latency::{Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
-use crate::replica::event::{Action, DialId, Event, Now, Options};
+use crate::replica::event::{Action, DialId, Event, Now, Options, Reloaded};
 use crate::replica::message::{Connect, ConnectionId, QueryKind, ServingState, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Epochs, Replica};
 use crate::session::{Sessions, first_id};
@@ -72,6 +72,8 @@ struct World {
     to_shards: BTreeMap<i64, Vec<ToShard>>,
     /// If set, every truncation fails. This simulates logs that do not reach back to the truncation point.
     logs_begin_late: bool,
+    /// For each server: the tree that it has dropped, which stands for its files.
+    dropped: BTreeMap<i64, Tree>,
     /// For each server: the last role (`ServingState`) that it announced to its shards.
     announced: BTreeMap<i64, ServingState>,
     /// By server: the zxid and the session count of each requested snapshot.
@@ -210,6 +212,7 @@ impl World {
             events: VecDeque::new(),
             to_shards: BTreeMap::new(),
             logs_begin_late: false,
+            dropped: BTreeMap::new(),
             announced: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             installing: None,
@@ -345,6 +348,10 @@ impl World {
                     self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
                 }
                 Action::ReportWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
+                Action::Free(tree) => {
+                    self.dropped.insert(id, *tree);
+                    self.events.push_back((id, Event::Freed));
+                }
                 Action::LogToLink { .. } => panic!("the history in memory is long enough here"),
             }
         }
@@ -367,7 +374,8 @@ impl World {
                 let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
                 self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
             }
-            Command::Keep(_) | Command::Hold(_) => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Unload => {}
+            Command::Measure(after) => self.events.push_back((id, Event::Log(Report::Measured { after, bytes: None }))),
             Command::Install { source, .. } => {
                 let done = Event::Log(Report::Installed { zxid: source.info().zxid });
                 if let Some(backlog) = &mut self.installing {
@@ -375,6 +383,11 @@ impl World {
                     return;
                 }
                 self.events.push_back((id, done));
+                self.events.push_back((id, Event::space(u64::MAX / 2, false)));
+            }
+            Command::Truncate { to: Zxid::MAX } => {
+                let state = Reloaded { tree: self.dropped.remove(&id).unwrap(), sessions: BTreeMap::new() };
+                self.events.push_back((id, Event::Reloaded(Box::new(state))));
                 self.events.push_back((id, Event::space(u64::MAX / 2, false)));
             }
             Command::Truncate { to } if self.logs_begin_late => {

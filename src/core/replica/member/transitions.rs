@@ -19,6 +19,10 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
     if !matches!(role, Role::Settling) {
         return false;
     }
+    if cx.disk.is_unloaded() {
+        tracing::info!(target: "ensemble", "the synchronization has failed, reloading the old data from disk");
+        cx.disk.truncate(cx.common, Zxid::MAX);
+    }
     let is_settled = cx.disk.is_idle() && !cx.disk.has_lost_files() && cx.common.log_durable() >= cx.common.log_end();
     if !is_settled || cx.full_disk.abstains_until().is_some() {
         return false;
@@ -70,6 +74,7 @@ fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     options.has_keeper_writes = cx.common.pipeline().options().keeper_extensions;
     options.assumes_keeper_writes = cx.common.offered_keeper_writes();
     options.record_bytes_max = cx.common.pipeline().record_len_max();
+    options.unfinished_diffs.clone_from(cx.carryover.unfinished_diffs());
     options.reported_epoch = outcome.reported_epoch;
     options.supporters.clone_from(&outcome.supporters);
     options.follows_unlisted = cx.backoff.has_tried_others();

@@ -37,6 +37,9 @@ pub struct Options {
     /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
     /// snapshot is kept too.
     pub snapshots_retained: usize,
+    /// Whether a purge also keeps as much log as the newest snapshot is long. A returning learner then gets a DIFF
+    /// whenever that is the shorter way. A lack of disk space ends this until the next snapshot.
+    pub keeps_log_for_learners: bool,
     /// Allows shorter segments when disk space is low, within these limits. With `None`, every segment has the length
     /// [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
@@ -65,6 +68,7 @@ impl Default for Options {
             record_len_max: 8 << 20,
             force_sync: true,
             snapshots_retained: 3,
+            keeps_log_for_learners: false,
             short_segments: None,
             scrub_interval: None,
         }
@@ -192,6 +196,11 @@ pub enum Command {
     ///
     /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
     Keep(Option<Zxid>),
+    /// Find the size of the log after this zxid. The answer is [`Report::Measured`].
+    Measure(Zxid),
+    /// The caller has dropped its tree. Cancels a [`Command::Snapshot`] that still reads the tree, without a report.
+    /// Also stops the scrub, whose repair needs the tree. [`Command::Truncate`] or [`Command::Install`] must follow.
+    Unload,
     /// Keep files for the archiver. This replaces the previous hold. A full disk ends it.
     Hold(Hold),
     /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,
@@ -224,6 +233,13 @@ pub enum Report {
         admit_through: u64,
         /// Whether the device lacks space for another segment. If so, the limit will not grow until space is freed.
         full: bool,
+    },
+    /// The answer to [`Command::Measure`].
+    Measured {
+        /// The zxid in the command.
+        after: Zxid,
+        /// About how many bytes of the log follow that zxid. `None` if the log does not reach back so far.
+        bytes: Option<u64>,
     },
     /// A snapshot is complete, checked and durable.
     SnapshotDone(SnapshotDone),

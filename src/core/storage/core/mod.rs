@@ -226,6 +226,13 @@ impl LogCore {
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
             Command::Install { source, log_id } => self.handle_control(Control::Install { source, log_id }),
             Command::Keep(after) => self.purge.keep_after(after),
+            Command::Measure(after) => {
+                self.reports.push_back(Report::Measured { after, bytes: self.bytes_after(after) })
+            }
+            Command::Unload => {
+                self.snapshots.release_tree();
+                self.scrub.stop();
+            }
             Command::Hold(hold) => self.handle_hold(hold),
             Command::Tick => self.handle_tick(),
             Command::Close => {

@@ -55,6 +55,8 @@ pub(super) fn is_purged(name: &str) -> bool {
 pub(super) struct Purge {
     /// Another server still needs the records whose zxid is higher than this one.
     kept_after: Option<Zxid>,
+    /// This many bytes at the end of the log stay for learners that may return.
+    spare_bytes: u64,
     hold: Hold,
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
@@ -116,7 +118,8 @@ impl Purge {
 impl LogCore {
     /// Selects the files to purge, like Apache's `PurgeTxnLog`: the surplus snapshots, and the segments that none of
     /// the retained snapshots needs.
-    pub(super) fn choose_purge(&mut self) {
+    pub(super) fn choose_purge(&mut self, snapshot_len: u64) {
+        self.purge.spare_bytes = if self.options.keeps_log_for_learners { snapshot_len } else { 0 };
         let Some(oldest) = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained) else { return };
         let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
         let chosen = &mut self.purge.chosen;
@@ -136,6 +139,15 @@ impl LogCore {
         let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
         let was_held = std::mem::take(&mut self.purge.hold) != Hold::default();
         if (self.purge.kept_after.take().is_some() || was_held) && may_purge {
+            self.choose_segments();
+        }
+        self.purge_spare();
+    }
+
+    /// Purges the segments that were kept only in case a learner returns.
+    pub(super) fn purge_spare(&mut self) {
+        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
+        if std::mem::take(&mut self.purge.spare_bytes) > 0 && may_purge {
             self.choose_segments();
         }
     }
@@ -161,6 +173,23 @@ impl LogCore {
         held.min(bytes_max / self.options.segment_len) * self.options.segment_len
     }
 
+    /// Estimates the size of the log after `zxid`, or returns `None` if some of it is purged. Short segments count as
+    /// whole ones.
+    pub(super) fn bytes_after(&self, zxid: Zxid) -> Option<u64> {
+        let (in_use, end) = (&self.segments.in_use, self.frames.end);
+        let at = in_use.iter().rposition(|&(_, base)| base <= zxid)?;
+        let len_of =
+            |&(sequence, _): &(u64, Zxid)| if sequence == end.sequence { end.offset } else { self.options.segment_len };
+        let (base, last) = (in_use[at].1, in_use.get(at + 1).map_or(end.zxid, |&(_, base)| base));
+        // Zxids count records only within one epoch. The first record of a log follows the zxid 0.
+        let base = if base == Zxid::ZERO { Zxid::new(zxid.epoch(), 0) } else { base };
+        let mut first = len_of(&in_use[at]);
+        if base.epoch() == last.epoch() && base < last {
+            first = first * last.0.abs_diff(zxid.min(last).0) / last.0.abs_diff(base.0);
+        }
+        Some(first + in_use[at + 1..].iter().map(len_of).sum::<u64>())
+    }
+
     /// Removes the damaged files now, to free their space. Call this only if a leader or the log has their data.
     pub fn give_up_damaged_files(&mut self) {
         self.purge.chosen.extend(self.purge.leftovers.extract_if(.., |name| is_damaged(name)));
@@ -177,6 +206,9 @@ impl LogCore {
         for left in (0..covered_segments(&self.segments.in_use, oldest)).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
             if base > kept_after && left < kept_max || base > self.purge.hold.after && left < held_max {
+                break;
+            }
+            if (self.segments.in_use.len() as u64 - 1) * self.options.segment_len < self.purge.spare_bytes {
                 break;
             }
             self.purge.chosen.push(segment_name(sequence));

@@ -47,6 +47,8 @@ pub(super) struct Scrub {
     budget: u64,
     /// The state that the caller has offered before it closes the log. It is needed if a recent segment is damaged.
     offer: Option<Box<dyn SnapshotSource>>,
+    /// Set while the caller has no tree to repair from. The log is reopened afterwards, with a new scrub.
+    is_stopped: bool,
 }
 
 struct Schedule {
@@ -87,7 +89,12 @@ impl Scrub {
             reading: None,
             budget: 0,
             offer: None,
+            is_stopped: false,
         }
+    }
+
+    pub(super) const fn stop(&mut self) {
+        self.is_stopped = true;
     }
 
     pub(super) const fn holds_offer(&self) -> bool {
@@ -186,7 +193,8 @@ impl LogCore {
 
     /// Runs the next slice. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_scrub(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        let may_read = self.scrub.budget > 0 && self.guard.phase().is_none() && !self.is_rebuilding();
+        let may_read =
+            self.scrub.budget > 0 && !self.scrub.is_stopped && self.guard.phase().is_none() && !self.is_rebuilding();
         if !may_read && !self.scrub.holds_offer() {
             return Ok(false);
         }

@@ -109,6 +109,14 @@ impl Snapshots {
         self.job.as_ref().is_some_and(SnapshotJob::is_install)
     }
 
+    /// Drops the routine snapshots that hold a version of the tree. The next slice removes a file that was begun.
+    pub(super) fn release_tree(&mut self) {
+        self.waiting = None;
+        if let Some(job) = self.job.as_mut().filter(|job| job.purpose == Purpose::Routine && job.source.is_some()) {
+            (job.source, job.step) = (None, SnapshotStep::Canceled);
+        }
+    }
+
     /// Drops any snapshot that is in progress or queued, without using the disk.
     pub(super) fn forget_work(&mut self) {
         self.job = None;
@@ -166,6 +174,8 @@ enum SnapshotStep {
     Check(Box<SnapshotReader>),
     /// The file is verified. The snapshot now waits until the log is durable up to the snapshot's zxid.
     Publish,
+    /// The tree is gone, so the file will never be complete.
+    Canceled,
 }
 
 impl LogCore {
@@ -182,6 +192,11 @@ impl LogCore {
             }
         }
         let Some(mut job) = self.snapshots.job.take() else { return Ok(false) };
+        if matches!(job.step, SnapshotStep::Canceled) {
+            disk.close(job.file);
+            remove_if_present(disk, &job.name)?;
+            return Ok(true);
+        }
         if let Some(now) = self.activity.now()
             && !self.remaining_snapshot_pause(&job, now).is_zero()
         {
@@ -383,6 +398,7 @@ impl LogCore {
                 }
                 Ok(Work::Again)
             }
+            SnapshotStep::Canceled => unreachable!("a canceled snapshot gets no slice"),
             SnapshotStep::Publish if matches!(job.purpose, Purpose::Install { .. }) => Ok(Work::Done),
             SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::InFlight),
             SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::InFlight } else { Work::Done }),
@@ -440,7 +456,7 @@ impl LogCore {
         }
         self.guard.request_check();
         self.count_later_snapshot();
-        self.choose_purge();
+        self.choose_purge(done.len);
     }
 
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {
@@ -453,6 +469,7 @@ impl LogCore {
 
     fn report_failed_snapshot(&mut self, zxid: Zxid, purpose: Purpose, error: StorageError) {
         self.give_up_kept();
+        self.purge_spare();
         match purpose {
             Purpose::Routine => self.reports.push_back(Report::SnapshotFailed { zxid, error }),
             Purpose::Emergency => self.report_failed_restore(error),

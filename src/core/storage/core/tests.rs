@@ -28,6 +28,7 @@ fn options() -> Options {
         force_sync: true,
         snapshots_retained: 2,
         short_segments: None,
+        keeps_log_for_learners: false,
         scrub_interval: None,
     }
 }

@@ -245,7 +245,8 @@ pub fn reload(
 ) -> Result<(LogCore, Recovered), StorageError> {
     let (how, log_id) = (core.options().clone(), core.log_id());
     core.release(disk)?;
-    let recovered = recover(disk, options, progress)?;
+    // The caller still has its history.
+    let recovered = recover(disk, &Options { history_records_max: 0, ..options.clone() }, progress)?;
     let core = LogCore::open(disk, how, &recovered.log, log_id)?;
     Ok((core, recovered))
 }

@@ -11,15 +11,13 @@
 //! one *batch*. Other threads can take the batch from there.
 //!
 //! ```text
-//!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes all global batches
+//!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes one global batch
 //!                                                       too long: becomes a global batch
-//!   global        PUT_ASIDE[3] ─▶ o ─▶ o ─▶ o ...       a batch; its first block links to the next batch
-//!                                 ▼
+//!   global        PUT_ASIDE[3] ─▶ o ─▶ o ─▶ o ...       a batch
 //!                                 o ─▶ o ─▶ o ...
 //! ```
 //!
-//! The global lists are lock-free. A thread pushes one batch at a time, but always takes all batches of a list at once.
-//! This avoids the ABA problem.
+//! A thread takes only one batch at a time. So the threads that load a tree share the blocks of the tree before it.
 //!
 //! Freed blocks are never returned to the system, just like freed tree nodes. They are kept for later allocations of
 //! the same size, so some memory may stay unused. To limit that waste, this module allocates only short blocks
@@ -30,7 +28,7 @@
 use std::alloc::{Layout, dealloc};
 use std::cell::UnsafeCell;
 use std::ptr::{self, NonNull};
-use std::sync::atomic::{AtomicPtr, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use super::pool::{HUGE_PAGE_LEN, chunk, system};
@@ -48,7 +46,7 @@ const STEP: usize = size_of::<usize>();
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
-/// The smallest size class, in words. A free block stores the two pointers of `Free`, so no block may be smaller.
+/// The smallest size class, in words. A free block stores the pointer of `Free`, so no block may be smaller.
 const CLASS_MIN: usize = size_of::<Free>() / STEP;
 /// How many free blocks of one size a thread keeps before it moves them to the global list.
 const KEPT_MAX: u32 = 1024;
@@ -60,13 +58,20 @@ const CHUNK_LEN_MIN: usize = 16 << 10;
 struct Free {
     /// The next block in the batch.
     next: *mut Self,
-    /// Links to the first block of the next batch. Only the first block of each batch uses this field.
-    next_batch: *mut Self,
 }
+
+/// The first block of a list of free blocks that belongs to no thread.
+struct Batch(NonNull<Free>);
+
+// SAFETY: a `Batch` is the only owner of its blocks.
+unsafe impl Send for Batch {}
 
 /// The global lists of free blocks, one for each size class. A thread that has too many free blocks moves a batch of
 /// them here.
-static PUT_ASIDE: [AtomicPtr<Free>; CLASSES] = [const { AtomicPtr::new(ptr::null_mut()) }; CLASSES];
+static PUT_ASIDE: [Mutex<Vec<Batch>>; CLASSES] = [const { Mutex::new(Vec::new()) }; CLASSES];
+
+/// Whether each of those lists has a batch. It changes only under that list's lock.
+static HAS_BATCHES: [AtomicBool; CLASSES] = [const { AtomicBool::new(false) }; CLASSES];
 
 /// When a thread exits, the unused remainder of its chunk is kept here.
 static RESTS: Mutex<Vec<Rest>> = Mutex::new(Vec::new());
@@ -91,14 +96,11 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Spare batches of free blocks that this thread has taken from the global list. When the free list at `first` runs
-    /// out, it is refilled with the next of these batches.
-    batches: *mut Free,
 }
 
 thread_local! {
     static OWN: UnsafeCell<Own> = const { UnsafeCell::new(Own {
-        lists: [List { first: ptr::null_mut(), len: 0, batches: ptr::null_mut() }; CLASSES],
+        lists: [List { first: ptr::null_mut(), len: 0 }; CLASSES],
         rest: Rest { start: ptr::null_mut(), len: 0 },
         chunks_len: 0,
     }) };
@@ -138,9 +140,9 @@ pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     let own = OWN.try_with(|own| unsafe { (*own.get()).free(block, class) });
     if own.is_err() {
         // SAFETY: the block is unused, word-aligned and large enough for a `Free`. `put_aside` expects a batch of free
-        // blocks. This block is a valid batch on its own, because its `next` and `next_batch` pointers are null.
+        // blocks. This block is a valid batch on its own, because its `next` pointer is null.
         unsafe {
-            block.write(Free { next: ptr::null_mut(), next_batch: ptr::null_mut() });
+            block.write(Free { next: ptr::null_mut() });
             put_aside(block, class);
         }
     }
@@ -160,19 +162,12 @@ impl Own {
     /// The slow path for an empty free list.
     #[cold]
     fn allocate_slowly(&mut self, class: usize) -> NonNull<u8> {
-        let list = &mut self.lists[class];
-        if list.batches.is_null() {
-            // Acquire pairs with the release in `put_aside`, so the writes to the blocks are visible.
-            list.batches = PUT_ASIDE[class].swap(ptr::null_mut(), Ordering::Acquire);
-        }
-        if let Some(batch) = NonNull::new(list.batches) {
-            // SAFETY: this thread owns every batch in `list.batches`. It took them from `PUT_ASIDE` with the swap
-            // above, either in this call or in an earlier one. Both fields of the batch's first block are initialized.
-            let &Free { next, next_batch } = unsafe { batch.as_ref() };
+        if let Some(Batch(first)) = take_batch(class) {
             // The batch's length is unknown, so count it as 0. An inexact `len` is acceptable, because its only purpose
             // is to limit the list's growth.
-            (list.first, list.len, list.batches) = (next, 0, next_batch);
-            return batch.cast();
+            // SAFETY: this thread now owns the batch, whose blocks were initialized by `free`.
+            self.lists[class] = List { first: unsafe { first.as_ref().next }, len: 0 };
+            return first.cast();
         }
         let len = class * STEP;
         if self.rest.len < len {
@@ -216,7 +211,7 @@ impl Own {
             (list.first, list.len) = (ptr::null_mut(), 0);
         }
         // SAFETY: the block is unused and large enough, by this function's contract.
-        unsafe { block.write(Free { next: list.first, next_batch: ptr::null_mut() }) };
+        unsafe { block.write(Free { next: list.first }) };
         list.first = block.as_ptr();
         list.len += 1;
     }
@@ -227,17 +222,19 @@ impl Own {
 /// # Safety
 /// `batch` heads a list of free blocks of this class. The caller owns the list and must not use it afterwards.
 unsafe fn put_aside(batch: NonNull<Free>, class: usize) {
-    let place = &PUT_ASIDE[class];
-    let mut next_batch = place.load(Ordering::Relaxed);
-    loop {
-        // SAFETY: the caller owns the batch until the compare-and-swap below succeeds.
-        unsafe { (*batch.as_ptr()).next_batch = next_batch };
-        // `Ordering::Release` makes this thread's writes to the blocks visible to the thread that takes them.
-        match place.compare_exchange_weak(next_batch, batch.as_ptr(), Ordering::Release, Ordering::Relaxed) {
-            Ok(_) => return,
-            Err(now) => next_batch = now,
-        }
+    let mut batches = PUT_ASIDE[class].lock().unwrap_or_else(PoisonError::into_inner);
+    batches.push(Batch(batch));
+    HAS_BATCHES[class].store(true, Ordering::Relaxed);
+}
+
+fn take_batch(class: usize) -> Option<Batch> {
+    // While a tree grows, every allocation comes here. The hint spares them the lock.
+    if !HAS_BATCHES[class].load(Ordering::Relaxed) {
+        return None;
     }
+    let mut batches = PUT_ASIDE[class].lock().unwrap_or_else(PoisonError::into_inner);
+    HAS_BATCHES[class].store(batches.len() > 1, Ordering::Relaxed);
+    batches.pop()
 }
 
 impl Drop for Own {
@@ -247,15 +244,6 @@ impl Drop for Own {
             if let Some(first) = NonNull::new(list.first) {
                 // SAFETY: this thread owns the list and stops using it.
                 unsafe { put_aside(first, class) };
-            }
-            let mut batches = list.batches;
-            while let Some(batch) = NonNull::new(batches) {
-                // SAFETY: this thread owns the batch and stops using it. `next_batch` is read before `put_aside` hands
-                // the batch to other threads.
-                unsafe {
-                    batches = batch.as_ref().next_batch;
-                    put_aside(batch, class);
-                }
             }
         }
         // Leave the unused end of this thread's chunk to other threads, but only if the largest block fits in it.

@@ -10,7 +10,7 @@ fn grown(paths: &[&str]) -> World {
 }
 
 fn lost(own: &World, other: &World) -> Option<String> {
-    own.tree.view().loss_by(other.tree.view())
+    own.tree.view().outline().loss_by(other.tree.view())
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn a_later_state_of_the_same_history_loses_nothing() {
     ];
     for (number, step) in steps.iter().enumerate() {
         step(&mut world);
-        assert_eq!(before.loss_by(world.tree.view()), None, "step {number}");
+        assert_eq!(before.outline().loss_by(world.tree.view()), None, "step {number}");
     }
 }
 

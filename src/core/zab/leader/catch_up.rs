@@ -23,7 +23,7 @@
 use bytes::Bytes;
 
 use super::broadcast::Proposal;
-use super::link::Handshake;
+use super::link::{Handshake, Link};
 use super::{Leader, LeaderAction, LinkId};
 use crate::ids::Zxid;
 use crate::time::Instant;
@@ -69,6 +69,7 @@ impl Leader {
     /// needs are not yet durable in the leader's log. Call this periodically.
     pub fn resume_catch_ups(&mut self, history: &History) {
         self.synchronize_waiting(self.now, history);
+        self.give_up_measuring(history);
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
             self.catch_up(id, history);
@@ -78,7 +79,8 @@ impl Leader {
     /// Tells which part of the log is still needed by learners that are catching up. The leader must keep every record
     /// whose zxid is higher than the returned one. Returns `None` if no learner is catching up.
     pub fn log_needed(&self) -> Option<Zxid> {
-        self.links.values().filter(|link| link.is_catching_up()).map(|link| link.flushed).min()
+        let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::AwaitLogSize;
+        self.links.values().filter(needs_log).map(|link| link.flushed).min()
     }
 
     /// Sends the learner the next piece of the records that it lacks. Call this only after the connection has sent all

@@ -387,6 +387,7 @@ impl Leader {
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
         let deadline = now + self.options.settings.sync_timeout();
         if let Some(link) = self.links.get_mut(&id) {
+            self.options.unfinished_diffs.remove(&link.server);
             link.stage = Handshake::Serving;
             link.deadline = deadline;
             link.last_received = now;

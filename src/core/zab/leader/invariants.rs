@@ -90,7 +90,9 @@ impl Leader {
             // An epoch is saved before any packet announces it.
             Handshake::AwaitAckEpoch | Handshake::AwaitEpochQuorum => LeaderPhase::CollectingAcks,
             // Only a history that has passed discovery may replace a learner's.
-            Handshake::CatchingUp | Handshake::AwaitNewLeaderAck | Handshake::AwaitStart => LeaderPhase::SavingCurrent,
+            Handshake::AwaitLogSize | Handshake::CatchingUp | Handshake::AwaitNewLeaderAck | Handshake::AwaitStart => {
+                LeaderPhase::SavingCurrent
+            }
             Handshake::Serving => LeaderPhase::Established,
         };
         assert!(phase >= earliest, "server {server} is in {stage:?} while the leader is in {phase:?}");

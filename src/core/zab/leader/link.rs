@@ -35,6 +35,8 @@ pub(super) enum Handshake {
     /// This learner has sent ACKEPOCH. The leader still waits for ACKEPOCH from a quorum. A voter that a pending
     /// reconfiguration adds also stays in this state until a quorum of the old voters has synchronized.
     AwaitEpochQuorum,
+    /// The leader waits for the size of the log that this learner lacks, to choose between DIFF and SNAP.
+    AwaitLogSize,
     /// The leader is sending the committed history as fast as the connection allows. The learner gets no new proposals
     /// yet.
     CatchingUp,

@@ -103,6 +103,12 @@ pub enum LeaderAction {
         /// The snapshot's zxid.
         zxid: Zxid,
     },
+    /// Make the log keep what [`Leader::log_needed`] says. Then find the size of its records after this zxid, and call
+    /// [`Leader::log_measured`].
+    MeasureLog {
+        /// The last record that a learner has.
+        after: Zxid,
+    },
     /// Read committed records from the log and send them to the learner. Start with the first record after the zxid
     /// `after`, and end with the record at `through`. All of these records are already durable.
     ///
@@ -417,9 +423,11 @@ impl Leader {
                 Ok(())
             }
             Handshake::Serving => self.serve(now, id, packet),
-            Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::CatchingUp | Handshake::AwaitStart => {
-                Err(format!("unexpected packet {:?}", packet.kind))
-            }
+            Handshake::AwaitEpoch
+            | Handshake::AwaitEpochQuorum
+            | Handshake::AwaitLogSize
+            | Handshake::CatchingUp
+            | Handshake::AwaitStart => Err(format!("unexpected packet {:?}", packet.kind)),
         };
         if let Err(why) = result {
             self.close(id, why);

@@ -1,7 +1,7 @@
 //! Chooses between DIFF, TRUNC and SNAP, and sends the packets. The choice is a pure function (Apache's
 //! `LearnerHandler.syncFollower`).
 //!
-//! The leader keeps its history, the recently committed records, in an in-memory ring. A DIFF is possible only if the
+//! The leader keeps its history, the recently committed records, in an in-memory ring. It sends a DIFF at once if the
 //! ring holds every record that the learner lacks.
 //!
 //! Whether the ring holds those records depends on the learner's last zxid. That zxid must be the leader's last zxid,
@@ -10,15 +10,26 @@
 //!
 //! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. When neither DIFF nor
 //! TRUNC can bring the learner up to date, the leader sends a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
+//!
+//! A learner from before the ring may get its DIFF from the log on disk. The leader first asks the log to keep those
+//! records, and to measure them. It does not read them in advance, so such a DIFF can fail: a segment may be damaged,
+//! or a record too long for the learner. Whatever the cause, that learner gets a snapshot at its next attempt.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::link::Handshake;
 use super::{Leader, LeaderAction, LinkId};
-use crate::ids::Zxid;
+use crate::ids::{ServerId, Zxid};
 use crate::time::Instant;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::History;
+
+/// An Apache learner keeps a whole DIFF in memory. So it gets at most this part of a snapshot's size, as from an Apache
+/// leader (`snapshotSizeFactor`).
+const APACHE_DIFF_DIVISOR: u64 = 3;
 
 /// How a learner is brought up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,14 +102,11 @@ impl Leader {
     ///   proposal must come after NEWLEADER, or the active configuration would overwrite the proposed one.
     pub(super) fn synchronize(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
-        let last_processed = history.last_processed();
         let deadline = now + self.options.settings.init_timeout();
         let pass = self.first_pass(history);
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Handshake::CatchingUp;
         link.pass = Some(pass);
         link.deadline = deadline;
-        link.flushed = last_processed;
         let peer = link.peer_last;
         let is_too_long = |(_, record): &(Zxid, Bytes)| record.len() > self.options.record_bytes_max;
         // Records that this leader has yet to propose come from another history, for example from before a restore.
@@ -108,8 +116,73 @@ impl Leader {
             SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from } if history.after(from).any(is_too_long) => {
                 SyncPlan::Snap
             }
+            SyncPlan::Snap if !force_snapshot && self.may_send_log(id, history) => return self.measure_log(id),
             planned => planned,
         };
+        self.begin_catch_up(id, planned, history);
+    }
+
+    /// Whether the learner's history is a prefix of this one, ends before the ring, and deserves a try with the log.
+    fn may_send_log(&self, id: LinkId, history: &History) -> bool {
+        let (server, peer) = (self.links[&id].server, self.links[&id].peer_last);
+        // An Apache learner compares no lineages. Only this leader's own epoch cannot be from another timeline.
+        let is_prefix = self.lineage().contains(peer) && (!self.is_apache(server) || peer.epoch() == self.epoch);
+        is_prefix
+            && peer < history.base()
+            && !history.after(peer).any(|(_, record)| record.len() > self.options.record_bytes_max)
+            && self.options.configurations.is_member(server)
+            && !self.options.unfinished_diffs.contains(&server)
+    }
+
+    fn is_apache(&self, server: ServerId) -> bool {
+        self.features.reported.get(&server).is_none_or(|reported| *reported == Capabilities::NONE)
+    }
+
+    fn measure_log(&mut self, id: LinkId) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        (link.stage, link.flushed) = (Handshake::AwaitLogSize, link.peer_last);
+        self.actions.push_back(LeaderAction::MeasureLog { after: link.peer_last });
+    }
+
+    /// Handles the answer to [`LeaderAction::MeasureLog`]. `log_bytes` is `None` if the log lacks some of the records.
+    /// `snapshot_bytes` is the size that a snapshot would have now.
+    pub fn log_measured(&mut self, after: Zxid, log_bytes: Option<u64>, snapshot_bytes: u64, history: &History) {
+        for id in self.links_in(Handshake::AwaitLogSize) {
+            let (server, peer) = (self.links[&id].server, self.links[&id].peer_last);
+            if peer != after {
+                continue;
+            }
+            let bytes_max = snapshot_bytes / if self.is_apache(server) { APACHE_DIFF_DIVISOR } else { 1 };
+            if log_bytes.is_some_and(|bytes| bytes <= bytes_max) {
+                self.options.unfinished_diffs.insert(server);
+                self.begin_catch_up(id, SyncPlan::Diff { announce: history.last_record(), from: peer }, history);
+            } else {
+                self.begin_catch_up(id, SyncPlan::Snap, history);
+            }
+        }
+    }
+
+    /// Sends a snapshot to each learner that has waited half a tick for the log's answer. A snapshot needs no disk.
+    pub(super) fn give_up_measuring(&mut self, history: &History) {
+        let limit = self.options.settings.half_tick();
+        for id in self.links_in(Handshake::AwaitLogSize) {
+            if self.links[&id].pass.is_some_and(|pass| self.now.since(pass.began) >= limit) {
+                self.begin_catch_up(id, SyncPlan::Snap, history);
+            }
+        }
+    }
+
+    /// The members that were offered a DIFF from the log, and have not joined since. See
+    /// [`Options::unfinished_diffs`](crate::zab::Options::unfinished_diffs).
+    pub const fn unfinished_diffs(&self) -> &BTreeSet<ServerId> {
+        &self.options.unfinished_diffs
+    }
+
+    fn begin_catch_up(&mut self, id: LinkId, planned: SyncPlan, history: &History) {
+        self.assert_is_committed(history);
+        let last_processed = history.last_processed();
+        let Some(link) = self.links.get_mut(&id) else { return };
+        (link.stage, link.flushed) = (Handshake::CatchingUp, last_processed);
         let sent = match planned {
             SyncPlan::Diff { announce, from } => {
                 self.send(id, QuorumPacket::new(PacketType::DIFF, announce));

@@ -74,7 +74,7 @@ pub enum LearnerAction {
         to: Zxid,
     },
     /// The next bytes on the link are a snapshot as of `zxid`. The caller must load it without changing the server's
-    /// current state, and then call [`Learner::snapshot_received`]. After the snapshot, the link carries packets again.
+    /// files, and then call [`Learner::snapshot_received`]. After the snapshot, the link carries packets again.
     /// The caller must discard an incomplete snapshot (ZOOKEEPER-3642).
     ///
     /// An Apache leader's snapshot is fuzzy: it has everything up to `zxid`, and perhaps effects of later records. The

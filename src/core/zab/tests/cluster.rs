@@ -733,6 +733,7 @@ impl Cluster {
     // Performs the actions of the state machines.
 
     fn carry_out(&mut self, id: ServerId) {
+        let mut measured = Vec::new();
         loop {
             let node = self.node(id);
             let action = match &mut node.role {
@@ -747,7 +748,15 @@ impl Cluster {
                 _ => None,
             };
             match action {
+                // Like any event, the answer waits until all actions are performed.
+                None if let Some(after) = measured.pop() => {
+                    let log_bytes = self.random.chance(50).then_some(0);
+                    if let Role::Leading(leader, history) = &mut self.node(id).role {
+                        leader.log_measured(after, log_bytes, 0, history);
+                    }
+                }
                 None => break,
+                Some(Ok(LeaderAction::MeasureLog { after })) => measured.push(after),
                 Some(Ok(action)) => self.leader_action(id, action),
                 Some(Err(action)) => self.learner_action(id, action),
             }
@@ -789,6 +798,7 @@ impl Cluster {
                     wire.to_learner.push_back(Message::Snapshot(end.to_vec(), true));
                 }
             }
+            LeaderAction::MeasureLog { .. } => unreachable!("`carry_out` answers it"),
             LeaderAction::SendLog { link, after, through } => {
                 let node = &self.nodes[&id];
                 assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only durable records can be read");

@@ -262,6 +262,7 @@ impl EventLoop {
                 self.replica.handle(now, Event::Log(report));
             }
             ToReplicaInbox::Log(LogMessage::Reloaded(state)) => self.replica.handle(now, Event::Reloaded(state)),
+            ToReplicaInbox::Log(LogMessage::Freed) => self.replica.handle(now, Event::Freed),
             ToReplicaInbox::Log(LogMessage::Configured) => self.replica.handle(now, Event::Configured),
             ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
             ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {

@@ -89,6 +89,7 @@ impl Output {
                     }
                     let _ = self.log.send(LogCommand::Core(command)).await;
                 }
+                Action::Free(tree) => drop(self.log.send(LogCommand::Free(tree)).await),
                 Action::ToShard(shard, mut message) => {
                     self.prepare_for_shard(shard, &mut message);
                     if matches!(&message, ToShard::Published(published) if !published.answers(shard)) {
@@ -257,7 +258,9 @@ impl Output {
             }
             Action::ToLeader(dial, bytes) => peers.to_leader(dial, bytes),
             Action::HangUp(dial) => peers.hang_up(dial),
-            Action::Log(_) | Action::ToShard(..) | Action::Configure(_) => panic!("not a peer action"),
+            Action::Log(_) | Action::Free(_) | Action::ToShard(..) | Action::Configure(_) => {
+                panic!("not a peer action")
+            }
         }
     }
 }

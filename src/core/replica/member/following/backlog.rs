@@ -35,6 +35,8 @@ pub(super) struct Backlog {
     open_records: u64,
     /// Batches that wait for log space, oldest first, with their record counts.
     queued: VecDeque<(Batch, u64)>,
+    /// While the learner catches up: the last zxid and the cost of each batch that the log has taken, but not yet written.
+    unwritten: VecDeque<(Zxid, u64)>,
     /// Whether the backlog has been empty at least once since this learner started to serve clients.
     has_caught_up: bool,
 }
@@ -72,6 +74,7 @@ impl Backlog {
         let bytes_max = if self.has_caught_up { BACKLOG_BYTES_MAX } else { CATCH_UP_BACKLOG_BYTES_MAX };
         let is_within_limit = self.queued_bytes() <= bytes_max;
         self.append_backlog(common);
+        while self.unwritten.pop_front_if(|(last, _)| *last <= common.log_durable()).is_some() {}
         self.has_caught_up |= is_serving && self.queued.is_empty();
         is_within_limit || self.queued.is_empty()
     }
@@ -80,6 +83,7 @@ impl Backlog {
     /// too long, the leader disconnects this follower.
     pub(super) fn append_backlog(&mut self, common: &mut Common) {
         while let Some((batch, records)) = self.queued.pop_front_if(|(batch, _)| common.space().fits(batch.cost())) {
+            self.unwritten.extend((!self.has_caught_up).then(|| (batch.last(), batch.cost())));
             common.append(batch, records);
         }
     }
@@ -103,8 +107,9 @@ impl Backlog {
     }
 
     /// Whether the learner should read more slowly from its leader. This is the case if the learner is still catching
-    /// up, and more than `BACKLOG_SLOW_BYTES` are waiting for log space.
+    /// up, and more than `BACKLOG_SLOW_BYTES` are waiting for log space or for the disk.
     pub(super) fn is_far_behind(&self) -> bool {
-        !self.has_caught_up && self.queued_bytes() > BACKLOG_SLOW_BYTES
+        let unwritten = || self.unwritten.iter().map(|(_, cost)| cost).sum::<u64>();
+        !self.has_caught_up && self.queued_bytes() + unwritten() > BACKLOG_SLOW_BYTES
     }
 }

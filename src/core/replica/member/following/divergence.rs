@@ -4,7 +4,7 @@ use crate::ids::{Epoch, Zxid};
 use crate::lineage::Relation;
 use crate::replica::member::context::{Context, StepDown};
 use crate::replica::member::trust;
-use crate::tree::Tree;
+use crate::tree::{Outline, Tree};
 use crate::wire::trust::Trust;
 use crate::zab::Learner;
 
@@ -30,14 +30,22 @@ pub(super) fn decline(zab: &Learner, cx: &mut Context<'_>, why: String) -> StepD
     StepDown::because(why)
 }
 
-/// Checks that the leader's snapshot `state` contains the data of a former standalone server. That data has no id.
-pub(super) fn check_standalone_data(zab: &Learner, cx: &mut Context<'_>, state: &Tree) -> Result<(), StepDown> {
+/// The data of a former standalone server, which has no id. `None` if this member is no such server.
+pub(super) fn standalone_data(zab: &Learner, cx: &Context<'_>) -> Option<Outline> {
     let log_end = cx.common.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch() == Epoch(0) && trust::current(cx) == Trust::Complete;
     let is_unverified = was_standalone && zab.relation() == Some(Relation::Unverified);
-    let Some(path) = is_unverified.then(|| cx.common.pipeline().view().loss_by(state.view())).flatten() else {
-        return Ok(());
-    };
+    is_unverified.then(|| cx.common.pipeline().view().outline())
+}
+
+/// Checks that the leader's snapshot `state` contains this member's [`standalone_data`].
+pub(super) fn check_standalone_data(
+    zab: &Learner,
+    cx: &mut Context<'_>,
+    own: &Outline,
+    state: &Tree,
+) -> Result<(), StepDown> {
+    let Some(path) = own.loss_by(state.view()) else { return Ok(()) };
     trust::enter(cx, Trust::Diverged);
     Err(decline(zab, cx, format!("the leader lacks this member's znode {path}")))
 }

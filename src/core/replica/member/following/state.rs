@@ -24,6 +24,7 @@ use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
+use crate::replica::member::disk::TreeState;
 use crate::replica::member::forwarding::Forwarding;
 use crate::replica::member::kept::Kept;
 use crate::replica::member::{rebuild, reconfig_common, trust};
@@ -32,6 +33,7 @@ use crate::replica::transfer::TransferRefused;
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
+use crate::tree::Outline;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::PacketType;
@@ -53,6 +55,13 @@ pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 /// early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
+/// A synchronizing learner lets its shards release their version after this many bytes of records. Otherwise a long DIFF
+/// could replace all data, and the shards would hold a second tree.
+const RELEASE_AFTER_BYTES: usize = 8 << 20;
+
+/// The same for a learner that has kept connections, which must then be closed. A DIFF from the ring is shorter.
+const KEPT_RELEASE_AFTER_BYTES: usize = 64 << 20;
+
 /// A read of this many bytes is more than pings, even if it completes no packet.
 const PINGS_LEN_MAX: usize = 512;
 
@@ -73,6 +82,10 @@ pub(crate) struct Following {
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
     digests: Digests,
+    /// The size of the records applied during the synchronization, since the shards last got a version.
+    unreleased_bytes: usize,
+    /// What the leader's snapshot must contain, if this member was a standalone server.
+    standalone_data: Option<Outline>,
     /// The records that are not yet durable, kept for latency metrics. Each entry covers consecutive records with the
     /// same creation time, and holds `(last zxid, creation time, number of records)`.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
@@ -111,6 +124,8 @@ impl Following {
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
+            unreleased_bytes: 0,
+            standalone_data: None,
             unacknowledged: VecDeque::new(),
         }
     }
@@ -165,6 +180,10 @@ impl Following {
         }
         if self.is_left_behind(cx.common) && cx.hanging_disk.is_lost() {
             return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
+        }
+        if cx.disk.has_lost_files() && cx.disk.is_unloaded() {
+            // The log may wait for the tree, which would never come.
+            return Err(StepDown::because("data files were lost during the transfer of a snapshot"));
         }
         if self.reconfiguration.is_stepping_down() {
             self.reconfiguration.finish_if_saved(cx)?;
@@ -309,10 +328,10 @@ impl Following {
     }
 
     /// How long to pause between reads from the leader's connection, to apply back-pressure.
-    pub(crate) fn read_pause(&self) -> Duration {
+    pub(crate) fn read_pause(&self, tree: TreeState) -> Duration {
         if self.zab.is_near_limit() {
             LONG_READ_PAUSE
-        } else if self.zab.is_full() {
+        } else if self.zab.is_full() || tree == TreeState::Freeing {
             STEP_READ_PAUSE
         } else if self.backlog.is_far_behind() {
             SLOW_READ_PAUSE
@@ -462,22 +481,19 @@ impl Following {
                 reconfig::handle_proposed(&mut self.zab, cx, &text, is_awaited)?;
             }
             LearnerAction::ConfigurationActivated { text, designated } => self.activate(cx, &text, designated)?,
-            LearnerAction::Truncate { .. } | LearnerAction::InstallSnapshot { .. } if cx.disk.has_lost_files() => {
+            LearnerAction::Truncate { .. }
+            | LearnerAction::ReceiveSnapshot { .. }
+            | LearnerAction::InstallSnapshot { .. }
+                if cx.disk.has_lost_files() =>
+            {
                 return Err(StepDown::because("lost data files must be restored before the log can change"));
             }
             LearnerAction::Truncate { to } => {
                 self.note_synchronization("TRUNC");
+                rebuild::drop_tree(cx);
                 cx.disk.truncate(cx.common, to);
             }
-            LearnerAction::ReceiveSnapshot { zxid } => {
-                self.note_synchronization("SNAP");
-                // The votes may have been too old to show the history. The first leader of an ensemble starts at (1, 0).
-                if zxid > Zxid::ZERO && zxid != Zxid::new(Epoch(1), 0) {
-                    trust::note_history(cx);
-                }
-                let options = *cx.common.pipeline().tree().options();
-                self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
-            }
+            LearnerAction::ReceiveSnapshot { zxid } => self.receive_snapshot(cx, zxid),
             LearnerAction::InstallSnapshot { zxid } => self.install_received(cx, zxid)?,
             LearnerAction::Serving { epoch } => self.serve(cx, epoch),
             LearnerAction::SyncDone => {
@@ -546,13 +562,27 @@ impl Following {
         }
     }
 
+    fn receive_snapshot(&mut self, cx: &mut Context<'_>, zxid: Zxid) {
+        self.note_synchronization("SNAP");
+        // The votes may have been too old to show the history. The first leader of an ensemble starts at (1, 0).
+        if zxid > Zxid::ZERO && zxid != Zxid::new(Epoch(1), 0) {
+            trust::note_history(cx);
+        }
+        self.standalone_data = divergence::standalone_data(&self.zab, cx);
+        rebuild::drop_tree(cx);
+        let options = *cx.common.pipeline().tree().options();
+        self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
+    }
+
     /// Installs the leader's snapshot once all of it has arrived. Fails if the snapshot is invalid, or if installing it
     /// would destroy data that this server must not lose.
     fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
         let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
-        divergence::check_standalone_data(&self.zab, cx, &tree)?;
+        if let Some(own) = self.standalone_data.take() {
+            divergence::check_standalone_data(&self.zab, cx, &own, &tree)?;
+        }
         if cx.carryover.set_wrong_tree(false) {
             self.digests = Digests::Excused;
         }
@@ -565,7 +595,10 @@ impl Following {
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             let applied = match self.phase {
-                Phase::Synchronizing { .. } => catch_up(cx, &record),
+                Phase::Synchronizing { .. } => {
+                    self.release_if_due(cx, record.len());
+                    catch_up(cx, &record)
+                }
                 Phase::Serving { .. } => self.apply_and_answer(cx.common, &record),
             };
             let mismatch = applied.map_err(|error| {
@@ -575,6 +608,15 @@ impl Following {
             self.digests.check(&self.zab, cx, mismatch)?;
         }
         Ok(())
+    }
+
+    fn release_if_due(&mut self, cx: &mut Context<'_>, record_len: usize) {
+        self.unreleased_bytes += record_len;
+        if self.unreleased_bytes > if cx.kept.is_some() { KEPT_RELEASE_AFTER_BYTES } else { RELEASE_AFTER_BYTES } {
+            self.unreleased_bytes = 0;
+            cx.close_kept("this member is far behind");
+            rebuild::release_old_versions(cx);
+        }
     }
 
     /// Applies a record to the newest state, and queues its responses and watch events.

@@ -25,6 +25,7 @@ use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
 use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
 use crate::session::{Hold, Owner, SessionError};
+use crate::storage::core::Command;
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::Version;
@@ -32,6 +33,9 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
 use crate::zab::{self, Grant, History, LINKS_MAX, Leader, LeaderAction};
+
+/// The size of a znode in a snapshot, without its path and data.
+const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
 
 /// The state of a leader.
 pub(crate) struct Leading {
@@ -133,6 +137,7 @@ impl Leading {
             cx.backoff.count_failed_term();
         }
         cx.carryover.note_accepted_epoch(self.zab.higher_accepted_epoch().unwrap_or_default());
+        cx.carryover.note_unfinished_diffs(self.zab.unfinished_diffs());
         cx.common.emit(Action::Listen(false));
         self.keep_connections_if_drained(cx);
         // The leader has already applied its uncommitted records to the tree. Add them to the history and the log,
@@ -380,6 +385,17 @@ impl Leading {
         self.links.note_syncing(cx.common, link, Some(kind));
     }
 
+    /// Chooses between DIFF and SNAP for the learners at `after`. `log_bytes` is the size of the log that they lack.
+    pub(crate) fn handle_log_measured(&mut self, cx: &Context<'_>, after: Zxid, log_bytes: Option<u64>) {
+        let tree = &self.committed_version;
+        let snapshot_bytes = tree.approximate_data_size() + tree.node_count() as u64 * SNAPSHOT_BYTES_PER_ZNODE;
+        tracing::info!(
+            target: "ensemble",
+            learner_zxid = %after, ?log_bytes, snapshot_bytes, "a learner is far behind, choosing between log and snapshot"
+        );
+        self.zab.log_measured(after, log_bytes, snapshot_bytes, cx.history);
+    }
+
     fn send_snapshot(&mut self, cx: &mut Context<'_>, link: LinkId, zxid: Zxid) {
         let version = self.committed_version.clone();
         let at = version.zxid();
@@ -442,6 +458,10 @@ impl Leading {
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
             LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
+            LeaderAction::MeasureLog { after } => {
+                cx.disk.keep_log(cx.common, self.zab.log_needed());
+                cx.common.emit(Action::Log(Command::Measure(after)));
+            }
             LeaderAction::SendLog { link, after, through } => {
                 self.links.emit_in_order(cx.common, link, Action::LogToLink { link, after, through });
             }

@@ -3,6 +3,7 @@
 use super::Member;
 use crate::ids::Epoch;
 use crate::replica::common::Common;
+use crate::replica::member::disk::TreeState;
 use crate::replica::member::role::Role;
 use crate::replica::message::ServingState;
 use crate::wire::election::ServerState;
@@ -26,6 +27,9 @@ impl Member {
             assert!(common.queue().is_empty(), "a member without a leader is about to publish a batch");
             assert!(!self.disk.is_rebuilding(), "connections are kept although the tree is replaced");
         }
+        if self.disk.tree() != TreeState::Loaded {
+            assert!(self.kept.is_none() && self.serving_state() == ServingState::Looking, "clients see a dropped tree");
+        }
         let state = self.election.state();
         match &self.role {
             Role::Settling => {}
@@ -33,6 +37,7 @@ impl Member {
                 assert!(state == ServerState::Looking, "a looking member tells its peers that it is {state:?}");
                 assert!(common.log_durable() >= last, "the member votes with {last}, which is not durable");
                 assert!(!self.disk.is_rebuilding(), "the member votes while its log is truncated or replaced");
+                assert!(self.disk.tree() == TreeState::Loaded, "the member votes without its tree");
                 let is_candidate = self.election.vote().leader == self.options.my_id();
                 assert!(!is_candidate || self.trust(common) != Trust::Diverged, "a diverged member is a candidate");
             }

@@ -1,7 +1,6 @@
 //! Tests of membership changes (`reconfig`) in an ensemble of three replicas.
 
 use super::*;
-use crate::replica::event::Reloaded;
 use crate::replica::member::rebuild::install_snapshot;
 use crate::replica::member::reconfig_common::note_saved;
 use crate::storage::epochs::EpochChange;

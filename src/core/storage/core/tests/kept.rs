@@ -75,6 +75,35 @@ fn segments_needed_by_another_server_are_retained_until_released_or_the_disk_is_
     }
 }
 
+#[test]
+fn the_log_measures_what_a_learner_lacks() {
+    let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
+    rig.core.handle(Command::Keep(Some(Zxid(200))));
+    go_on(&mut rig);
+    go_on(&mut rig);
+    assert_eq!((rig.core.bytes_after(Zxid(1)), rig.core.bytes_after(Zxid(600))), (None, Some(0)));
+    let [long, half] = [200, 400].map(|after| rig.core.bytes_after(Zxid(after)).expect("it is kept"));
+    assert!((long * 2 / 5..long * 3 / 5).contains(&half), "{half} of {long} bytes");
+}
+
+#[test]
+fn a_member_keeps_as_much_log_as_its_snapshot_is_long_until_the_disk_is_full() {
+    for keeps_log_for_learners in [false, true] {
+        let mut rig = Rig::new(Options { snapshots_retained: 1, keeps_log_for_learners, ..options() });
+        rig.core.handle(Command::Keep(Some(Zxid::ZERO)));
+        go_on(&mut rig);
+        go_on(&mut rig);
+        rig.core.handle(Command::Keep(None));
+        rig.core.choose_purge(rig.core.bytes_after(Zxid(300)).expect("it is kept"));
+        rig.settle();
+        assert_eq!(read(&rig.disk, 350, 600).is_ok(), keeps_log_for_learners);
+        read(&rig.disk, 0, 600).expect_err("a snapshot is shorter than the whole log");
+        rig.core.purge_kept();
+        rig.settle();
+        read(&rig.disk, 350, 600).expect_err("the space is needed");
+    }
+}
+
 /// A leader's snapshot that comes from an unrelated history. It contains none of the local data that it replaces.
 struct Foreign(Numbers);
 

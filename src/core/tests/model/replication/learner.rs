@@ -133,9 +133,21 @@ impl Rules {
         }
     }
 
+    /// A leader whose ring is too short sends a DIFF from its log, with only its lineage as proof. That has the same result
+    /// as a DIFF from the ring, if the learner's log is the leader's up to its last zxid.
+    fn check_diff_from_log(state: &mut State, learner: usize, leader: usize, relation: Relation) {
+        let data = &state.members[learner].data;
+        if Self::lineage_of(state, leader).contains(data.last) && !relation.needs_snapshot() {
+            let prefix = state.leader(leader).history.iter().filter(|record| record.zxid() <= data.last);
+            let is_prefix = prefix.eq(&data.log);
+            state.ledger.check(is_prefix, Violation::DifferentRecords);
+        }
+    }
+
     /// Handles DIFF, TRUNC or SNAP, and the records that follow.
     fn receive_history(state: &mut State, learner: usize, leader: usize, relation: Relation, until: Stage) {
         let Transfer { log, last, is_snapshot, records } = Self::transfer(state, learner, leader, relation);
+        Self::check_diff_from_log(state, learner, leader, relation);
         let leaders = state.members[leader].data.ancestry;
         let lineage = state.leader(leader).lineage.clone();
         let (data, ledger) = (&mut state.members[learner].data, &mut state.ledger);

@@ -221,6 +221,7 @@ impl Server {
                 }
             }
             Action::ToShard(..) => {}
+            Action::Free(_) => events.push_back(Event::Freed),
             action => self.sent.push_back(action),
         }
     }
@@ -263,7 +264,9 @@ impl Server {
                 assert_eq!(source.info().digest, self.folder.tree().view().digest(), "the snapshot at {zxid}");
                 events.extend([Event::Log(Report::Installed { zxid }), unlimited_space()]);
             }
-            Command::Keep(_) | Command::Hold(_) | Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
+            Command::Measure(after) => events.push_back(Event::Log(Report::Measured { after, bytes: None })),
+            Command::Keep(_) | Command::Hold(_) | Command::Unload => {}
+            Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
     }

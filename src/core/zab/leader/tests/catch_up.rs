@@ -2,6 +2,7 @@
 //! learner's connection accepts it.
 
 use super::*;
+use crate::lineage::Lineage;
 use crate::zab::INSTALLING;
 use crate::zab::leader::catch_up::UNRECEIVED_BYTES_MAX;
 
@@ -161,4 +162,91 @@ fn a_catching_up_learner_may_only_send_pings() {
     leader.packet(NOW, B, ack(START), &history);
     assert!(is_closed(&actions(&mut leader), B, "unexpected packet"));
     assert_eq!(leader.log_needed(), None);
+}
+
+/// Returns a leader whose ring starts after (5,2), and whose lineage has an id for epoch 4.
+fn far_ahead() -> (Leader, History) {
+    let (mut leader, mut history) = (established(), short_history());
+    let start = StateSummary { current: Epoch(3), last: zxid(3, 9) };
+    leader.options.lineage = Lineage::default().continued(start, Epoch(4), 44);
+    (1..=5).for_each(|counter| commit(&mut leader, &mut history, counter));
+    (leader, history)
+}
+
+/// Connects server 3 with this last zxid, and returns what follows its ACKEPOCH.
+fn connect(leader: &mut Leader, history: &History, is_ours: bool, last: Zxid) -> Vec<LeaderAction> {
+    let ours = info_with_history(PacketType::FOLLOWERINFO, 3, 4, 4, last);
+    let apaches = QuorumPacket { data: Some(LearnerInfo::apache(ServerId(3), 0).to_bytes()), ..ours.clone() };
+    leader.link_closed(B);
+    leader.link_opened(NOW, B);
+    leader.packet(NOW, B, if is_ours { ours } else { apaches }, history);
+    actions(leader);
+    leader.packet(NOW, B, ack_epoch(4, last), history);
+    actions(leader)
+}
+
+#[test]
+fn a_diff_from_the_log_needs_the_proof_of_the_lineage() {
+    for (is_ours, last, is_proven, why) in [
+        (true, zxid(5, 1), true, "the leader's own epoch"),
+        (true, zxid(4, 3), true, "an earlier epoch with an id"),
+        (true, zxid(4, 8), false, "a record that the leader lacks"),
+        (true, zxid(3, 2), false, "an epoch without an id"),
+        (false, zxid(5, 1), true, "Apache in the leader's own epoch"),
+        (false, zxid(4, 3), false, "Apache compares no ids"),
+    ] {
+        let (mut leader, history) = far_ahead();
+        let caused = connect(&mut leader, &history, is_ours, last);
+        if is_proven {
+            assert_eq!(caused, [LeaderAction::MeasureLog { after: last }], "{why}");
+            assert_eq!(leader.log_needed(), Some(last), "{why}");
+        } else {
+            assert_eq!(kinds(&caused, B), [PacketType::SNAP], "{why}");
+        }
+    }
+}
+
+#[test]
+fn a_diff_from_the_log_must_be_shorter_than_a_snapshot() {
+    let (diff, snap) = (PacketType::DIFF, PacketType::SNAP);
+    for (is_ours, log_bytes, wanted) in [
+        (true, Some(900), diff),
+        (true, Some(901), snap),
+        (true, None, snap),
+        (false, Some(300), diff),
+        (false, Some(301), snap),
+    ] {
+        let (mut leader, history) = far_ahead();
+        connect(&mut leader, &history, is_ours, zxid(5, 1));
+        leader.log_measured(zxid(4, 1), Some(0), 900, &history);
+        assert_eq!(actions(&mut leader), [], "the answer for another learner");
+        leader.log_measured(zxid(5, 1), log_bytes, 900, &history);
+        let caused = actions(&mut leader);
+        assert_eq!(kinds(&caused, B), [wanted], "{log_bytes:?}");
+        let log = LeaderAction::SendLog { link: B, after: zxid(5, 1), through: zxid(5, 5) };
+        assert_eq!(caused.contains(&log), wanted == diff);
+    }
+}
+
+#[test]
+fn a_learner_whose_diff_from_the_log_has_failed_gets_one_snapshot() {
+    let (mut leader, history) = far_ahead();
+    connect(&mut leader, &history, true, zxid(4, 3));
+    leader.log_measured(zxid(4, 3), Some(1), 900, &history);
+    assert_eq!(kinds(&connect(&mut leader, &history, true, zxid(4, 5)), B), [PacketType::SNAP]);
+    leader.on_sent(NOW, B, &history);
+    leader.packet(NOW, B, ack(START), &history);
+    assert!(kinds(&actions(&mut leader), B).contains(&PacketType::UPTODATE));
+    assert_eq!(connect(&mut leader, &history, true, zxid(5, 1)), [LeaderAction::MeasureLog { after: zxid(5, 1) }]);
+}
+
+#[test]
+fn a_learner_gets_a_snapshot_if_the_log_does_not_answer() {
+    let (mut leader, history) = far_ahead();
+    connect(&mut leader, &history, true, zxid(5, 1));
+    leader.resume_catch_ups(&history);
+    assert_eq!(actions(&mut leader), []);
+    leader.tick(NOW + leader.options.settings.half_tick());
+    leader.resume_catch_ups(&history);
+    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::SNAP]);
 }
