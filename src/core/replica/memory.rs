@@ -26,6 +26,9 @@ const RESUME_DIVISOR: u64 = 4;
 const STEP_DOWN_DIVISOR: u64 = 8;
 /// Approximate memory per znode, excluding path and data.
 const ZNODE_BYTES: u64 = 160;
+/// What a load needs per znode until the tree is complete. A start, a snapshot from the leader and a truncation all load
+/// the tree. The server has no clients then, so the reserve covers this up to about 25 million znodes.
+const LOAD_BYTES_PER_ZNODE: u64 = 40;
 /// Memory use is measured again as soon as this many bytes have been written to the log.
 const CHECK_AFTER_BYTES: u64 = 16 << 20;
 
@@ -37,6 +40,12 @@ fn reserve(limit: u64) -> u64 {
 /// for every tree that clients can build on such a server.
 pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
     data_bytes + znodes * ZNODE_BYTES <= limit - reserve(limit) / 2
+}
+
+/// The free memory that a server with this many `znodes` needs to accept more data.
+fn wanted_free(limit: u64, znodes: u64, is_low: bool) -> u64 {
+    let reserve = reserve(limit);
+    reserve.max(znodes * LOAD_BYTES_PER_ZNODE) + if is_low { reserve / RESUME_DIVISOR } else { 0 }
 }
 
 /// Tracks the process's memory use.
@@ -79,8 +88,7 @@ impl Memory {
         self.log_consumed = common.space().consumed();
         let free = self.free(used, limit, data);
         let reserve = reserve(limit);
-        let wanted = if self.is_low { reserve + reserve / RESUME_DIVISOR } else { reserve };
-        let is_low = free < wanted;
+        let is_low = free < wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low);
         if is_low != self.is_low {
             if is_low {
                 tracing::error!(
@@ -104,6 +112,13 @@ impl Memory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_tree_keeps_the_memory_to_be_loaded_again() {
+        assert_eq!(wanted_free(64 << 30, 1_000_000, false), 1 << 30);
+        assert_eq!(wanted_free(64 << 30, 100_000_000, false), 4_000_000_000);
+        assert!(wanted_free(64 << 30, 100_000_000, true) > 4_000_000_000, "writes do not resume at once");
+    }
 
     #[test]
     fn deleted_data_counts_as_free_memory_whether_or_not_it_is_returned_to_the_os() {

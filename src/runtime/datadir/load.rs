@@ -211,7 +211,7 @@ pub(super) fn pacer() -> impl FnMut() -> bool {
 }
 
 /// Returns a function that logs the progress of a long recovery.
-pub(super) fn progress_log() -> impl FnMut(Progress) {
+pub(crate) fn progress_log() -> impl FnMut(Progress) {
     let mut is_due = pacer();
     move |progress| match progress {
         _ if !is_due() => {}

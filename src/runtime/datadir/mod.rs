@@ -37,7 +37,7 @@ pub use error::Error;
 pub(crate) use has_log_file::HasLogFile;
 pub use import::{Imported, Preferred, Reading};
 pub use layout::{APACHE_FOLDER, FOLDER, INITIALIZE, Layout, folder, has_data};
-pub(crate) use load::Recovered;
+pub(crate) use load::{Recovered, progress_log};
 pub(crate) use lock::Folder;
 pub use lock::{DataDir, Locked, Rules};
 pub(crate) use start::Opened;

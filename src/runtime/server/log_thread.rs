@@ -16,7 +16,7 @@ use zoo_core::storage::recovery;
 use zoo_core::tree::Tree;
 
 use crate::admin::scrub::ScrubStatus;
-use crate::datadir::HasLogFile;
+use crate::datadir::{HasLogFile, progress_log};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
@@ -70,24 +70,8 @@ pub(super) fn run(
         // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
         // wakes it. The call fails only if the replica is gone.
         let Ok(received) = inbox.try_recv_many(&mut commands, INBOX_BATCH_MAX) else { return Ended::Closed };
-        for command in commands.drain(..) {
-            match command {
-                LogCommand::Core(Command::Tick) => {
-                    tick(&mut core);
-                    reporter.meet_archiver(&mut core);
-                    reporter.has_log_file.on_tick();
-                    reporter.space.on_tick(activity, clock::now());
-                }
-                LogCommand::Core(command) => core.handle(command),
-                LogCommand::Configure(configurations) => {
-                    reporter.send(save_configurations(config_store, &configurations));
-                }
-                LogCommand::Free(tree) => {
-                    free(tree);
-                    reporter.send(LogMessage::Freed);
-                }
-                LogCommand::Crash => return Ended::Closed,
-            }
+        if commands.drain(..).try_for_each(|command| take(command, &mut core, config_store, &mut reporter)).is_break() {
+            return Ended::Closed;
         }
         let now = clock::now();
         core.set_time(now);
@@ -136,6 +120,31 @@ pub(super) fn run(
             disk.pause(rest.max(SLICE_PAUSE));
         }
     }
+}
+
+/// Handles one command from the inbox. Returns `Break` if the thread must exit at once.
+fn take(
+    command: LogCommand,
+    core: &mut LogCore,
+    config_store: Option<&dyn ConfigStore>,
+    reporter: &mut Reporter<'_>,
+) -> ControlFlow<()> {
+    match command {
+        LogCommand::Core(Command::Tick) => {
+            tick(core);
+            reporter.meet_archiver(core);
+            reporter.has_log_file.on_tick();
+            reporter.space.on_tick(reporter.activity, clock::now());
+        }
+        LogCommand::Core(command) => core.handle(command),
+        LogCommand::Configure(configurations) => reporter.send(save_configurations(config_store, &configurations)),
+        LogCommand::Free(tree) => {
+            free(tree);
+            reporter.send(LogMessage::Freed);
+        }
+        LogCommand::Crash => return ControlFlow::Break(()),
+    }
+    ControlFlow::Continue(())
 }
 
 /// Sends a tick to the log core. If the log has just become idle, releases free memory to the operating system.
@@ -254,7 +263,7 @@ impl Reporter<'_> {
     ) -> Result<LogCore, StorageError> {
         // The replica may have dropped a part of the leader's snapshot.
         process::release_free_memory();
-        let (core, recovered) = recovery::reload(core, disk, settings, &mut |_| {})?;
+        let (core, recovered) = recovery::reload(core, disk, settings, &mut progress_log())?;
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded the data from disk");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)

@@ -72,6 +72,8 @@ struct World {
     to_shards: BTreeMap<i64, Vec<ToShard>>,
     /// If set, every truncation fails. This simulates logs that do not reach back to the truncation point.
     logs_begin_late: bool,
+    /// Whether a link is cut after the packet SNAP.
+    loses_snapshots: bool,
     /// For each server: the tree that it has dropped, which stands for its files.
     dropped: BTreeMap<i64, Tree>,
     /// For each server: the last role (`ServingState`) that it announced to its shards.
@@ -212,6 +214,7 @@ impl World {
             events: VecDeque::new(),
             to_shards: BTreeMap::new(),
             logs_begin_late: false,
+            loses_snapshots: false,
             dropped: BTreeMap::new(),
             announced: BTreeMap::new(),
             snapshots: BTreeMap::new(),
@@ -345,7 +348,11 @@ impl World {
                     let mut bytes = Vec::new();
                     while writer.fill(&mut bytes, usize::MAX) {}
                     let (learner, (dial, ..)) = self.links.iter().find(|(_, (.., other))| *other == link).unwrap();
-                    self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
+                    if self.loses_snapshots {
+                        self.cut.insert(*learner);
+                    } else {
+                        self.events.push_back((*learner, Event::LeaderBytes(*dial, bytes)));
+                    }
                 }
                 Action::ReportWhenSent(link) => self.events.push_back((id, Event::LinkSent(link))),
                 Action::Free(tree) => {

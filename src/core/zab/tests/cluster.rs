@@ -798,7 +798,6 @@ impl Cluster {
                     wire.to_learner.push_back(Message::Snapshot(end.to_vec(), true));
                 }
             }
-            LeaderAction::MeasureLog { .. } => unreachable!("`carry_out` answers it"),
             LeaderAction::SendLog { link, after, through } => {
                 let node = &self.nodes[&id];
                 assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only durable records can be read");
@@ -812,7 +811,7 @@ impl Cluster {
                     }
                 }
             }
-            LeaderAction::Throttled { .. } | LeaderAction::Unthrottled => {}
+            LeaderAction::MeasureLog { .. } | LeaderAction::Throttled { .. } | LeaderAction::Unthrottled => {}
             LeaderAction::ReportWhenSent { link } => {
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     wire.to_leader.push_back(Message::Sent);

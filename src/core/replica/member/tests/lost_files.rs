@@ -43,3 +43,27 @@ fn a_loss_during_the_election_postpones_the_truncation() {
     world.run(30_000);
     assert_eq!(world.serving_states()[2], ServingState::Following);
 }
+
+#[test]
+fn a_dropped_tree_never_replaces_a_file_and_is_reloaded_before_the_vote() {
+    let mut world = World::new();
+    world.run(2_000);
+    let session = world.open_session(3);
+    let (bodies, item) = creation(session, 1, "/uncommitted", b"data");
+    world.log_without_commit(bodies, item);
+    world.up = BTreeSet::from([3]);
+    world.run(30_000);
+    (world.up, world.logs_begin_late, world.loses_snapshots) = (BTreeSet::from([1, 2, 3]), true, true);
+    let has_own_write = |world: &World| world.servers[&3].published_version().znode("/uncommitted").is_some();
+    assert!((0..300).any(|_| {
+        world.run(100);
+        world.cut.contains(&3)
+    }));
+    assert!(!has_own_write(&world), "the shards let go of the old tree");
+    // The simulated log panics if it is offered a state.
+    world.events.push_back((3, Event::Log(Report::SnapshotNeeded)));
+    world.run(100);
+    world.report_files(3, FileEvent::Lost { files: Vec::new() });
+    world.run(200);
+    assert!(has_own_write(&world));
+}
