@@ -31,14 +31,17 @@ use super::meters::Meters;
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedState, ToShardInbox};
-use crate::rt::clock;
 use crate::rt::executor::{RunBudget, timeout, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Listener;
 use crate::rt::memory::Memory;
+use crate::rt::{clock, process};
 
 /// Maximum number of messages taken from the inbox at a time. They all join one group commit.
 const INBOX_BATCH_MAX: usize = 1024;
+
+/// A synchronizing member spends at most this part of its time on returning memory to the system.
+const RELEASE_TIME_DIVISOR: u32 = 5;
 
 /// The channels and settings of the replica's event loop.
 pub(super) struct Wiring {
@@ -140,6 +143,8 @@ struct EventLoop {
     /// because heartbeats may still be unread in the sockets. A tick at that point would make the replica time out
     /// healthy peers.
     quiet_until: Instant,
+    /// The earliest time for [`Self::release_replaced_data`].
+    next_release: Instant,
     drain_timeout: Duration,
     shutdown: Shutdown,
 }
@@ -199,6 +204,7 @@ impl EventLoop {
             log_tick: wiring.tick,
             next_log_tick: started + wiring.tick,
             quiet_until: started,
+            next_release: started,
             drain_timeout: wiring.drain_timeout,
             shutdown: Shutdown::NotRequested,
         }
@@ -320,6 +326,9 @@ impl EventLoop {
     /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.
     fn check_resources(&mut self, now: Now) {
         let is_due = now.instant >= self.next_log_tick;
+        if self.replica.is_memory_check_due() && self.replica.serving_state() == ServingState::Looking {
+            self.release_replaced_data(now.instant);
+        }
         if is_due || self.replica.is_memory_check_due() {
             let usage = self.memory.usage();
             self.output.shared.listings.fit_into(usage);
@@ -336,6 +345,16 @@ impl EventLoop {
         // fill the log thread's inbox, so send one only if the inbox is empty.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
+        }
+    }
+
+    /// Returns the memory of the data that a long DIFF has replaced. Other threads have loaded that data, so this one
+    /// cannot reuse its memory. No client waits meanwhile.
+    fn release_replaced_data(&mut self, now: Instant) {
+        if now >= self.next_release {
+            let begun = clock::now();
+            process::release_free_memory();
+            self.next_release = begun + clock::now().since(begun) * RELEASE_TIME_DIVISOR;
         }
     }
 
