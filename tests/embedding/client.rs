@@ -75,13 +75,10 @@ fn tls_errors_name_the_file_and_passwords_are_not_printed() {
 }
 
 #[test]
-fn subtrees_work_with_and_without_the_extensions() -> TestResult {
-    for has_extensions in [true, false] {
+fn subtrees_are_listed_and_deleted_at_once_or_in_batches() -> TestResult {
+    for (name_len, transactions) in [(4, 1), (200, 2)] {
         let server = ZookeeperServer::builder().start()?;
         let client = server.client()?;
-        if !has_extensions {
-            client.create("/keeper", "")?;
-        }
         for (path, data) in [("/a", "first"), ("/a", "second"), ("/a/b", ""), ("/a/b/c", "")] {
             client.create_if_absent(path, data)?;
         }
@@ -90,11 +87,11 @@ fn subtrees_work_with_and_without_the_extensions() -> TestResult {
         let missing = client.multi_read(&[client::ReadOp::Get("/none"), client::ReadOp::Children("/none")])?;
         assert_eq!(missing, vec![client::MultiOutcome::Failed(ErrorCode::NO_NODE); 2]);
 
-        let paths: Vec<_> = (0..1500).map(|number| format!("/a/{number}")).collect();
+        let paths: Vec<_> = (0..1500).map(|number| format!("/a/{number:0name_len$}")).collect();
         client.multi(&Vec::from_iter(paths.iter().map(|path| Op::create(path, ""))))?;
         let before = client.get("/a")?.1.pzxid;
         client.delete_recursive("/a")?;
-        assert_eq!(client.get("/")?.1.pzxid.0 - before.0, if has_extensions { 1 } else { 2 }, "transactions");
+        assert_eq!(client.get("/")?.1.pzxid.0 - before.0, transactions);
         client.delete_recursive("/a")?;
 
         // Keeper's operation refuses this znode, but an ordinary delete does not.

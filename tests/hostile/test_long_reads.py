@@ -4,9 +4,8 @@ import struct
 
 import pytest
 
-from tests.hostile.arena import fill
 from tests.lib.client import OK, STAT, Client
-from tests.lib.frames import Op, i32, multi_body, multi_header, path_watch, set_data_body
+from tests.lib.frames import OPEN, Op, create_body, i32, multi_body, multi_header, path_watch, set_data_body
 from tests.lib.keeper import flags, list_recursive
 
 pytestmark = [pytest.mark.quiet, pytest.mark.full]
@@ -16,6 +15,13 @@ NAME = "queue-{:010}"
 
 def patient_client(server):
     return Client(server, timeout_ms=60_000, answer_seconds=120)
+
+
+def fill_queue(client, count):
+    """Sequential names let one request be repeated. Encoding millions would take longer than the test."""
+    creates = multi_body([(Op.CREATE, create_body("/queue/queue-", b"", OPEN, 2))] * 5000)
+    assert client.create("/queue").err == OK
+    assert all(err == OK for _, err, _ in client.ask_all(Op.MULTI, [creates] * (count // 5000), window=4))
 
 
 def ask_on_each(members, request, check):
@@ -43,7 +49,7 @@ def assert_lists(body, count, template):
 def test_a_multi_read_of_a_million_znodes(members, watch):
     """The request has 37 MB. Each result is that of its znode, and a watch fires."""
     count, writer = 1_000_000, patient_client(members.leader)
-    fill(writer, "/queue", count, name=NAME)
+    fill_queue(writer, count)
     paths = [f"/queue/{NAME.format(number)}" for number in range(count)]
     for number in range(0, count, 1000):
         writer.push(Op.SET_DATA, set_data_body(paths[number], b"%d" % number, -1))
@@ -52,10 +58,10 @@ def test_a_multi_read_of_a_million_znodes(members, watch):
 
     def check(client, body):
         assert client.set(paths[-1], b"").err == OK and [event.path for event in client.events] == [paths[-1]] * watch
-        at = 0
+        at, header = 0, multi_header(Op.GET_DATA, False, OK)
         for number in range(count):
             data = b"" if number % 1000 else b"%d" % number
-            expected = multi_header(Op.GET_DATA, False, OK) + i32(len(data)) + data
+            expected = header + i32(len(data)) + data
             assert body.startswith(expected, at), paths[number]
             at += len(expected) + STAT.size
         assert body[at:] == multi_body([])
@@ -64,11 +70,11 @@ def test_a_multi_read_of_a_million_znodes(members, watch):
 
 def test_a_recursive_list_of_a_million_znodes(members):
     """Each path is listed once."""
-    fill(patient_client(members.leader), "/queue", 1_000_000, name=NAME)
+    fill_queue(patient_client(members.leader), 1_000_000)
     ask_on_each(members, list_recursive("/queue"), lambda _, body: assert_lists(body, 1_000_000, f"/queue/{NAME}"))
 
 
 def test_a_list_of_ten_million_children(members):
     """The response has 200 MB, and each name once. The three servers need 8 GiB."""
-    fill(patient_client(members.leader), "/queue", 10_000_000, name=NAME)
+    fill_queue(patient_client(members.leader), 10_000_000)
     ask_on_each(members, (Op.GET_CHILDREN, path_watch("/queue", False)), lambda _, body: assert_lists(body, 10_000_000, NAME))

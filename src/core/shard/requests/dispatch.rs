@@ -67,7 +67,7 @@ impl Shard {
             self.turn.answered(slot, op, received, received);
             self.count_sent(slot);
         } else {
-            let answered = self.answer_read(slot, header, body, received, received);
+            let answered = self.answer_read(slot, header, body, self.options.read_bytes_at_once, received, received);
             return answered.or_else(|unfinished| self.begin_long_read_or_wait(slot, header, body.len(), unfinished));
         }
         Ok(Cost::Short)
@@ -82,24 +82,26 @@ impl Shard {
         received: Instant,
         now: Instant,
     ) {
-        if let Err(unfinished) = self.answer_read(slot, header, body, received, now) {
+        // Many such reads run in one go, so each gets only a short first slice.
+        if let Err(unfinished) = self.answer_read(slot, header, body, self.options.read_step_bytes(), received, now) {
             self.begin_long_read(slot, header, Body::Queued(body.into()), received, unfinished);
         }
     }
 
-    /// Answers a read from the shard's current version of the tree, unless it needs more than one slice.
+    /// Answers a read from the shard's current version of the tree, unless it needs more than `bytes` of work.
     fn answer_read(
         &mut self,
         slot: u32,
         header: RequestHeader,
         body: &[u8],
+        bytes: usize,
         received: Instant,
         now: Instant,
     ) -> Result<Cost, Box<read::Unfinished>> {
         let Connection { session, identities, dialect, output, .. } = &mut self.connections[slot];
         let memory = self.memory.total_max();
         let requester = requester(&self.options, self.keeper, memory, (slot, *session, identities, dialect));
-        let (auth, bytes, out) = (&self.options.auth, self.options.read_bytes_at_once, &mut output.tail);
+        let (auth, out) = (&self.options.auth, &mut output.tail);
         let start = out.len();
         let outcome = match read::begin(&self.version, auth, &mut self.watches, &requester, bytes, header, body, out) {
             read::Begun::Answered(outcome) => outcome,

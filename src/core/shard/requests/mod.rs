@@ -145,10 +145,9 @@ impl Shard {
             let rest = &bytes[slice.consumed..];
             let Some((head, body)) = rest.split_first_chunk() else { return Some(Wait::Input) };
             let len = i32::from_be_bytes(*head);
-            let fits =
-                |len: &usize| *len <= self.options.frame_bytes_max || self.may_exceed_maxbuffer(slot, *len, body);
+            let fits = |len: &usize| *len <= self.options.frame_bytes_max || *len <= self.request_bytes_max(slot, body);
             let Some(len) = usize::try_from(len).ok().filter(fits) else {
-                self.reject_length(slot, len);
+                self.reject_length(slot, len, self.request_bytes_max(slot, body));
                 return None;
             };
             let Some(frame) = body.get(..len) else { return Some(Wait::Input) };
@@ -183,27 +182,32 @@ impl Shard {
         }
     }
 
-    /// Whether a request of `len` bytes is received although it exceeds `jute.maxbuffer`. `start` has arrived so far.
+    /// The limit for the length of the request that begins with `start`.
     ///
     /// ClickHouse reads from Apache with many requests what it reads from Keeper with one `multiRead`. That reaches neither
     /// the log nor another server. Any other request must close the connection, as in Apache. After an error, ClickHouse
     /// would repeat the same batch for ever.
     #[cold]
-    fn may_exceed_maxbuffer(&self, slot: u32, len: usize, start: &[u8]) -> bool {
-        let is_other =
-            RequestHeader::decode(&mut Reader::new(start)).is_ok_and(|header| header.op != OpCode::MULTI_READ);
-        self.connections[slot].dialect.get() != Dialect::Apache
-            && !is_other
-            && len <= read_bytes_max(self.memory.total_max())
+    fn request_bytes_max(&self, slot: u32, start: &[u8]) -> usize {
+        match RequestHeader::decode(&mut Reader::new(start)) {
+            Ok(header) if header.op != OpCode::MULTI_READ => self.options.frame_bytes_max,
+            _ if self.connections[slot].dialect.get() == Dialect::Apache => self.options.frame_bytes_max,
+            _ => read_bytes_max(self.memory.total_max()).max(self.options.frame_bytes_max),
+        }
     }
 
     #[cold]
-    fn reject_length(&mut self, slot: u32, len: i32) {
-        tracing::warn!(
-            target: "client",
-            peer = %self.connections[slot].peer, len, max = self.options.frame_bytes_max,
-            "request length is invalid or exceeds jute.maxbuffer, closing connection"
-        );
+    fn reject_length(&mut self, slot: u32, len: i32, max: usize) {
+        let peer = self.connections[slot].peer;
+        if len > 0 && max > self.options.frame_bytes_max {
+            tracing::warn!(
+                target: "client", %peer, len, max, "request exceeds an eighth of the server's memory, closing connection"
+            );
+        } else {
+            tracing::warn!(
+                target: "client", %peer, len, max, "request length is invalid or exceeds jute.maxbuffer, closing connection"
+            );
+        }
         self.stats.metrics.add(Counter::LargeRequestsRejected, 1);
         self.hang_up(slot);
     }
