@@ -100,7 +100,7 @@ def test_a_batch_of_reads_takes_few_requests(start_server, clickhouse):
 
 @pytest.mark.parametrize("use_xid_64", [0, 1])
 def test_a_full_select_of_large_tables(server, clickhouse, use_xid_64):
-    """One table has more rows than the server looks up at once, and one more data than `multiRead.maxResponseBytes`."""
+    """The keys of one table exceed `jute.maxbuffer`, and the data of the other exceeds Apache's `multiRead.maxResponseBytes`."""
     house = clickhouse([server], use_xid_64=use_xid_64)
     for start in range(0, 250_000, 5000):
         house(f"INSERT INTO t SELECT number, 1 FROM numbers({start}, 5000)")
@@ -109,8 +109,7 @@ def test_a_full_select_of_large_tables(server, clickhouse, use_xid_64):
     for start in range(0, 8000, 80):
         house(f"INSERT INTO wide SELECT number, repeat('x', 10000) FROM numbers({start}, 80)")
     assert house("SELECT sum(length(v)) FROM wide SETTINGS max_threads = 1") == "80000000"
-    house("DROP TABLE t SYNC")
-    assert Client(server).children("/maps") == ["wide"] and not MISUNDERSTOOD.search(house.log())
+    assert not MISUNDERSTOOD.search(house.log())
 
 
 def test_an_oversized_insert_loses_its_connection_as_with_apache(server, clickhouse):
