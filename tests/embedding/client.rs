@@ -76,7 +76,8 @@ fn tls_errors_name_the_file_and_passwords_are_not_printed() {
 
 #[test]
 fn subtrees_are_listed_and_deleted_at_once_or_in_batches() -> TestResult {
-    for (name_len, transactions) in [(4, 1), (200, 2)] {
+    // Long names take a refused recursive delete and two batches.
+    for (name_len, transactions) in [(4, 1), (200, 3)] {
         let server = ZookeeperServer::builder().start()?;
         let client = server.client()?;
         for (path, data) in [("/a", "first"), ("/a", "second"), ("/a/b", ""), ("/a/b/c", "")] {
