@@ -182,7 +182,9 @@ fn with_default_timeouts(plan: Plan) -> Plan {
 
 /// Enough load that every leader change meets requests in flight, and enough history that nobody needs a snapshot.
 fn crowded() -> Plan {
-    Plan { clients: 6, pipelined: 6, think: 1_000, shards: 2, history_max: 10_000, ..Plan::calm(3, 1) }
+    // A lost vote can delay an election until the members give up their connections.
+    let calm = Plan { loses_votes: false, ..Plan::calm(3, 1) };
+    Plan { clients: 6, pipelined: 6, think: 1_000, shards: 2, history_max: 10_000, ..calm }
 }
 
 /// Changes the leader in every way. The clients of the members that keep running must keep their connections.
