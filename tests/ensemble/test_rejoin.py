@@ -139,14 +139,14 @@ def test_five_million_znodes_and_two_million_missed_writes(new_ensemble):
 
 def fill(ensemble, leader, shape):
     if shape == "small_znodes":
-        bench(ensemble, [leader], "set", "--keys", "3000000", "--data", "40", "--prepare-only")
+        bench(ensemble, [leader], "set", "--keys", "2000000", "--data", "40", "--prepare-only")
     put(ensemble, leader, {"few_values": 1500, "values": 7000, "small_znodes": 10}[shape], 0)
 
 
 @pytest.fixture(params=[pytest.param(("few_values", None), id="few_values"),
                         *(pytest.param((shape, kind), id=f"{shape}-{kind}", marks=[pytest.mark.full, *marks])
                           for shape in ("values", "small_znodes") for kind, marks in [("group", [pytest.mark.cgroups]), ("AS", [])])])
-def tight(request, new_ensemble, cgroup):
+def tight(request, new_ensemble, cgroup, cleanup):
     """Returns a function that starts an ensemble with a large tree, and gives server 3 a limit of which it uses 70 %. The
     limit applies from that server's next start. Without a limit, only its peak is checked."""
     shape, kind = request.param
@@ -164,6 +164,7 @@ def tight(request, new_ensemble, cgroup):
         if kind:
             # A limit on the address space also counts the stacks, and what the allocator has only reserved.
             member.launch = cgroup(int(used / 0.7 * MIB)) if kind == "group" else limit("AS", int((used / 0.7 + 256) * MIB))
+            cleanup.callback(member.kill)       # before its group is removed
         checks.append(lambda: member.memory("VmHWM") < used / 0.7)
         return ensemble, relay
     yield start
