@@ -3,6 +3,7 @@
 import re
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
@@ -189,6 +190,12 @@ def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     assert "still reads the old tree" not in member.log()
 
 
+def is_stopped(member):
+    """SIGSTOP reaches the other threads only once one of them has handled it."""
+    states = [task.read_text().rpartition(")")[2].split()[0] for task in Path(f"/proc/{member.pid}/task").glob("*/stat")]
+    return set(states) == {"T"}
+
+
 def test_a_truncation_replaces_the_tree(tight):
     ensemble, _ = tight(CONFIG, [1, 3])
     member = ensemble[3]
@@ -196,12 +203,14 @@ def test_a_truncation_replaces_the_tree(tight):
         wait_caught_up(ensemble, identity)
     with Client(member) as client:
         ensemble.pause(1, 2)
+        ensemble.wait("the followers have stopped", lambda: is_stopped(ensemble[1]) and is_stopped(ensemble[2]))
         client.push(Op.CREATE, create_body("/never-committed", b"", OPEN, 0))
         ensemble.wait("the leader logs the write", lambda: member.has_on_disk(b"/never-committed", "log.*"))
         ensemble.kill(1, 2, 3)
         client.drop()
     ensemble.start([1, 2], LONG_SECONDS)
-    assert returns_by(ensemble, 3) == "TRUNC"
+    returns_by(ensemble, 3)
+    assert "truncated the log at the leader's request" in member.log(member.log_start)
     assert not with_client(ensemble, 3, lambda client: client.exists("/never-committed"))
     check_values(ensemble, 3, 10, 0)
     assert "still reads the old tree" not in member.log()
