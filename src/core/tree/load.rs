@@ -8,12 +8,13 @@
 //! threads can build them in parallel.
 
 use std::collections::BTreeMap;
+use std::hint::black_box;
 
 use thiserror::Error;
 
 use super::acl_table::AclId;
 use super::ephemeral_type::OwnerKind;
-use super::map::{Entry, Leaves, Map, Scratch, SharedBytes, SharedStr};
+use super::map::{AHEAD_MAX, Entry, Leaves, Map, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, quota_subject};
 use super::stat::StatPersisted;
 use super::subtrees::Usage;
@@ -46,10 +47,8 @@ pub enum LoadError {
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
-    /// One entry for each znode except the root, in the order in which the znodes were loaded. Each entry later goes
-    /// into the child map of the znode's parent.
-    names: Leaves<ChildName>,
-    siblings: Vec<Siblings>,
+    /// One entry for each znode except the root.
+    children: Vec<Child>,
     digest: u64,
     data_size: u64,
     /// For each ACL id: the number of znodes that use it, and the path of one of them. The path goes into the error if
@@ -62,21 +61,16 @@ pub struct Part {
     pathless: Option<SharedStr>,
 }
 
-/// A run of consecutive child names that have the same parent.
-struct Siblings {
-    parent_hash: u64,
-    /// The path of any one of these children. The parent's path is derived from it.
+/// A znode on its way into its parent's child map. All exist at once, so their size adds to the peak memory of a start.
+struct Child {
+    /// Brings siblings together. Different parents may have the same hash.
+    parent_hash: u32,
+    data_len: u32,
     path: SharedStr,
-    /// `from..to` is the index range of these children in `Part::names`.
-    from: usize,
-    to: usize,
-    usage: Usage,
 }
 
-impl Siblings {
-    fn parent(&self) -> &str {
-        split_path(&self.path).expect("only names with a parent are siblings").0
-    }
+fn parent_of(path: &str) -> &str {
+    split_path(path).expect("a child's path has a parent").0
 }
 
 impl Part {
@@ -84,8 +78,7 @@ impl Part {
         Self {
             options: options.node_options(),
             znodes: Leaves::new(options.hash_seed),
-            names: Leaves::new(options.hash_seed),
-            siblings: Vec::new(),
+            children: Vec::new(),
             digest: 0,
             data_size: 0,
             lists: BTreeMap::new(),
@@ -107,7 +100,7 @@ impl Part {
     /// Reserves capacity for this many more znodes.
     pub fn reserve(&mut self, znodes: usize) {
         self.znodes.reserve(znodes);
-        self.names.reserve(znodes);
+        self.children.reserve(znodes);
     }
 
     /// Adds a znode. An empty `path` means the root, as in Apache's snapshots. `acl` must come from
@@ -126,18 +119,8 @@ impl Part {
             self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
         }
         if let Some((parent, _)) = split_path(path) {
-            let (at, usage) = (self.names.len(), Usage::of_znode(path, znode.data_len()));
-            match self.siblings.last_mut().filter(|siblings| siblings.parent() == parent) {
-                Some(siblings) => (siblings.to, siblings.usage) = (at + 1, siblings.usage.plus(usage)),
-                None => self.siblings.push(Siblings {
-                    parent_hash: Znode::hash(parent, self.names.heap_seed()),
-                    path: path.clone(),
-                    from: at,
-                    to: at + 1,
-                    usage,
-                }),
-            }
-            self.names.push(ChildName(path.clone()));
+            let parent_hash = Znode::hash(parent, self.znodes.heap_seed()) as u32;
+            self.children.push(Child { parent_hash, data_len: znode.data_len() as u32, path: path.clone() });
         } else if &**path != "/" && self.pathless.is_none() {
             self.pathless = Some(path.clone());
         }
@@ -145,14 +128,8 @@ impl Part {
     }
 
     fn append(&mut self, mut other: Self) {
-        let names_before = self.names.len();
-        self.siblings.extend(other.siblings.drain(..).map(|siblings| Siblings {
-            from: siblings.from + names_before,
-            to: siblings.to + names_before,
-            ..siblings
-        }));
         self.znodes.append(other.znodes);
-        self.names.append(other.names);
+        self.children.append(&mut other.children);
         self.digest = self.digest.wrapping_add(other.digest);
         self.data_size += other.data_size;
         for (list, (znodes, path)) in other.lists {
@@ -223,11 +200,12 @@ impl Loader {
     /// them in parallel.
     pub fn finish_load_by(self, zxid: Zxid, both: Both<'_>) -> Result<Tree, LoadError> {
         let Self { mut tree, part } = self;
-        let Part { znodes, mut names, mut siblings, digest, data_size, lists, owned, pathless, .. } = part;
+        let Part { znodes, mut children, digest, data_size, lists, owned, pathless, .. } = part;
+        let mut names = Leaves::new(znodes.heap_seed());
         let (mut znodes, mut map, mut families) = (Some(znodes), None, Vec::new());
         let heap = &mut tree.heap;
         both(&mut || map = znodes.take().map(|znodes| znodes.into_map(heap)), &mut || {
-            families = raise_families(&mut names, &mut siblings);
+            families = raise_families(&mut names, std::mem::take(&mut children));
         });
         names.finish(&mut tree.heap);
         let head = &mut tree.head;
@@ -267,8 +245,7 @@ impl Loader {
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
     for (path, mut children, usage) in families {
-        let parent = split_path(&path).expect("a child's path has a parent").0;
-        match tree.head.nodes.get_mut(&mut tree.heap, parent) {
+        match tree.head.nodes.get_mut(&mut tree.heap, parent_of(&path)) {
             Some(parent) if problem.is_none() => {
                 let subtree = tree.subtrees.open(&parent.path);
                 parents.push((parent.path.clone(), subtree, usage));
@@ -296,24 +273,41 @@ fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<Lo
 
 /// Builds the child map of each parent. Each map is returned with the path of one child, from which the caller derives
 /// the parent's path.
-fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> Vec<Family> {
-    siblings.sort_unstable_by_key(|some| some.parent_hash);
-    let (mut families, mut scratch) = (Vec::new(), Scratch::default());
-    for of_hash in siblings.chunk_by_mut(|one, other| one.parent_hash == other.parent_hash) {
-        // The sibling groups in `of_hash` have the same parent hash. They also have the same parent, unless hashes
-        // collide.
-        let (first, others) = of_hash.split_first().expect("a chunk is not empty");
-        let is_mixed = others.iter().any(|some| some.parent() != first.parent());
-        if is_mixed {
-            of_hash.sort_unstable_by(|one, other| one.parent().cmp(other.parent()));
-        }
-        for of_one in of_hash.chunk_by(|one, other| !is_mixed || one.parent() == other.parent()) {
-            let children = names.take_map(of_one.iter().map(|some| some.from..some.to), &mut scratch);
-            let usage = of_one.iter().map(|some| some.usage).fold(Usage::default(), Usage::plus);
-            families.push((of_one[0].path.clone(), children, usage));
+fn raise_families(names: &mut Leaves<ChildName>, mut children: Vec<Child>) -> Vec<Family> {
+    children.sort_unstable_by_key(|child| child.parent_hash);
+    let mut families = Vec::new();
+    // Each pass takes one family for each hash, and leaves the others for the next pass.
+    while !children.is_empty() {
+        let mut rest = prefetching(std::mem::take(&mut children)).peekable();
+        while let Some(first) = rest.next() {
+            let (hash, path, mut usage) = (first.parent_hash, first.path.clone(), Usage::default());
+            let parent = parent_of(&path);
+            let others = std::iter::from_fn(|| rest.next_if(|child| child.parent_hash == hash));
+            for child in std::iter::once(first).chain(others) {
+                if parent_of(&child.path) == parent {
+                    usage = usage.plus(Usage::of_znode(&child.path, child.data_len as usize));
+                    names.push(ChildName(child.path));
+                } else {
+                    children.push(child);
+                }
+            }
+            families.push((path, names.take_map(), usage));
         }
     }
     families
+}
+
+/// Yields `children`, and loads their paths into the cache in groups, so that the misses overlap.
+fn prefetching(children: Vec<Child>) -> impl Iterator<Item = Child> {
+    let mut rest = children.into_iter();
+    std::iter::from_fn(move || {
+        if rest.len().is_multiple_of(AHEAD_MAX) {
+            let group = || rest.as_slice().iter().take(AHEAD_MAX).map(|child| child.path.as_bytes());
+            black_box(group().fold(0, |seen, path| seen ^ path.len()));
+            black_box(group().fold(0, |seen, path| seen ^ path[path.len() / 2] ^ path[path.len() - 1]));
+        }
+        rest.next()
+    })
 }
 
 #[cfg(test)]
@@ -324,18 +318,15 @@ mod tests {
 
     #[test]
     fn parents_whose_hashes_are_equal_keep_their_own_children() {
-        let (mut names, mut siblings) = (Leaves::new(1), Vec::new());
+        let (mut names, mut children) = (Leaves::new(1), Vec::new());
         let parents = ["/a", "/b", "/", "/a/a"];
         for number in 0..40 {
             let parent = parents[number * 7 % 4];
             let path: SharedStr = format!("{}/{number}", parent.trim_end_matches('/')).as_str().into();
-            let from = names.len();
-            names.push(ChildName(path.clone()));
             // Simulate a hash collision: all parents except `/a/a` get the same hash.
-            let (parent_hash, usage) = (u64::from(parent == "/a/a"), Usage::of_znode(&path, 0));
-            siblings.push(Siblings { parent_hash, path, from, to: from + 1, usage });
+            children.push(Child { parent_hash: u32::from(parent == "/a/a"), data_len: 0, path });
         }
-        let families = raise_families(&mut names, &mut siblings);
+        let families = raise_families(&mut names, children);
         let mut tree = Tree::without_znodes(Options { hash_seed: 1, ..Options::default() });
         names.finish(&mut tree.heap);
         let mut seen = BTreeSet::new();

@@ -41,7 +41,7 @@ impl Tree {
         for together in paths.chunks(AHEAD_MAX) {
             // Prefetch only for a full chunk of `AHEAD_MAX` paths. For fewer paths it does not pay off.
             if let Some(together) = together.first_chunk() {
-                self.prefetch(together);
+                self.prefetch_siblings(together);
             }
             for path in together {
                 let _ = self.delete_ephemeral(path, session, zxid, changes);
@@ -74,9 +74,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Prefetches the znodes at `paths` and their entries in the parent's child map, to speed up their deletion. Uses
-    /// only the first path's parent, on the assumption that most of the znodes are siblings.
-    fn prefetch(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
+    /// Prefetches the znodes at `paths` and their entries in the parent's child map, to speed up creating or deleting
+    /// them. Uses only the first path's parent, on the assumption that most of the znodes are siblings.
+    pub(crate) fn prefetch_siblings(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
         self.head.prefetch(&paths.each_ref().map(|path| path.as_bytes()));
         let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));
         if let Some(parent) = parent {

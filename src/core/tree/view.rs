@@ -2,11 +2,12 @@
 //! version.
 
 use std::cmp::Reverse;
+use std::hint::black_box;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
-use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
+use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes};
 use super::quota::way_to;
 use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
@@ -338,7 +339,13 @@ impl Walk {
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
         let nodes = &self.version.nodes;
         let mut iter = self.cursor.as_ref().map_or_else(|| nodes.iter(), |cursor| nodes.iter_from(cursor));
-        while self.left > 0 {
+        let mut ahead = nodes.iter_from(&iter.cursor());
+        for index in 0..self.left {
+            if index.is_multiple_of(AHEAD_MAX) {
+                // The cache misses of a group overlap.
+                let group: [_; AHEAD_MAX] = std::array::from_fn(|_| ahead.next());
+                black_box(group.into_iter().flatten().fold(0, |seen, znode| seen ^ znode.touch()));
+            }
             let znode = iter.next().expect("a version has as many znodes as it counts");
             self.left -= 1;
             if !visit(znode) {

@@ -406,6 +406,10 @@ impl Entry for ChildName {
         // avoids searching for the last slash.
         self.0.strip_suffix(key).is_some_and(|parent| parent.ends_with('/'))
     }
+
+    fn touch(&self) -> usize {
+        self.0.bytes().last().map_or(0, usize::from)
+    }
 }
 
 /// An entry in an index of paths. Examples are the indexes of a session's ephemerals, of the containers and of the TTL

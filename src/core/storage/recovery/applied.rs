@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use crate::ids::{SessionId, Zxid};
 use crate::storage::error::StorageError;
 use crate::storage::log::ReplaySegment;
-use crate::tree::{Change, Tree};
+use crate::storage::log::scan::Record;
+use crate::tree::{AHEAD_MAX, Change, Tree};
 use crate::wire::session_key::KeyChange;
-use crate::wire::txn::{Txn, TxnDigest, TxnRecord};
+use crate::wire::txn::{CreateTxn, Txn, TxnDigest, TxnRecord};
 
 /// The tree and the sessions, which recovery updates as it replays the log.
 pub(in crate::storage) struct Applied {
     pub(in crate::storage) tree: Tree,
     pub(in crate::storage) sessions: BTreeMap<SessionId, i32>,
     pub(in crate::storage) transactions: u64,
+    pub(in crate::storage) transaction_bytes: u64,
     pub(in crate::storage) digest_mismatches: (u64, Option<Zxid>),
     /// Digests are compared from this zxid on. At earlier zxids, a tree loaded from a fuzzy snapshot may already
     /// contain later changes, so its digest would not match the logged one.
@@ -24,28 +26,52 @@ pub(in crate::storage) struct Applied {
 impl Applied {
     pub(in crate::storage) fn new(tree: Tree, sessions: BTreeMap<SessionId, i32>) -> Self {
         let (transactions, digest_mismatches, compares_from) = (0, (0, None), Zxid::ZERO);
-        Self { tree, sessions, transactions, digest_mismatches, compares_from, changes: Vec::new() }
+        Self {
+            tree,
+            sessions,
+            transactions,
+            transaction_bytes: 0,
+            digest_mismatches,
+            compares_from,
+            changes: Vec::new(),
+        }
     }
 
     pub(super) fn segment(&mut self, segment: &ReplaySegment) -> Result<(), StorageError> {
-        for record in segment.records() {
-            self.record(record.zxid, record.payload).map_err(|what| StorageError::Unusable {
-                file: segment.name.clone(),
-                offset: record.offset,
-                zxid: record.zxid,
-                what,
-            })?;
+        let (mut records, mut group) = (segment.records().peekable(), Vec::with_capacity(AHEAD_MAX));
+        while records.peek().is_some() {
+            for Record { offset, zxid, payload } in records.by_ref().take(AHEAD_MAX) {
+                let unusable = |what| StorageError::Unusable { file: segment.name.clone(), offset, zxid, what };
+                group.push((decode(zxid, payload).map_err(unusable)?, payload));
+            }
+            self.prefetch(&group);
+            for (record, payload) in group.drain(..) {
+                self.transaction(&record, payload);
+            }
         }
         Ok(())
     }
 
+    /// Most of a replay's time goes into cache misses. Those of several transactions can overlap.
+    fn prefetch(&self, group: &[(TxnRecord<'_>, &[u8])]) {
+        let (mut paths, mut changes_children) = (["/"; AHEAD_MAX], false);
+        for (place, (record, _)) in paths.iter_mut().zip(group) {
+            match &record.txn {
+                Txn::SetData { path, .. } => *place = path,
+                Txn::Create(CreateTxn { path, .. }) | Txn::Delete { path } => (*place, changes_children) = (path, true),
+                _ => {}
+            }
+        }
+        if changes_children {
+            self.tree.prefetch_siblings(&paths);
+        } else {
+            self.tree.view().prefetch(&paths.map(str::as_bytes));
+        }
+    }
+
     /// Decodes and applies the record `zxid`. The error says why it is not a transaction.
     pub(in crate::storage) fn record(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), String> {
-        let txn = TxnRecord::decode(payload).map_err(|error| error.to_string())?;
-        if txn.header.zxid != zxid {
-            return Err(format!("its header has zxid {}", txn.header.zxid));
-        }
-        self.transaction(&txn, payload);
+        self.transaction(&decode(zxid, payload)?, payload);
         Ok(())
     }
 
@@ -64,6 +90,7 @@ impl Applied {
             _ => {}
         }
         self.transactions += 1;
+        self.transaction_bytes += payload.len() as u64;
         let is_compared = self.tree.options().digest_enabled && record.header.zxid >= self.compares_from;
         let digest = record.digest.filter(|digest| is_compared && digest.version == TxnDigest::VERSION);
         let matches = digest.map(|digest| digest.tree == self.tree.view().digest());
@@ -76,4 +103,12 @@ impl Applied {
         }
         matches
     }
+}
+
+fn decode(zxid: Zxid, payload: &[u8]) -> Result<TxnRecord<'_>, String> {
+    let record = TxnRecord::decode(payload).map_err(|error| error.to_string())?;
+    if record.header.zxid != zxid {
+        return Err(format!("its header has zxid {}", record.header.zxid));
+    }
+    Ok(record)
 }

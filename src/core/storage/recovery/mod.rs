@@ -67,6 +67,8 @@ pub struct Recovered {
     pub skipped: Vec<StorageError>,
     /// The number of transactions applied from the log.
     pub transactions: u64,
+    /// The total length of those transactions.
+    pub transaction_bytes: u64,
     /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
     /// A mismatch does not stop recovery. Apache also counts mismatches and continues (`digest_mismatches_count`).
     pub digest_mismatches: (u64, Option<Zxid>),
@@ -122,7 +124,7 @@ pub fn recover(
         )
     };
     let snapshots = SnapshotRepairs { installed, damaged, obsolete };
-    let Applied { tree, sessions, transactions, digest_mismatches, .. } = applied;
+    let Applied { tree, sessions, transactions, transaction_bytes, digest_mismatches, .. } = applied;
     Ok(Recovered {
         tree,
         sessions,
@@ -131,6 +133,7 @@ pub fn recover(
         snapshot_len,
         skipped,
         transactions,
+        transaction_bytes,
         digest_mismatches,
         epochs,
         history,

@@ -69,6 +69,17 @@ impl<E: Entry> Map<E> {
     }
 }
 
+/// Prefetches these leaves and the data that their entries point to.
+///
+/// # Safety
+/// Each slot holds a live leaf of `E`.
+pub(super) unsafe fn prefetch_leaves<E: Entry>(slots: &[Slot]) {
+    // SAFETY: by this function's contract.
+    let leaves = || slots.iter().map(|slot| unsafe { slot.as_leaf::<E>().as_ref() });
+    black_box(leaves().fold(0, |seen, leaf| seen ^ leaf.version));
+    black_box(leaves().fold(0, |seen, leaf| seen ^ leaf.entry.touch()));
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -10,7 +10,6 @@
 //! the order in which the entries were added.
 
 use std::marker::PhantomData;
-use std::ops::Range;
 
 use super::node::{Node, Slot, rank};
 use super::{Entry, Heap, Map};
@@ -19,7 +18,7 @@ use super::{Entry, Heap, Map};
 pub struct Leaves<E: Entry> {
     heap: Heap,
     /// The leaves collected so far. The `u64` is the rank of the leaf's hash: sorting by rank puts the leaves in trie
-    /// order. The `Slot` points to the leaf, and is cleared when the leaf becomes part of a map.
+    /// order. The `Slot` points to the leaf.
     leaves: Vec<(u64, Slot)>,
     entries: PhantomData<E>,
 }
@@ -99,25 +98,15 @@ impl<E: Entry> Leaves<E> {
         Ok(Map { root, len: leaves.len(), entries: PhantomData })
     }
 
-    /// Builds a map from some of the added entries. `places` selects them by ranges of indexes, where index 0 is the
-    /// first entry that was added. The selected entries must have distinct keys.
+    /// Builds a map from the entries that were added since the last call. They must have distinct keys.
     ///
     /// Call [`Leaves::finish`] before using the map. That call moves the map's nodes to the heap that is used for later
     /// edits.
-    ///
-    /// # Panics
-    /// If one of the entries already belongs to a map.
-    pub fn take_map(&mut self, places: impl IntoIterator<Item = Range<usize>>, scratch: &mut Scratch) -> Map<E> {
-        scratch.0.clear();
-        for place in places {
-            for leaf in &mut self.leaves[place] {
-                let leaf = std::mem::replace(leaf, (0, Slot::EMPTY));
-                assert!(leaf.1.weight() > 0, "an entry cannot be in two maps");
-                scratch.0.push(leaf);
-            }
-        }
-        scratch.0.sort_unstable_by_key(|&(rank, _)| rank);
-        Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
+    pub fn take_map(&mut self) -> Map<E> {
+        self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
+        let map = Map { root: self.heap.build(&self.leaves, 0), len: self.leaves.len(), entries: PhantomData };
+        self.leaves.clear();
+        map
     }
 
     /// Gives `heap` ownership of the nodes of all maps that `take_map` has built. All later edits of these maps must
@@ -131,7 +120,7 @@ impl<E: Entry> Leaves<E> {
     }
 
     fn drop_leaves(&mut self) {
-        for (_, slot) in self.leaves.drain(..).filter(|(_, slot)| slot.weight() > 0) {
+        for (_, slot) in self.leaves.drain(..) {
             // SAFETY: `self` owns this live leaf of type `E`. The leaf is not in any map and has not been retired yet.
             unsafe { self.heap.retire(Node::leaf(slot.as_leaf::<E>())) };
         }
@@ -143,7 +132,3 @@ impl<E: Entry> Drop for Leaves<E> {
         self.drop_leaves();
     }
 }
-
-/// A reusable buffer for [`Leaves::take_map`].
-#[derive(Default)]
-pub struct Scratch(Vec<(u64, Slot)>);

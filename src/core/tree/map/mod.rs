@@ -53,7 +53,7 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 
 pub use ahead::AHEAD_MAX;
-pub use bulk::{Leaves, Scratch};
+pub use bulk::Leaves;
 use fanout::FANOUT;
 pub use hash::{PrefixHasher, hash_bytes, hash_str};
 pub use heap::{Heap, HeapStats, Pin};
@@ -455,6 +455,7 @@ impl<E: Entry> Map<E> {
             let own = bucket.version() == heap.current();
             let put = if len >= BUCKET_SPLIT && trail.depth < DEPTH_MAX {
                 let mut leaves: Vec<(u64, Slot)> = Vec::with_capacity(len + 1);
+                ahead::prefetch_leaves::<E>(bucket.slots());
                 for &slot in bucket.slots() {
                     leaves.push((rank(E::hash(slot.as_leaf::<E>().as_ref().entry.key(), heap.seed())), slot));
                 }

@@ -38,26 +38,18 @@ fn build<const HASH: u8>(
 ) -> Map<Item<HASH>> {
     let seed = heap.seed();
     let (mut items, mut names) = (Leaves::new(seed), Leaves::new(seed));
-    let mut places: BTreeMap<&str, Vec<std::ops::Range<usize>>> = BTreeMap::new();
+    let mut families: Vec<(&str, Map<Name<HASH>>)> = Vec::new();
     for piece in order.chunks(order.len().div_ceil(pieces).max(1)) {
-        let (mut some_items, mut some_names) = (Leaves::new(seed), Leaves::new(seed));
-        let before: usize = names.len();
+        let mut some_items = Leaves::new(seed);
         for path in piece {
             let (value, of_item) = &model[path];
             some_items.push(item::<HASH>(count, path, *value));
-            // Split each item's names into two index ranges, to test that `take_map` combines several ranges.
-            let from = before + some_names.len();
-            of_item.iter().for_each(|&some| some_names.push(name::<HASH>(count, some)));
-            let (middle, end) = (from + of_item.len() / 2, before + some_names.len());
-            places.insert(path, vec![middle..end, from..middle]);
+            of_item.iter().for_each(|&some| names.push(name::<HASH>(count, some)));
+            families.push((path, names.take_map()));
         }
         items.append(some_items);
-        names.append(some_names);
     }
     assert_eq!(items.len(), model.len());
-    let mut scratch = Scratch::default();
-    let families: Vec<(&str, Map<Name<HASH>>)> =
-        places.into_iter().map(|(path, places)| (path, names.take_map(places, &mut scratch))).collect();
     names.finish(heap);
     let mut map = items.into_map(heap).unwrap_or_else(|twice| panic!("false duplicate: {}", twice.path));
     for (path, family) in families {
@@ -186,26 +178,14 @@ fn entries_not_added_to_a_map_are_dropped() {
     drop(leaves);
     assert_eq!(count.load(Ordering::Relaxed), 0);
     let mut leaves = Leaves::<Name<GOOD>>::new(5);
-    (0..100).for_each(|number| leaves.push(name(&count, number)));
-    let mut map = leaves.take_map([10..20, 60..90], &mut Scratch::default());
+    (0..40).for_each(|number| leaves.push(name(&count, number)));
+    let mut map = leaves.take_map();
+    (40..100).for_each(|number| leaves.push(name(&count, number)));
     leaves.finish(&mut heap);
     assert_eq!((map.len(), count.load(Ordering::Relaxed)), (40, 40));
-    assert!(
-        (0..100)
-            .all(|number| map.get(5, &number).is_some() == ((10..20).contains(&number) || (60..90).contains(&number)))
-    );
+    assert!((0..100).all(|number| map.get(5, &number).is_some() == (number < 40)));
     map.clear(&mut heap);
     assert_eq!((count.load(Ordering::Relaxed), heap.stats()), (0, HeapStats::default()));
-}
-
-#[test]
-#[should_panic(expected = "in two maps")]
-fn an_entry_is_in_one_map_only() {
-    let mut leaves = Leaves::<Name<GOOD>>::new(5);
-    (0..10).for_each(|number| leaves.push(name(&Arc::default(), number)));
-    let mut scratch = Scratch::default();
-    leaves.take_map(std::iter::once(0..3), &mut scratch);
-    leaves.take_map(std::iter::once(2..5), &mut scratch);
 }
 
 #[test]
