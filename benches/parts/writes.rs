@@ -44,7 +44,7 @@ impl Writes {
         let pipeline = Pipeline::new(pipeline::Options::default(), tree, sessions, zxid);
         let options = Options {
             shards: 1,
-            snapshot_txns_max: u64::MAX,
+            snapshot_txns_max: Some(u64::MAX),
             snapshot_bytes_max: 0,
             container_check_interval_ms: 60_000,
             containers_per_minute_max: 10_000,

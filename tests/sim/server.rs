@@ -300,7 +300,7 @@ impl World {
     pub fn replica_options(&self, seed: u64) -> Options {
         Options {
             shards: self.plan.shards,
-            snapshot_txns_max: self.plan.snapshot_txns_max,
+            snapshot_txns_max: Some(self.plan.snapshot_txns_max),
             snapshot_bytes_max: 0,
             container_check_interval_ms: 60_000,
             containers_per_minute_max: 10_000,

@@ -24,8 +24,8 @@ pub use crate::zab::{LearnerRank, LinkId};
 pub struct Options {
     /// The number of shards.
     pub shards: usize,
-    /// Maximum number of transactions between two snapshots (`snapCount`).
-    pub snapshot_txns_max: u64,
+    /// Maximum number of transactions between two snapshots (`snapCount`). `None` lets it grow with the tree.
+    pub snapshot_txns_max: Option<u64>,
     /// A snapshot is written after at most this many bytes of log (`snapSizeLimitInKb`). 0 means no limit.
     pub snapshot_bytes_max: u64,
     /// Interval between checks of container and TTL znodes, in milliseconds (`znode.container.checkIntervalMs`).

@@ -16,6 +16,7 @@ use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
 use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
+use crate::storage::snapshot::Growth;
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::wire::trust::Trust;
@@ -273,10 +274,12 @@ impl Replica {
             }
     }
 
-    /// Records the last snapshot's zxid, and its size in bytes. The larger it is, the more the log may grow before the
-    /// next snapshot.
-    pub fn note_snapshot(&mut self, zxid: Zxid, len: u64) {
-        self.common.snapshots_mut().note_written(zxid, len);
+    /// Records the snapshot that recovery has loaded: its zxid, and its size in bytes. The log that was `replayed` after
+    /// it counts toward the next snapshot. Otherwise each restart would make the next one longer.
+    pub fn note_recovery(&mut self, zxid: Zxid, len: u64, replayed: Growth) {
+        let snapshots = self.common.snapshots_mut();
+        snapshots.note_written(zxid, len);
+        snapshots.count_logged(replayed.records, replayed.bytes);
     }
 
     /// Whether the caller should measure memory use now, instead of at the next tick. This is the case after many

@@ -15,7 +15,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::snapshot::{SnapshotInfo, SnapshotSource};
+use super::snapshot::{Growth, SnapshotInfo, SnapshotSource};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 use crate::tree::{AclEntry, AclId, Part, StatPersisted, Version, Walk, Znode};
@@ -36,13 +36,20 @@ const NULL_LEN: u32 = u32::MAX;
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
+    growth_max: Growth,
 }
 
 impl ImageSource {
     /// Creates the source for a snapshot of `version`. `sessions` must list the sessions that existed at that version's
     /// zxid, each with its timeout.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
-        Self { records: LazyCell::new(Box::new(|| Records::new(version, sessions))), is_foreign: false }
+        let records = Box::new(|| Records::new(version, sessions));
+        Self { records: LazyCell::new(records), is_foreign: false, growth_max: Growth::FREE }
+    }
+
+    /// Sets [`SnapshotSource::growth_max`].
+    pub fn with_growth_max(self, growth_max: Growth) -> Self {
+        Self { growth_max, ..self }
     }
 
     /// Sets whether this snapshot replaces an unrelated history. See [`SnapshotSource::is_of_another_history`].
@@ -58,6 +65,10 @@ impl SnapshotSource for ImageSource {
 
     fn is_of_another_history(&self) -> bool {
         self.is_foreign
+    }
+
+    fn growth_max(&self) -> Growth {
+        self.growth_max
     }
 
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {

@@ -11,6 +11,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::recovery::{self, Progress};
 use zoo_core::storage::salvage::{self, Remedy, RepairError, RepairOptions, Repaired, Source};
+use zoo_core::storage::snapshot::Growth;
 use zoo_core::storage::startup::{Role, Standing};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
@@ -34,6 +35,8 @@ pub(crate) struct Recovered {
     pub(crate) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(crate) snapshot_len: u64,
+    /// The log after that snapshot.
+    pub(crate) replayed: Growth,
     /// The zxid of that snapshot, or zero without one.
     pub(crate) snapshot: Zxid,
     /// The time of the whole recovery.
@@ -87,6 +90,7 @@ impl DataDir {
             history: recovered.history,
             transactions: recovered.transactions,
             snapshot_len: recovered.snapshot_len,
+            replayed: Growth { records: recovered.transactions, bytes: recovered.transaction_bytes },
             snapshot: recovered.snapshot.unwrap_or_default(),
             took: clock::now().since(start),
             snapshot_took,

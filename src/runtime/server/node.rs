@@ -264,7 +264,7 @@ fn build_replica(
             Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now)
         }
     };
-    replica.note_snapshot(recovered.snapshot, recovered.snapshot_len);
+    replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.replayed);
     (replica, recovered.core)
 }
 

@@ -125,7 +125,7 @@ impl Options {
             },
             replica: replica::Options {
                 shards: cores.shards.len(),
-                snapshot_txns_max: 100_000,
+                snapshot_txns_max: None,
                 snapshot_bytes_max: 4 << 30,
                 container_check_interval_ms: 60_000,
                 containers_per_minute_max: 10_000,

@@ -75,7 +75,7 @@ impl Config {
         let record_len_max = RECORD_LEN_MIN.max((self.client.request_len_max as usize).saturating_mul(2));
         let replica = replica::Options {
             shards: self.cores.shards.len(),
-            snapshot_txns_max: u64::from(self.storage.snap_count),
+            snapshot_txns_max: self.storage.snap_count.map(u64::from),
             snapshot_bytes_max: self.storage.snap_log_bytes.unwrap_or(0),
             container_check_interval_ms: u64::from(self.tree.container_check_interval_ms),
             containers_per_minute_max: self.tree.container_removals_per_minute,
@@ -93,7 +93,7 @@ impl Config {
                 trusts_empty_snapshot: self.storage.trusts_empty_snapshot,
             },
             log_id,
-            recovery_threads: self.cores.shards.len().clamp(1, 8),
+            recovery_threads: (self.cores.shards.len() + usize::from(self.cores.log != self.cores.replica)).clamp(1, 8),
             server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),
             session_keys: self.session.secret_passwords,
             cores: self.core_options(),
@@ -483,7 +483,7 @@ mod tests {
         let options = options(&[]);
         assert_eq!(options.listen.unwrap().to_string(), "127.0.0.1:2181");
         assert_eq!(options.storage.snapshots_retained, 3);
-        assert_eq!(options.replica.snapshot_txns_max, 100_000);
+        assert_eq!(options.replica.snapshot_txns_max, None);
         assert_eq!(options.replica.snapshot_bytes_max, 4 << 30);
         assert_eq!(options.cores.shards, [Some(1)]);
         assert_eq!(options.server_id, ServerId(1));

@@ -25,8 +25,8 @@ pub struct StorageConfig {
     pub force_sync: bool,
     /// `fsync.warningthresholdms`: a log sync that takes longer than this causes a warning.
     pub sync_warning_ms: u64,
-    /// `snapCount`: transactions between snapshots.
-    pub snap_count: u32,
+    /// `snapCount`: transactions between snapshots. If it is not set, their number grows with the tree.
+    pub snap_count: Option<u32>,
     /// How many bytes may be written to the log between two snapshots. The value is converted from `snapSizeLimitInKb`.
     /// `None` means no limit.
     pub snap_log_bytes: Option<u64>,
@@ -101,7 +101,7 @@ impl StorageConfig {
             autocreate: settings.flag("datadir.autocreate", true),
             force_sync,
             sync_warning_ms: u64::try_from(settings.lenient_long("fsync.warningthresholdms", 1000)).unwrap_or(0),
-            snap_count: snap_count.unsigned_abs(),
+            snap_count: settings.text("snapCount").map(|_| snap_count.unsigned_abs()),
             snap_log_bytes: kib(settings.lenient_long("snapSizeLimitInKb", 4_194_304)),
             segment_bytes: segment_bytes(settings),
             trusts_empty_snapshot: settings.flag("snapshot.trust.empty", false),

@@ -2,50 +2,82 @@
 //! each limit, the actual threshold is a random value between half the limit and the full limit. This keeps members
 //! from all writing a snapshot at once (Apache's `SyncRequestProcessor.shouldSnapshot`).
 //!
+//! Without `snapCount`, the limit on transactions grows with the tree ([`txns_for`]). A large tree would otherwise be
+//! saved without rest.
+//!
 //! The limit on log bytes is lower if the last snapshot was small ([`LOG_PER_SNAPSHOT`]). This keeps startup fast.
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
 
 use crate::random::Random;
+use crate::storage::snapshot::Growth;
+use crate::tree::View;
 
+/// The limit on transactions for a small tree, if `snapCount` is not set. It is Apache's default.
+const TXNS_MIN: u64 = 100_000;
+/// With this many transactions for each znode between them, snapshots cost a busy server about a tenth of its rate.
+const TXNS_PER_ZNODE: u64 = 2;
+/// This many transactions replay in a few seconds. Beyond them, the time of a restart matters more than that cost.
+const QUICK_REPLAY_TXNS: u64 = 2_000_000;
+/// With one transaction for this many znodes, replaying takes about a third as long as loading the snapshot.
+const ZNODES_PER_TXN: u64 = 4;
+/// Saving or loading this many bytes of paths and data takes about as long as one more znode.
+const SMALL_ZNODE_LEN: u64 = 512;
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
 /// The lower bound, in bytes, for the limit that is computed from `LOG_PER_SNAPSHOT`. Without it, the server would
 /// write snapshots of a small tree very often. The actual threshold is a random value between half the limit and the
 /// full limit, so it can be below this bound.
 const LOG_BYTES_MIN: u64 = 256 << 20;
+/// The number of different thresholds for a limit.
+const DRAWS: u64 = 1 << 16;
+
+/// What a snapshot of this tree costs, in small znodes. A large znode counts as several.
+pub(super) fn weight(view: &View) -> u64 {
+    (view.node_count() as u64).max(view.approximate_data_size() / SMALL_ZNODE_LEN)
+}
+
+/// The number of transactions that are worth a snapshot of a tree with this [`weight`].
+fn txns_for(weight: u64) -> u64 {
+    (TXNS_PER_ZNODE * weight).min(QUICK_REPLAY_TXNS).max(weight / ZNODES_PER_TXN)
+}
+
+/// What the log may gain during the snapshot of a tree with this [`weight`], which takes `tree_bytes` of memory.
+///
+/// The snapshot keeps the old state of each znode that changes before it is written. Those take up to a quarter of the
+/// tree's memory. So the limit is lower if less memory is free than the tree takes.
+pub(super) fn growth_max(weight: u64, tree_bytes: u64, free_bytes: u64) -> Growth {
+    let bytes = tree_bytes.min(free_bytes);
+    let weight = (weight as f64 * bytes as f64 / tree_bytes as f64) as u64;
+    Growth {
+        records: Growth::FREE.records.max(txns_for(weight)),
+        bytes: Growth::FREE.bytes.max(LOG_PER_SNAPSHOT * bytes),
+    }
+}
 
 /// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.
 #[derive(Debug)]
 pub(super) struct SnapshotTrigger {
-    txns_max: u64,
+    txns_max: Option<u64>,
     bytes_max: u64,
     /// Size of the last snapshot.
     snapshot_len: u64,
     txns: u64,
     bytes: u64,
-    txns_at: u64,
-    /// The random number from which `bytes_at` computes the byte threshold. The threshold is computed each time, not
-    /// stored, because it also depends on `snapshot_len`, which can change.
-    bytes_draw: u64,
+    is_fired: bool,
+    /// The random number from which the thresholds are computed. They are not stored, because they also depend on the
+    /// size of the tree.
+    draw: u64,
     random: Random,
 }
 
 impl SnapshotTrigger {
-    /// Creates a trigger that fires when too many transactions or too many bytes have been logged. The transaction
-    /// threshold is chosen at random, between 50% and 100% of `txns_max`. The byte threshold is chosen in the same way
-    /// from `bytes_max`, but can be lower after a small snapshot. A `bytes_max` of 0 disables the byte threshold.
-    pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
-        let mut trigger = Self {
-            txns_max,
-            bytes_max,
-            snapshot_len: 0,
-            txns: 0,
-            bytes: 0,
-            txns_at: 0,
-            bytes_draw: 0,
-            random: Random::xorshift(seed | 1),
-        };
+    /// Creates a trigger that fires when too many transactions or too many bytes have been logged. Without `txns_max`,
+    /// the tree's size decides. A `bytes_max` of 0 disables the byte threshold.
+    pub(super) fn new(txns_max: Option<u64>, bytes_max: u64, seed: u64) -> Self {
+        let random = Random::xorshift(seed | 1);
+        let mut trigger =
+            Self { txns_max, bytes_max, snapshot_len: 0, txns: 0, bytes: 0, is_fired: false, draw: 0, random };
         trigger.reset();
         trigger
     }
@@ -56,13 +88,16 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    pub(super) fn is_due(&self) -> bool {
-        self.txns > self.txns_at || (self.bytes_max > 0 && self.bytes > self.bytes_at())
+    /// Whether a snapshot is due for a tree of this [`weight`].
+    pub(super) fn is_due(&self, weight: u64) -> bool {
+        let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(txns_for(weight)));
+        let bytes_max = self.bytes_max.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN));
+        self.is_fired || self.txns > self.threshold(txns_max) || bytes_max > 0 && self.bytes > self.threshold(bytes_max)
     }
 
     /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
     pub(super) fn fire(&mut self) {
-        self.txns = self.txns_at + 1;
+        self.is_fired = true;
     }
 
     /// Stores the size of the snapshot that was just written.
@@ -72,15 +107,13 @@ impl SnapshotTrigger {
 
     /// Resets the counters and picks new random thresholds.
     pub(super) fn reset(&mut self) {
-        self.txns = 0;
-        self.bytes = 0;
-        self.txns_at = self.txns_max / 2 + self.random.below(self.txns_max / 2);
-        self.bytes_draw = self.random.below(u64::MAX);
+        (self.txns, self.bytes, self.is_fired) = (0, 0, false);
+        self.draw = self.random.below(DRAWS);
     }
 
-    fn bytes_at(&self) -> u64 {
-        let bytes_max = self.bytes_max.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN));
-        bytes_max / 2 + self.bytes_draw.checked_rem(bytes_max / 2).unwrap_or(0)
+    /// A value from half of `limit` to all of it.
+    fn threshold(&self, limit: u64) -> u64 {
+        limit / 2 + (u128::from(limit / 2) * u128::from(self.draw) / u128::from(DRAWS)) as u64
     }
 }
 
@@ -91,28 +124,51 @@ mod tests {
     #[test]
     fn fires_between_half_the_limit_and_the_full_limit() {
         for seed in 0..100 {
-            let mut trigger = SnapshotTrigger::new(1000, 0, seed);
+            let mut trigger = SnapshotTrigger::new(Some(1000), 0, seed);
             trigger.logged(499, 1 << 40);
-            assert!(!trigger.is_due(), "never before half, and bytes do not count without a limit");
+            assert!(!trigger.is_due(1 << 30), "never before half, and bytes do not count without a limit");
             trigger.logged(502, 0);
-            assert!(trigger.is_due(), "always due at the full limit");
+            assert!(trigger.is_due(1 << 30), "always due at the full limit");
             trigger.reset();
-            assert!(!trigger.is_due());
+            assert!(!trigger.is_due(1 << 30));
         }
-        let mut trigger = SnapshotTrigger::new(1000, 4096, 7);
+        let mut trigger = SnapshotTrigger::new(Some(1000), 4096, 7);
         trigger.logged(1, 4097);
-        assert!(trigger.is_due(), "bytes count where there is a limit");
+        assert!(trigger.is_due(1 << 30), "bytes count where there is a limit");
+    }
+
+    #[test]
+    fn without_snap_count_the_limit_grows_with_the_tree() {
+        for seed in 0..100 {
+            for (znodes, limit) in [(0, 100_000), (50_000, 100_000), (1_000_000, 2_000_000), (10_000_000, 2_500_000)] {
+                let mut trigger = SnapshotTrigger::new(None, 0, seed);
+                trigger.logged(limit / 2, 0);
+                assert!(!trigger.is_due(znodes));
+                trigger.logged(limit / 2, 0);
+                assert!(trigger.is_due(znodes));
+            }
+        }
+    }
+
+    #[test]
+    fn the_growth_during_a_snapshot_follows_the_tree_and_the_free_memory() {
+        let of = |znodes: u64, free: u64| growth_max(znodes, 320 * znodes, free);
+        assert_eq!(of(5, u64::MAX), Growth::FREE);
+        assert_eq!(of(1_000_000, u64::MAX), Growth { records: 2_000_000, bytes: 640_000_000 });
+        assert_eq!(of(40_000_000, u64::MAX), Growth { records: 10_000_000, bytes: 25_600_000_000 });
+        assert_eq!(of(40_000_000, 3_200_000_000), Growth { records: 2_500_000, bytes: 6_400_000_000 });
+        assert_eq!(of(40_000_000, 0), Growth::FREE);
     }
 
     #[test]
     fn the_log_size_limit_grows_with_the_snapshot_size() {
-        let mut trigger = SnapshotTrigger::new(u64::MAX, 4 << 30, 7);
+        let mut trigger = SnapshotTrigger::new(Some(u64::MAX), 4 << 30, 7);
         let mut grows_to = |snapshot_len: u64| {
             trigger.written(snapshot_len);
             trigger.reset();
             (1..).find(|_| {
                 trigger.logged(1, 1 << 20);
-                trigger.is_due()
+                trigger.is_due(1 << 30)
             })
         };
         assert!((128..=257).contains(&grows_to(0).expect("MiB")), "a small tree");

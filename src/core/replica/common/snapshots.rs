@@ -3,10 +3,12 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::SnapshotTrigger;
+use super::snapshot_trigger::{SnapshotTrigger, growth_max, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
-use crate::tree::Version;
+use crate::replica::memory::tree_bytes;
+use crate::storage::image::ImageSource;
+use crate::tree::{Version, View};
 
 /// Sessions with their timeouts, in the form that a snapshot stores.
 pub(super) type SessionList = Vec<(SessionId, i32)>;
@@ -21,22 +23,24 @@ pub(crate) struct Snapshots {
     waiting: Option<(Version, SessionList)>,
     /// The zxid of the last snapshot that was loaded or written.
     newest: Zxid,
+    /// The free memory in bytes, at the last measurement.
+    free_memory: u64,
 }
 
 impl Snapshots {
     pub(super) fn new(options: &Options) -> Self {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
-        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO }
+        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO, free_memory: u64::MAX }
     }
 
-    pub(super) fn count_logged(&mut self, records: u64, bytes: u64) {
+    pub(crate) fn count_logged(&mut self, records: u64, bytes: u64) {
         self.trigger.logged(records, bytes);
     }
 
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
     /// later.
-    pub(super) fn claim_if_due(&mut self) -> bool {
-        let is_due = self.trigger.is_due() && !self.is_running;
+    pub(super) fn claim_if_due(&mut self, view: &View) -> bool {
+        let is_due = !self.is_running && self.trigger.is_due(weight(view));
         if is_due {
             self.is_running = true;
             self.trigger.reset();
@@ -50,8 +54,14 @@ impl Snapshots {
     }
 
     /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
-    pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<(Version, SessionList)> {
-        self.waiting.take_if(|(version, _)| version.zxid() <= durable)
+    pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<ImageSource> {
+        let (version, sessions) = self.waiting.take_if(|(version, _)| version.zxid() <= durable)?;
+        let growth_max = growth_max(weight(&version), tree_bytes(&version), self.free_memory);
+        Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
+    }
+
+    pub(crate) const fn note_free_memory(&mut self, bytes: u64) {
+        self.free_memory = bytes;
     }
 
     pub(super) const fn finish(&mut self) {
@@ -93,17 +103,9 @@ impl Snapshots {
     }
 
     /// Forgets the running snapshot. This is needed after a log truncation or the installation of the leader's
-    /// snapshot, because the storage then cancels the running snapshot without reporting it.
+    /// snapshot, because the storage then cancels the running snapshot without reporting it. It is due again.
     pub(crate) fn cancel(&mut self) {
-        self.waiting = None;
-        self.is_running = false;
-    }
-
-    /// Cancels the running snapshot, and resets the counters that trigger the next one. Call it after the server's
-    /// state was replaced.
-    pub(super) fn restart(&mut self) {
-        self.trigger.reset();
-        self.cancel();
+        self.abandon_unstarted(self.is_running);
     }
 }
 
@@ -114,6 +116,6 @@ impl Snapshots {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.trigger.is_due()
+        self.trigger.is_due(0)
     }
 }

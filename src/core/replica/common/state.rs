@@ -275,8 +275,8 @@ impl Common {
         //
         // Take the snapshot only if the batch has the newest tree version. The snapshot includes the current session
         // list, so its tree must be current too.
-        let is_snapshot =
-            submit_batch.accepts_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
+        let view = self.pipeline.view();
+        let is_snapshot = submit_batch.accepts_writes && newest == view.zxid() && self.snapshots.claim_if_due(view);
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, submit_batch.awaits_configuration, sessions);
     }
@@ -384,8 +384,8 @@ impl Common {
     /// could find a log that ends before the snapshot. Only ensemble members have to wait, because a quorum can commit
     /// a transaction before the local disk has synced it.
     pub(crate) fn start_snapshot_if_logged(&mut self) {
-        if let Some((version, sessions)) = self.snapshots.take_if_logged(self.log_durable) {
-            self.emit(Action::Log(Command::Snapshot(Box::new(ImageSource::new(version, sessions)))));
+        if let Some(source) = self.snapshots.take_if_logged(self.log_durable) {
+            self.emit(Action::Log(Command::Snapshot(Box::new(source))));
         }
     }
 
@@ -437,7 +437,7 @@ impl Common {
     /// Sets the end of the log to `zxid`. Call it after the log was truncated to `zxid`, or after the leader's snapshot
     /// at `zxid` replaced the state.
     pub(crate) fn restart_log_at(&mut self, zxid: Zxid) {
-        self.snapshots.restart();
+        self.snapshots.cancel();
         self.log_end = zxid;
         self.log_durable = zxid;
     }

@@ -118,7 +118,7 @@ fn replica_from(
     let pipeline = Pipeline::new(options, tree, sessions, zxid);
     let options = Options {
         shards: 1,
-        snapshot_txns_max: 40,
+        snapshot_txns_max: Some(40),
         snapshot_bytes_max: 0,
         container_check_interval_ms: 60_000,
         containers_per_minute_max: 10_000,

@@ -32,7 +32,7 @@ fn replica() -> Replica {
 fn replica_of(pipeline: Pipeline) -> Replica {
     let options = Options {
         shards: 1,
-        snapshot_txns_max: 1000,
+        snapshot_txns_max: Some(1000),
         snapshot_bytes_max: 0,
         container_check_interval_ms: 60_000,
         containers_per_minute_max: 10_000,

@@ -1,11 +1,14 @@
 //! Tracks when the log last wrote a frame, so that background work can yield to clients.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::time::Instant;
 
 /// The log counts as idle after this long without a frame.
 const IDLE: Duration = Duration::from_millis(100);
+/// A slice of background work is as long as this many frames.
+const SLICE_FRAMES: usize = 4;
 
 #[derive(Default)]
 pub(super) struct Activity {
@@ -13,6 +16,8 @@ pub(super) struct Activity {
     now: Option<Instant>,
     /// When the last frame was submitted.
     appended_at: Option<Instant>,
+    /// Its length in bytes.
+    frame_len: usize,
     has_appended_since_tick: bool,
     /// Whether the log core had nothing to do between the last two ticks. It had no frame to write in that interval,
     /// and no snapshot was in progress at the second tick.
@@ -41,7 +46,17 @@ impl Activity {
         self.appended_at.is_none_or(|at| now.since(at) > IDLE)
     }
 
-    pub(super) fn record_frame(&mut self) {
+    /// The length in bytes of a background write that has to keep up with the log, within `range`.
+    ///
+    /// The next sync of the log also waits for that write. One long write would delay it many times over, and thus set
+    /// the clients' p99. Short ones cost the same in total, and spread the delay.
+    pub(super) fn slice_len(&self, range: RangeInclusive<usize>) -> usize {
+        let (min, max) = range.into_inner();
+        if self.now.is_none_or(|now| self.is_idle(now)) { max } else { (SLICE_FRAMES * self.frame_len).clamp(min, max) }
+    }
+
+    pub(super) fn record_frame(&mut self, len: usize) {
+        self.frame_len = len;
         self.appended_at = self.now;
         self.has_appended_since_tick = true;
     }

@@ -162,6 +162,7 @@ impl LogCore {
         let first = batch.first();
         let (mut block, after) = batch.seal(self.log_id, before, !self.options.force_sync);
         self.zeroing.record_frame(block.len());
+        self.activity.record_frame(block.len());
         let mut offset = before.offset;
         if opening {
             let previous = self.frames.durable;
@@ -178,14 +179,12 @@ impl LogCore {
         }
         assert!(after.offset <= segment_len, "a frame ends at {} of {segment_len}", after.offset);
         self.purge.count_written(block.len());
-        self.lead_snapshot(block.len());
         let operation = Operation::Write { offset, block, durable: self.options.force_sync };
         self.guard.before_operation(disk, file)?;
         disk.submit(file, operation, TOKEN_APPEND)?;
         self.frames.write = FrameWrite::InFlight(Append { offset, after, opening });
         self.frames.end = after;
         self.background.grant_priority();
-        self.activity.record_frame();
         Ok(())
     }
 

@@ -46,6 +46,7 @@ mod kept;
 mod marker;
 mod new_segment;
 mod opening;
+mod pace;
 mod purge;
 mod repair;
 mod restore;

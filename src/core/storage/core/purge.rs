@@ -9,7 +9,7 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! After each piece, the purge pauses for a fixed time ([`PAUSE`]). An alternative would be to pause for a fixed number
+//! After each piece, the purge pauses for a time ([`PAUSE`]). An alternative would be to pause for a fixed number
 //! of log writes. But the length of that pause would depend on the speed of the machine.
 
 use std::collections::VecDeque;
@@ -29,11 +29,12 @@ use crate::time::Instant;
 
 /// The number of bytes that a purge step normally frees. If the log and snapshots have grown by more than this since
 /// the last step, the step frees more, up to `PIECE_LEN_MAX`. This keeps disk usage bounded.
-const PIECE_LEN: u64 = 1 << 20;
+const PIECE_LEN: u64 = 4 * MIB;
+const MIB: u64 = 1 << 20;
 /// Maximum bytes freed per step.
-const PIECE_LEN_MAX: u64 = 8 << 20;
-/// The pause after each purge step. A step frees one piece of a file, which takes about six I/O operations. The pause
-/// gives the device time for other I/O.
+const PIECE_LEN_MAX: u64 = 8 * MIB;
+/// The pause after a purge step, for each MiB that it has freed. A step takes about six I/O operations, and delays a few
+/// writes whatever its size. The pause keeps those few out of the clients' p99.
 const PAUSE: Duration = Duration::from_millis(40);
 /// A shorter pause, which lets the purge catch up with heavy writes. It replaces `PAUSE` when more than `PIECE_LEN`
 /// bytes have been written since the last step.
@@ -72,6 +73,8 @@ pub(super) struct Purge {
     freeing: Option<(FileId, u64)>,
     /// Whether blocks of a file were freed and the change still needs a sync.
     needs_sync: bool,
+    /// The bytes that the last step has freed.
+    freed: u64,
     /// When the purge started its current pause.
     paused_since: Option<Instant>,
     /// How far the purge lags behind new writes: the bytes written to the log and to snapshots during the purge, minus
@@ -110,7 +113,8 @@ impl Purge {
 
     /// The time left in the current pause between two purge steps.
     pub(super) fn remaining_pause(&self, now: Instant) -> Duration {
-        let pause = if self.written > PIECE_LEN { CATCH_UP_PAUSE } else { PAUSE };
+        let mebibytes = self.freed.min(PIECE_LEN).div_ceil(MIB).max(1) as u32;
+        let pause = if self.written > PIECE_LEN { CATCH_UP_PAUSE } else { mebibytes * PAUSE };
         self.paused_since.map_or(pause, |since| pause.saturating_sub(now.since(since)))
     }
 }
@@ -263,7 +267,8 @@ impl LogCore {
             },
         };
         let piece = self.purge.written.next_multiple_of(PIECE_LEN).clamp(PIECE_LEN, PIECE_LEN_MAX);
-        self.purge.written = self.purge.written.saturating_sub(piece.min(len));
+        self.purge.freed = piece.min(len);
+        self.purge.written = self.purge.written.saturating_sub(self.purge.freed);
         // A reader would get zeros for the freed pieces. It frees the whole file when it closes it.
         if len <= piece || self.purge.freeing.is_none() && disk.is_shared(file) {
             disk.close(file);
@@ -272,7 +277,7 @@ impl LogCore {
             return Ok(true);
         }
         self.purge.freeing = Some((file, len));
-        let offset = (len - piece).next_multiple_of(PIECE_LEN);
+        let offset = (len - piece).next_multiple_of(MIB);
         let operation = Operation::Free { offset, len: len - offset };
         self.submit_background(disk, file, operation, Background::PurgeFree { left: offset })?;
         Ok(true)

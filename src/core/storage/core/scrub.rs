@@ -28,7 +28,7 @@ const FIRST_PASS_AFTER: Duration = Duration::from_secs(600);
 /// The longest time between two checks of the recent segments.
 const RECENT_EVERY: Duration = Duration::from_secs(60);
 
-/// The bytes of a segment that one slice reads.
+/// The bytes that one slice reads.
 const SLICE_LEN: usize = 64 << 10;
 /// The bytes that the scrub reads per second while clients write, and while they do not.
 const BUSY_RATE: u64 = 2 << 20;
@@ -130,7 +130,7 @@ impl Reading {
         match &mut self.verifier {
             Verifier::Segment(verifier) => Ok(verifier.advance()?.map(|offset| (offset, SLICE_LEN))),
             Verifier::Snapshot(reader) => loop {
-                let wanted = reader.wants(self.len)?;
+                let wanted = reader.wants(self.len, SLICE_LEN)?;
                 if wanted.is_some() || reader.is_complete() {
                     return Ok(wanted);
                 }

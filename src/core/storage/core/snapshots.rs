@@ -16,21 +16,24 @@ use super::LogCore;
 use super::background::{Background, Purpose};
 use super::guard::FileKind;
 use super::interface::Report;
+use super::pace::Pace;
 use crate::ids::Zxid;
 use crate::storage::blocking::remove_if_present;
-use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
+use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_name, snapshot_name, temporary_name};
-use crate::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
+use crate::storage::snapshot::{Growth, SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
 /// A snapshot file is synced each time this many bytes have been written to it. Otherwise cached writes could pile up,
 /// and the final sync would take a long time.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// The slice length in bytes for a snapshot from the leader. These slices can be large, because no log appends wait for
-/// them during the installation. They are still small enough for recovery to read each slice in one piece.
-const INSTALL_SLICE_LEN: usize = 240 << 10;
+/// The slice length in bytes for a snapshot that hurries. It is still small enough for recovery to read each slice in
+/// one piece.
+const LONG_SLICE_LEN: usize = 240 << 10;
+/// The part of a snapshot's work that is writing. The rest is reading it back.
+const WRITING_SHARE: f64 = 2.0 / 3.0;
 
 /// The pause between two slices of a snapshot while clients are writing. Without it, the snapshot would slow down the
 /// log, and thus the clients, in two ways. First, each slice competes with the log for the disk. Second, a log sync
@@ -38,23 +41,6 @@ const INSTALL_SLICE_LEN: usize = 240 << 10;
 ///
 /// With a pause of 1 ms, a snapshot raised the clients' measured p99 latency by 16 %. With 4 ms, the increase was 4 %.
 const PAUSE: Duration = Duration::from_millis(4);
-/// How many bytes the log may grow for each byte that a running snapshot has written. The log may grow by [`LEEWAY`]
-/// bytes on top of that, but the total allowance is capped at [`LOG_GROWTH_BYTES_MAX`].
-///
-/// If the log exceeds its allowance, the snapshot stops pausing between slices, in order to finish sooner. This limits
-/// the disk space that new log records use, and the time that the next start needs to replay them.
-const LOG_GROWTH_MAX: u64 = 4;
-const LEEWAY: u64 = 1 << 20;
-const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
-/// The number of records that the log may gain during a snapshot before appends are throttled. Throttling also starts
-/// when the log has grown by `LOG_GROWTH_BYTES_MAX` bytes during the snapshot.
-const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// How many bytes the running snapshot must write for each byte of log while appends are throttled. For example, after
-/// the log writes 4 KiB, its next write waits for 64 KiB of snapshot.
-///
-/// Throttling limits how much log the next start must replay. Without it, a fully loaded server with 17 million znodes
-/// had to replay 10.8 million transactions.
-const SNAPSHOT_SHARE: u64 = 16;
 /// If more than this many bytes are queued for the log, a running snapshot stops throttling appends. On a follower,
 /// further throttling would increase the lag. The follower could fall so far behind that it needs a full snapshot from
 /// its leader.
@@ -69,14 +55,11 @@ pub(super) struct Snapshots {
     /// The state for an emergency snapshot whose file is not created yet.
     offered: Option<Box<dyn SnapshotSource>>,
     job: Option<SnapshotJob>,
-    /// The number of snapshot bytes that must be written or verified before the next log frame may be written. This
-    /// slows down a log that has grown too much during the snapshot. The value is 0 if the log need not wait.
-    owed: u64,
 }
 
 impl Snapshots {
     pub(super) fn new(on_disk: Vec<Zxid>) -> Self {
-        Self { on_disk, waiting: None, offered: None, job: None, owed: 0 }
+        Self { on_disk, waiting: None, offered: None, job: None }
     }
 
     pub(super) fn request(&mut self, source: Box<dyn SnapshotSource>) {
@@ -146,10 +129,9 @@ pub(super) struct SnapshotJob {
     failure: Option<DiskError>,
     /// When the last I/O for this snapshot was submitted.
     slice_at: Option<Instant>,
-    /// `log_before` is the log space consumed before the snapshot started, in bytes. `records_before` is the log's
-    /// record count at that time.
-    log_before: u64,
-    records_before: u64,
+    /// How far the log had grown when the snapshot began.
+    log_before: Growth,
+    growth_max: Growth,
 }
 
 impl SnapshotJob {
@@ -157,9 +139,20 @@ impl SnapshotJob {
         matches!(self.purpose, Purpose::Install { .. })
     }
 
-    /// Whether the snapshot can make progress without waiting for the log.
-    fn is_copying(&self) -> bool {
-        !matches!(self.step, SnapshotStep::Publish)
+    /// The finished part of the work, from 0 to 1.
+    fn done(&self) -> f64 {
+        let part = |some: u64, all: u64| some as f64 / all.max(1) as f64;
+        let SnapshotInfo { sessions, acls, znodes, .. } = self.info;
+        match &self.step {
+            SnapshotStep::Header | SnapshotStep::Records => {
+                WRITING_SHARE * part(self.writer.records(), sessions + acls + znodes).min(1.0)
+            }
+            SnapshotStep::Sync => WRITING_SHARE,
+            SnapshotStep::Check(reader) => {
+                WRITING_SHARE + (1.0 - WRITING_SHARE) * part(reader.offset(), self.writer.offset())
+            }
+            SnapshotStep::Publish | SnapshotStep::Canceled => 1.0,
+        }
     }
 }
 
@@ -257,35 +250,31 @@ impl LogCore {
         }
     }
 
-    /// Returns the remaining pause before the next slice of the snapshot is written. There is no pause:
-    /// - while a snapshot from the leader is being installed, because the whole server waits for that;
-    /// - on a full disk, because writes wait for the purge that follows the snapshot;
-    /// - after a file was overwritten, because writes wait for the snapshot that replaces it;
-    /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
-    pub(super) fn remaining_snapshot_pause(&self, job: &SnapshotJob, now: Instant) -> Duration {
-        let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
-        let is_urgent = job.is_install()
-            || self.space.is_full()
-            || self.guard.phase().is_some()
-            || self.snapshots.owed > 0
-            || self.space.consumed() - job.log_before > growth_max;
-        match job.slice_at {
-            Some(at) if !self.activity.is_idle(now) && !is_urgent => PAUSE.saturating_sub(now.since(at)),
-            _ => Duration::ZERO,
-        }
+    fn log_growth(&self) -> Growth {
+        Growth { records: self.frames.records, bytes: self.space.consumed() }
     }
 
-    /// Slows down log writes if the log has grown too much since the running snapshot began. The next frame must then
-    /// wait until more of the snapshot has been written. Call this after submitting each log frame.
-    pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
-        let is_far_ahead = self.snapshots.job.as_ref().is_some_and(|job| {
-            let (bytes, records) = (self.space.consumed() - job.log_before, self.frames.records - job.records_before);
-            !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
-        });
-        // If many batches are already queued, do not make them wait for the snapshot. On a follower, waiting would
-        // increase the lag, and the leader may disconnect a follower that lags too far.
-        let has_to_hurry = || self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
-        self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
+    fn pace(&self, job: &SnapshotJob) -> Pace {
+        if job.is_install() || self.space.is_full() || self.guard.phase().is_some() {
+            return Pace::Awaited;
+        }
+        // A snapshot cannot be published before the log has reached it, so that log must not wait.
+        if self.frames.durable.zxid < job.info.zxid {
+            return Pace::InTime;
+        }
+        let (now, before) = (self.log_growth(), job.log_before);
+        let grown = Growth { records: now.records - before.records, bytes: now.bytes - before.bytes };
+        Pace::of(grown, job.growth_max, job.done())
+    }
+
+    /// Returns the remaining pause before the next slice of the snapshot is written.
+    pub(super) fn remaining_snapshot_pause(&self, job: &SnapshotJob, now: Instant) -> Duration {
+        match job.slice_at {
+            Some(at) if !self.activity.is_idle(now) && self.pace(job) == Pace::InTime => {
+                PAUSE.saturating_sub(now.since(at))
+            }
+            _ => Duration::ZERO,
+        }
     }
 
     /// Whether the next log frame must wait so that a running snapshot can catch up.
@@ -293,10 +282,10 @@ impl LogCore {
     /// Frames never wait while a control command is queued, such as the command that saves a new leader's epochs. The
     /// command runs only after all earlier frames are written, so delaying the frames would delay it too.
     pub(super) fn waits_for_snapshot(&self) -> bool {
-        self.snapshots.owed > 0
+        self.snapshots.job.as_ref().is_some_and(|job| self.pace(job) == Pace::FarBehind)
             && !self.is_closing()
             && self.controls.is_empty()
-            && self.snapshots.job.as_ref().is_some_and(SnapshotJob::is_copying)
+            && self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() <= QUEUED_MAX
     }
 
     pub(super) fn begin_snapshot(
@@ -320,6 +309,7 @@ impl LogCore {
         };
         self.snapshots.job = Some(SnapshotJob {
             is_of_another_history: source.is_of_another_history(),
+            growth_max: source.growth_max(),
             source: Some(source),
             name,
             purpose,
@@ -332,8 +322,7 @@ impl LogCore {
             block: None,
             failure: None,
             slice_at: None,
-            log_before: self.space.consumed(),
-            records_before: self.frames.records,
+            log_before: self.log_growth(),
         });
         Ok(())
     }
@@ -344,6 +333,11 @@ impl LogCore {
             self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
             return Ok(Work::InFlight);
         }
+        let len = match self.pace(job) {
+            Pace::InTime => SNAPSHOT_SLICE_LEN,
+            Pace::Behind => self.activity.slice_len(SNAPSHOT_SLICE_LEN..=LONG_SLICE_LEN),
+            Pace::FarBehind | Pace::Awaited => LONG_SLICE_LEN,
+        };
         match &mut job.step {
             SnapshotStep::Header | SnapshotStep::Records => {
                 let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
@@ -353,8 +347,6 @@ impl LogCore {
                     job.step = SnapshotStep::Records;
                 } else {
                     job.payload.clear();
-                    let is_awaited = job.is_install() || self.snapshots.owed > 0;
-                    let len = if is_awaited { INSTALL_SLICE_LEN } else { SNAPSHOT_SLICE_LEN };
                     let source = job.source.as_mut().expect("the footer is not written");
                     let count = source.fill(&mut job.payload, len);
                     if count > 0 {
@@ -366,7 +358,6 @@ impl LogCore {
                     }
                 }
                 job.unsynced += block.len() as u64;
-                self.snapshots.owed = self.snapshots.owed.saturating_sub(block.len() as u64);
                 self.purge.count_written(block.len());
                 let operation = Operation::Write { offset, block, durable: false };
                 self.submit_background(disk, job.file, operation, Background::SnapshotWrite)?;
@@ -379,16 +370,19 @@ impl LogCore {
                 Ok(Work::InFlight)
             }
             SnapshotStep::Check(reader) => {
-                if let Some((offset, len)) = reader.wants(job.writer.offset())? {
+                // Reading is cheaper than writing, so its slices are longer.
+                let piece_len = (2 * len).next_multiple_of(BLOCK_LEN);
+                if let Some((offset, len)) = reader.wants(job.writer.offset(), piece_len)? {
                     let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
                     block.resize(len);
-                    self.snapshots.owed = self.snapshots.owed.saturating_sub(len as u64);
                     let operation = Operation::Read { offset, block };
                     self.submit_background(disk, job.file, operation, Background::SnapshotRead)?;
                     return Ok(Work::InFlight);
                 }
                 self.background.use_slice();
-                reader.next_frame_or_header(disk)?;
+                while !reader.is_complete() && reader.wants(job.writer.offset(), piece_len)?.is_none() {
+                    reader.next_frame_or_header(disk)?;
+                }
                 if reader.is_complete() {
                     if reader.info() != job.info || reader.offset() != job.writer.offset() {
                         let what = "the data read back differs from the data written";

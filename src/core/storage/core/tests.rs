@@ -41,7 +41,7 @@ struct Numbers {
 
 impl SnapshotSource for Numbers {
     fn info(&self) -> SnapshotInfo {
-        SnapshotInfo { zxid: self.zxid, znodes: self.zxid.0 as u64, ..SnapshotInfo::default() }
+        SnapshotInfo { zxid: self.zxid, znodes: (self.zxid.0 - self.given) as u64, ..SnapshotInfo::default() }
     }
 
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {

@@ -7,16 +7,16 @@
 //! writes every byte twice, which costs 500 µs per MiB. For long frames, the cost exceeds the saving
 //! ([`ZEROS_PAY_BELOW`]). Zero-filling then stops until the log is idle again.
 //!
-//! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`ZEROS_AHEAD`]).
+//! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`AHEAD_DIVISOR`]).
 //! Zero-filling at full speed would delay the clients. In a measurement, it saturated the device for a third of a
 //! second, and a log sync took up to 24 ms.
 
 use super::LogCore;
 use super::background::Background;
 use super::segments::Next;
-use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
+use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, Operation};
 
-/// The number of bytes that one write fills with zeros. The value is small because each write of zeros delays any frame
+/// The most bytes that one write fills with zeros. The value is small because each write of zeros delays any frame
 /// that is written at the same time. With 1 MiB per write, pipelined client writes were 15 % slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 
@@ -24,9 +24,9 @@ pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 /// wait for a write of zeros to the same blocks.
 const ZERO_MARGIN: u64 = 4 << 20;
 
-/// Paces zero-filling while clients write: for each byte appended to the current segment, this many bytes of the next
-/// segment are zero-filled. The next segment is then ready well before it is needed.
-const ZEROS_AHEAD: u64 = 2;
+/// While clients write, the zeros in the next segment are ahead of the appends in the current one by this part. The
+/// next segment is then ready before it is needed.
+const AHEAD_DIVISOR: u64 = 8;
 
 /// For frames of at least this length, zero-filling costs more time than it saves.
 const ZEROS_PAY_BELOW: usize = 256 << 10;
@@ -79,7 +79,11 @@ impl LogCore {
         let has_time = self.activity.now().is_none_or(|now| self.activity.is_idle(now));
         let segment = match (&mut self.segments.current, &mut self.segments.next) {
             (Some(current), _) if !current.settled => current,
-            (_, Next::Ready(next)) if !next.settled && (has_time || next.zeroed <= ZEROS_AHEAD * end.offset) => next,
+            (_, Next::Ready(next))
+                if !next.settled && (has_time || next.zeroed <= end.offset + end.offset / AHEAD_DIVISOR) =>
+            {
+                next
+            }
             _ => return Ok(false),
         };
         let used = if segment.sequence == end.sequence { end.offset + ZERO_MARGIN } else { 0 };
@@ -90,7 +94,7 @@ impl LogCore {
             self.submit_background(disk, file, Operation::Sync, background)?;
             return Ok(true);
         }
-        let len = ZERO_SLICE_LEN.min(segment.len - start);
+        let len = (self.activity.slice_len(BLOCK_LEN..=ZERO_SLICE_LEN as usize) as u64).min(segment.len - start);
         let mut block = self.zeroing.buffer.take().unwrap_or_else(|| BlockBuf::zeroed(len as usize));
         block.resize(len as usize);
         let background = Background::Zero { sequence, start, end: start + len };

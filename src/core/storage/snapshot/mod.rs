@@ -21,6 +21,20 @@ use crate::ids::Zxid;
 /// and for the last record, which usually ends beyond the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
+/// An amount by which the log grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Growth {
+    /// The number of records.
+    pub records: u64,
+    /// Their space in the log.
+    pub bytes: u64,
+}
+
+impl Growth {
+    /// What the log may gain during the snapshot of a small tree.
+    pub const FREE: Self = Self { records: 500_000, bytes: 256 << 20 };
+}
+
 /// Supplies the snapshot records of one tree version. That version must not change while it is read.
 pub trait SnapshotSource: Send {
     /// The version's zxid, the number of records of each kind, and the tree digest.
@@ -35,6 +49,10 @@ pub trait SnapshotSource: Send {
     /// core overwrites the existing backup.
     fn is_of_another_history(&self) -> bool {
         false
+    }
+    /// What the log may gain until this snapshot is complete. The log core slows writes that would exceed it.
+    fn growth_max(&self) -> Growth {
+        Growth::FREE
     }
 }
 

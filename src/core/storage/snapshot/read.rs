@@ -8,12 +8,10 @@ use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId};
 use crate::storage::error::StorageError;
 
 /// How much is read ahead at a time.
-const READ_LEN: usize = 256 << 10;
-/// Bytes read ahead at a time when the log core verifies a snapshot in the background. It is smaller than `READ_LEN`,
-/// because appends run at the same time.
-const FEED_LEN: usize = 64 << 10;
-/// Maximum number of frame buffers kept for reuse. Buffers longer than [`READ_LEN`] are not kept.
+const READ_LEN: usize = 1 << 20;
+/// Maximum number of frame buffers kept for reuse, and the length of the longest.
 const SPARE_FRAMES_MAX: usize = 64;
+const SPARE_LEN_MAX: usize = 256 << 10;
 
 /// A frame with records.
 #[derive(Debug)]
@@ -147,13 +145,14 @@ impl SnapshotReader {
     }
 
     /// Returns the part of the file that is still needed to validate the next frame. The result is an offset and a
-    /// length in bytes, both aligned to blocks. Returns `None` if the frame is already buffered or the file ends.
+    /// length in bytes, both aligned to blocks. It reads ahead up to `piece_len`, which must be aligned too. Returns
+    /// `None` if the frame is already buffered or the file ends.
     ///
     /// This lets a caller avoid blocking. The caller reads that part itself and passes the data to [`Self::feed`].
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if the buffered data does not start with a valid frame header.
-    pub(crate) fn wants(&self, file_len: u64) -> Result<Option<(u64, usize)>, StorageError> {
+    pub(crate) fn wants(&self, file_len: u64, piece_len: usize) -> Result<Option<(u64, usize)>, StorageError> {
         let ahead = &self.ahead[self.used..];
         let len = match ahead.len() {
             0 => BLOCK_LEN,
@@ -165,7 +164,7 @@ impl SnapshotReader {
         let at = self.offset() + ahead.len() as u64;
         let left = usize::try_from(file_len.saturating_sub(at)).unwrap_or(usize::MAX).next_multiple_of(BLOCK_LEN);
         let lacking = len.saturating_sub(ahead.len());
-        Ok((!self.is_complete() && lacking > 0 && left > 0).then(|| (at, lacking.max(FEED_LEN).min(left))))
+        Ok((!self.is_complete() && lacking > 0 && left > 0).then(|| (at, lacking.max(piece_len).min(left))))
     }
 
     /// Supplies the bytes that `wants` asked for.
@@ -181,7 +180,7 @@ impl SnapshotReader {
         if self.validator.offset() == 0 {
             self.next_frame_of_any_kind(disk).map(|_| ())
         } else {
-            self.next_frame(disk).map(|_| ())
+            self.next_frame(disk).map(|frame| frame.into_iter().for_each(|frame| self.recycle(frame)))
         }
     }
 
@@ -196,6 +195,7 @@ impl SnapshotReader {
         let end = (self.used + len).min(self.ahead.len());
         let mut bytes = self.spare.pop().unwrap_or_default();
         bytes.clear();
+        bytes.reserve_exact(end - self.used);
         bytes.extend_from_slice(&self.ahead[self.used..end]);
         let info =
             self.validator.frame(&bytes).map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
@@ -214,7 +214,9 @@ impl SnapshotReader {
         // Never make the buffer larger than the rest of the file. A corrupted length field could otherwise cause a huge
         // allocation. The cap also avoids allocating `READ_LEN` bytes for a small file.
         let left = disk.len(self.file)?.saturating_sub(self.validator.offset());
-        let want = len.max(READ_LEN).min(usize::try_from(left).unwrap_or(usize::MAX)).max(have);
+        // Many callers need only the header.
+        let piece_len = if self.offset() == 0 { len } else { len.max(READ_LEN) };
+        let want = piece_len.min(usize::try_from(left).unwrap_or(usize::MAX)).max(have);
         self.ahead.resize(want, 0);
         let read = read_full(disk, self.file, self.validator.offset() + have as u64, &mut self.ahead[have..])?;
         self.ahead.truncate(have + read);
@@ -223,7 +225,7 @@ impl SnapshotReader {
 
     /// Takes back a frame so that its buffer can be reused.
     pub fn recycle(&mut self, frame: SnapshotFrame) {
-        if self.spare.len() < SPARE_FRAMES_MAX && frame.bytes.capacity() <= READ_LEN {
+        if self.spare.len() < SPARE_FRAMES_MAX && frame.bytes.capacity() <= SPARE_LEN_MAX {
             self.spare.push(frame.bytes);
         }
     }

@@ -24,6 +24,7 @@ Examples:
   zoo-server bench mix --write-percent 10 --rate 20000     latency at a load that the server can sustain
   zoo-server bench get --keys 1000000 --prepare-only       fill a tree of a million znodes, then
   zoo-server bench get --keys 1000000 --reuse              ... read from it, as often as you like
+  zoo-server bench children --keys 100000 --prepare-only   fill 100,000 parents; --root makes the paths long
   zoo-server bench set --connections 1 --outstanding 1     a single writer
   zoo-server bench watch --watchers 10000                  one write, ten thousand events
   zoo-server bench lock --connections 64                   64 contenders for one lock

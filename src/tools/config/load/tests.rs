@@ -129,7 +129,7 @@ fn defaults() {
     );
     assert_eq!(storage.data_log_dir, storage.data_dir);
     assert_eq!((storage.autocreate, storage.force_sync, storage.sync_warning_ms), (true, true, 1000));
-    assert_eq!((storage.snap_count, storage.snap_log_bytes), (100_000, Some(4 << 30)));
+    assert_eq!((storage.snap_count, storage.snap_log_bytes), (None, Some(4 << 30)));
     assert_eq!(storage.segment_bytes, 64 << 20);
     assert_eq!(storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::AfterSnapshot });
     assert_eq!(cores, Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0, is_pinned: true });
@@ -199,7 +199,7 @@ fn every_supported_key_takes_effect() {
             autocreate: false,
             force_sync: false,
             sync_warning_ms: 14,
-            snap_count: 15,
+            snap_count: Some(15),
             snap_log_bytes: Some(16 << 10),
             segment_bytes: 128 << 10,
             trusts_empty_snapshot: true,
@@ -281,9 +281,9 @@ fn errors_include_location_and_cause() {
 #[test]
 fn last_value_wins_and_the_command_line_overrides_the_file() {
     let zoo = with("snapCount=5\nzookeeper.snapCount=6\n");
-    assert_eq!(zoo.load().unwrap().storage.snap_count, 6);
+    assert_eq!(zoo.load().unwrap().storage.snap_count, Some(6));
     let config = zoo.load_with(&[("snapCount", "7"), ("zookeeper.clientPort", "9")]).unwrap();
-    assert_eq!((config.storage.snap_count, config.client.listen.unwrap().port), (7, 9));
+    assert_eq!((config.storage.snap_count, config.client.listen.unwrap().port), (Some(7), 9));
     let error = zoo.load_with(&[("tickTime", "x")]).unwrap_err();
     assert_eq!(error.place, Some(Location::CommandLine));
 }
@@ -295,7 +295,7 @@ fn out_of_range_values_are_adjusted_as_in_apache() {
             .load()
             .unwrap();
     assert_eq!(config.storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::Never });
-    assert_eq!(config.storage.snap_count, 2);
+    assert_eq!(config.storage.snap_count, Some(2));
     assert_eq!((config.client.cnxns_max, config.client.cnxns_per_address_max), (None, None));
     assert!(config.storage.force_sync, "only lowercase no disables forceSync");
     let notices = notices(&config);

@@ -8,9 +8,9 @@ use super::*;
 
 #[test]
 fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
-    let mut rig = Rig::new(Options { segment_len: 4 << 20, snapshots_retained: 1, ..options() });
+    let mut rig = Rig::new(Options { segment_len: 12 << 20, snapshots_retained: 1, ..options() });
     while !rig.disk.files().contains_key(&segment_name(3)) {
-        (0..10).for_each(|_| rig.append(50));
+        (0..10).for_each(|_| rig.append(150));
         rig.settle();
     }
     let last = Zxid(rig.next - 1);
@@ -24,7 +24,7 @@ fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
     let steps: Vec<&str> = history[begin + 1..].iter().map(String::as_str).collect();
     assert_eq!(steps[0], "sync-directory  0");
     let cuts = steps.iter().filter(|line| line.starts_with(&format!("free {purged}"))).count();
-    assert_eq!(cuts, 3, "{steps:?}");
+    assert_eq!(cuts, 2, "{steps:?}");
     for (at, line) in steps.iter().enumerate().filter(|(_, line)| line.starts_with("free")) {
         assert_eq!(steps[at + 1], format!("sync {purged} 0"), "{line}");
     }
@@ -158,7 +158,7 @@ fn a_busy_log_interleaves_snapshot_slices_with_frames() {
 /// disk, because writes then wait for the purge that follows the snapshot.
 #[test]
 fn a_snapshot_pauses_between_slices_while_clients_write() {
-    for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
+    for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (1000, false, false), (1, true, false)] {
         let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
         if is_full {
             // There is space for this segment and a snapshot, but not for another segment.
@@ -306,10 +306,7 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     rig.append(1);
     rig.settle();
     let (mut now, mut done) = (Instant(1), Vec::new());
-    let zeros_in = |rig: &Rig, sequence| {
-        let write = format!("write {} ", segment_name(sequence));
-        rig.disk.history().iter().filter(|line| line.starts_with(&write)).count() as u64 * zeroing::ZERO_SLICE_LEN
-    };
+    let zeros_in = |rig: &mut Rig, sequence| rig.core.segments.find_mut(sequence).map_or(0, |segment| segment.zeroed);
     while rig.core.frames.end.sequence < 3 {
         now = now + Duration::from_micros(300);
         rig.append(300);
@@ -320,27 +317,50 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
             done.drain(..).for_each(|completion| rig.core.complete(completion));
         }
         if rig.core.frames.end.sequence == 2 {
-            let (zeros, used) = (zeros_in(&rig, 3), rig.core.frames.end.offset);
-            assert!(zeros <= 2 * used + zeroing::ZERO_SLICE_LEN, "{zeros} bytes of zeros when {used} were used");
-            assert!(zeros + 2 * zeroing::ZERO_SLICE_LEN >= LEN.min(2 * used), "{zeros} when {used} were used");
+            let (zeros, used) = (zeros_in(&mut rig, 3), rig.core.frames.end.offset);
+            assert!(zeros <= used * 9 / 8 + zeroing::ZERO_SLICE_LEN, "{zeros} bytes of zeros when {used} were used");
+            assert!(zeros + 2 * zeroing::ZERO_SLICE_LEN >= LEN.min(used * 9 / 8), "{zeros} when {used} were used");
         }
     }
     // Once the writes have stopped, no client waits for the device, so zero-filling runs to the end.
-    assert!(zeros_in(&rig, 4) < LEN / 2);
+    assert!(zeros_in(&mut rig, 4) < LEN / 2);
     rig.core.set_time(now + Duration::from_millis(101));
     rig.settle();
-    assert_eq!(zeros_in(&rig, 4), LEN);
+    assert_eq!(zeros_in(&mut rig, 4), LEN);
 }
 
-/// The next start must replay the records that were logged while a snapshot was being written. The log core therefore
-/// throttles appends during a snapshot, to limit the number of these records.
+/// A sync also waits for the zeros that were written before it. So short frames get short slices of zeros.
 #[test]
-fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
+fn zero_filling_delays_a_lone_write_by_little() {
+    let mut rig = Rig::new(Options { segment_len: 1 << 20, ..options() });
+    rig.append(1);
+    rig.settle();
+    let (mut now, mut done, mut zeroed) = (Instant(1), Vec::new(), 0);
+    while rig.core.frames.end.sequence < 3 {
+        now = now + Duration::from_micros(300);
+        rig.append(1);
+        rig.core.set_time(now);
+        for _ in 0..6 {
+            let again = rig.core.step(&mut rig.disk);
+            rig.disk.wait(!again, &mut done).expect("no fault");
+            done.drain(..).for_each(|completion| rig.core.complete(completion));
+            let before = std::mem::replace(&mut zeroed, rig.core.segments.find_mut(3).map_or(0, |next| next.zeroed));
+            assert!(zeroed - before <= 16 << 10, "a slice of {} bytes", zeroed - before);
+        }
+    }
+    assert_eq!(zeroed, 1 << 20, "the segment was ready in time");
+}
+
+/// The next start must replay the records that were logged while a snapshot was being written, so their number has a
+/// limit. A log that would exceed it is slowed from the snapshot's start to its end, and is never stopped for long.
+#[test]
+fn a_log_that_grows_too_fast_is_slowed_evenly() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });
     rig.append(1);
     rig.settle();
-    rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -2_000_000 })));
+    rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -3_000_000 })));
     let (mut now, mut done, before) = (Instant(1), Vec::new(), rig.next);
+    let mut waits = Vec::new();
     while rig.core.is_snapshotting() {
         assert!(rig.next - before < 700_000, "{} records were written during the snapshot", rig.next - before);
         let mut builder = BatchBuilder::new();
@@ -349,14 +369,18 @@ fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
             rig.next += 1;
         }
         rig.core.handle(Command::Append(builder.finish().expect("some records")));
-        let mut iterations = 0;
+        let seen = rig.disk.history().len();
         while !rig.core.is_quiet() {
             rig.core.set_time(now);
             let again = rig.core.step(&mut rig.disk);
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
-            (now, iterations) = (now + Duration::from_micros(100), iterations + 1);
-            assert!(iterations < 10_000, "the log is stalled");
+            now = now + Duration::from_micros(100);
+            assert!(now < Instant(10_000_000), "the log is stalled");
         }
+        waits.push(rig.disk.history()[seen..].iter().filter(|line| line.contains(" snapshot")).count());
     }
+    assert!(rig.next - before >= 500_000, "the log got only {} records", rig.next - before);
+    let (first_half, all) = (waits[..waits.len() / 2].iter().sum::<usize>(), waits.iter().sum::<usize>());
+    assert!(first_half >= all / 4 && waits.iter().all(|&wait| wait <= all / 10), "slices for each frame: {waits:?}");
 }
