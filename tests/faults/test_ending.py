@@ -105,3 +105,16 @@ def test_sigterm_when_idle(start_server):
     server.start()
     Client(server, **clients[0].ticket())  # the session still exists
     print(f"SIGTERM with 50 idle sessions: {seconds * 1000:.0f} ms")
+
+
+def test_replayed_transactions_count_toward_the_next_snapshot(new_server):
+    """Otherwise a server that restarts often would never write one, and each start would take longer."""
+    server = new_server({"snapCount": 100}, log_level="info")
+    for _ in range(3):
+        server.start()
+        with Client(server) as client:
+            assert all(client.set("/", b"").err == OK for _ in range(40))
+        server.stop()
+    server.start()
+    with Client(server):
+        wait_for("a snapshot", lambda: "snapshot written" in server.log())
