@@ -300,8 +300,10 @@ impl Election {
     }
 
     /// Whether the voters that may be reachable are enough for a leader that this server could join.
+    ///
+    /// An observer cannot rule that out. A voter that restarts does not dial it, so its `unreachable` may be outdated.
     pub fn can_reach_quorum(&self) -> bool {
-        self.has_quorum_to_join(&(&self.voters - &self.unreachable))
+        !self.voters.contains(&self.options.my_id) || self.has_quorum_to_join(&(&self.voters - &self.unreachable))
     }
 
     /// Handles a notification received on the connection to `from`.

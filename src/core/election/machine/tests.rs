@@ -382,6 +382,15 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
 }
 
 #[test]
+fn only_a_voter_knows_that_no_quorum_can_be_reached() {
+    for (my_id, can_reach) in [(1, false), (4, true)] {
+        let mut election = looking(my_id);
+        [2, 3].into_iter().for_each(|peer| election.disconnected(at(1), ServerId(peer)));
+        assert_eq!(election.can_reach_quorum(), can_reach);
+    }
+}
+
+#[test]
 fn a_server_that_has_decided_answers_looking_peers() {
     for (my_id, role) in [(3, Leading), (2, Following), (4, Observing)] {
         let mut election = looking(my_id);

@@ -126,6 +126,8 @@ mod tests {
             for (key, times) in (0..).zip(&times) {
                 map.insert(&mut heap, Touched { key, times: Arc::clone(times) });
             }
+            // A bucket that splits prefetches its entries too.
+            times.iter().for_each(|times| times.store(0, Ordering::Relaxed));
             // The list of keys includes some that are not in the map. It is also longer than `AHEAD_MAX`, the most that
             // one call prefetches.
             for first in 0..len + 3 {
