@@ -15,7 +15,6 @@
 //! used up ([`STEP_DOWN_DIVISOR`]). The other members continue without it.
 
 use super::common::Common;
-use crate::tree::View;
 
 /// The *reserve* is memory that is kept free for responses, batches and snapshots. Its size is the memory limit divided
 /// by this number, but at most `RESERVE_BYTES_MAX`.
@@ -35,11 +34,6 @@ const CHECK_AFTER_BYTES: u64 = 16 << 20;
 
 fn reserve(limit: u64) -> u64 {
     (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX)
-}
-
-/// Estimates the memory that a tree takes.
-pub(super) fn tree_bytes(view: &View) -> u64 {
-    view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES
 }
 
 /// Whether a server with a memory `limit` could hold this many znodes, with `data_bytes` of paths and data. It is true
@@ -89,10 +83,11 @@ impl Memory {
     /// to refuse writes that add data while free memory is low. Returns true if memory is almost exhausted, in which
     /// case a learner must leave the ensemble.
     pub(super) fn update(&mut self, common: &mut Common, used: u64, limit: u64) -> bool {
-        let data = tree_bytes(common.pipeline().view());
+        let view = common.pipeline().view();
+        let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
         self.log_consumed = common.space().consumed();
         let free = self.free(used, limit, data);
-        common.snapshots_mut().note_free_memory(free);
+        common.snapshots_mut().note_memory(data, free);
         let reserve = reserve(limit);
         let is_low = free < wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low);
         if is_low != self.is_low {

@@ -6,7 +6,6 @@
 use super::snapshot_trigger::{SnapshotTrigger, growth_max, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
-use crate::replica::memory::tree_bytes;
 use crate::storage::image::ImageSource;
 use crate::tree::{Version, View};
 
@@ -23,14 +22,15 @@ pub(crate) struct Snapshots {
     waiting: Option<(Version, SessionList)>,
     /// The zxid of the last snapshot that was loaded or written.
     newest: Zxid,
-    /// The free memory in bytes, at the last measurement.
-    free_memory: u64,
+    /// The memory that the tree took at the last measurement, and the memory that was free.
+    tree_bytes: u64,
+    free_bytes: u64,
 }
 
 impl Snapshots {
     pub(super) fn new(options: &Options) -> Self {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
-        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO, free_memory: u64::MAX }
+        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO, tree_bytes: 1, free_bytes: u64::MAX }
     }
 
     pub(crate) fn count_logged(&mut self, records: u64, bytes: u64) {
@@ -56,12 +56,12 @@ impl Snapshots {
     /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
     pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<ImageSource> {
         let (version, sessions) = self.waiting.take_if(|(version, _)| version.zxid() <= durable)?;
-        let growth_max = growth_max(weight(&version), tree_bytes(&version), self.free_memory);
+        let growth_max = growth_max(weight(&version), self.tree_bytes, self.free_bytes);
         Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
     }
 
-    pub(crate) const fn note_free_memory(&mut self, bytes: u64) {
-        self.free_memory = bytes;
+    pub(crate) const fn note_memory(&mut self, tree_bytes: u64, free_bytes: u64) {
+        (self.tree_bytes, self.free_bytes) = (tree_bytes, free_bytes);
     }
 
     pub(super) const fn finish(&mut self) {
