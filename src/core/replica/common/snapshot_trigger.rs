@@ -19,7 +19,7 @@ const TXNS_MIN: u64 = 100_000;
 const TXNS_PER_ZNODE: u64 = 2;
 /// This many transactions replay in a few seconds. Beyond them, the time of a restart matters more than that cost.
 const QUICK_REPLAY_TXNS: u64 = 2_000_000;
-/// With one transaction for this many znodes, replaying takes about a third as long as loading the snapshot.
+/// With one transaction for this many znodes, replaying takes at most about as long as loading the snapshot.
 const ZNODES_PER_TXN: u64 = 4;
 /// Saving or loading this many bytes of paths and data takes about as long as one more znode.
 const SMALL_ZNODE_LEN: u64 = 512;

@@ -13,6 +13,7 @@ use crate::ids::Zxid;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation, Took};
 use crate::storage::log::format::{FrameLayout, SegmentHeader};
 use crate::storage::log::{Batch, Position};
+use crate::storage::snapshot::Growth;
 
 /// The batches waiting to be written, and the log's submitted, durable and synced positions.
 pub(super) struct Frames {
@@ -154,6 +155,7 @@ impl LogCore {
     /// Completes a batch's frame header and CRCs, and submits the frame to the current segment. `opening` is true for
     /// the segment's first frame, which is written together with the segment header.
     fn write_frame(&mut self, disk: &mut dyn Disk, batch: Batch, opening: bool) -> Result<(), DiskError> {
+        self.excuse_if_far_behind(Growth { records: batch.records().into(), bytes: batch.cost() });
         self.space.consume(batch.cost());
         self.frames.records += u64::from(batch.records());
         let segment = self.segments.current.as_ref().expect("a frame was taken for a segment");

@@ -262,9 +262,12 @@ impl LogCore {
         if self.frames.durable.zxid < job.info.zxid {
             return Pace::InTime;
         }
+        Pace::of(self.growth_during(job), job.growth_max, job.done())
+    }
+
+    pub(super) fn growth_during(&self, job: &SnapshotJob) -> Growth {
         let (now, before) = (self.log_growth(), job.log_before);
-        let grown = Growth { records: now.records - before.records, bytes: now.bytes - before.bytes };
-        Pace::of(grown, job.growth_max, job.done())
+        Growth { records: now.records - before.records, bytes: now.bytes - before.bytes }
     }
 
     /// Returns the remaining pause before the next slice of the snapshot is written.
@@ -274,6 +277,16 @@ impl LogCore {
                 PAUSE.saturating_sub(now.since(at))
             }
             _ => Duration::ZERO,
+        }
+    }
+
+    /// Call this before a frame is counted. A frame that passes although the snapshot is far behind does not count as
+    /// growth. Otherwise the first frame after a burst would wait until the snapshot has made up for all of it.
+    pub(super) fn excuse_if_far_behind(&mut self, frame: Growth) {
+        let is_far_behind = self.snapshots.job.as_ref().is_some_and(|job| self.pace(job) == Pace::FarBehind);
+        if let Some(job) = self.snapshots.job.as_mut().filter(|_| is_far_behind) {
+            job.log_before.records += frame.records;
+            job.log_before.bytes += frame.bytes;
         }
     }
 

@@ -384,3 +384,33 @@ fn a_log_that_grows_too_fast_is_slowed_evenly() {
     let (first_half, all) = (waits[..waits.len() / 2].iter().sum::<usize>(), waits.iter().sum::<usize>());
     assert!(first_half >= all / 4 && waits.iter().all(|&wait| wait <= all / 10), "slices for each frame: {waits:?}");
 }
+
+/// Frames pass a snapshot while many are queued. Later frames must not pay for that.
+#[test]
+fn a_burst_that_passes_a_snapshot_leaves_no_debt() {
+    let mut rig = Rig::new(Options { segment_len: 64 << 20, ..options() });
+    rig.append(1);
+    rig.settle();
+    rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -1_000_000_000 })));
+    rig.core.step(&mut rig.disk);
+    for _ in 0..900 {
+        let mut builder = BatchBuilder::new();
+        for _ in 0..500 {
+            builder.push(Zxid(rig.next), &[1; 100]);
+            rig.next += 1;
+        }
+        rig.core.handle(Command::Append(builder.finish().expect("some records")));
+    }
+    let mut done = Vec::new();
+    let is_throttled = (0..5000).any(|_| {
+        let again = rig.core.step(&mut rig.disk);
+        rig.disk.wait(!again, &mut done).expect("no fault");
+        done.drain(..).for_each(|completion| rig.core.complete(completion));
+        rig.core.waits_for_snapshot()
+    });
+    assert!(is_throttled);
+    let passed = rig.core.frames.records;
+    assert!(passed > 150_000, "only {passed} records have passed");
+    let counted = rig.core.growth_during(rig.core.snapshots.job().expect("it is far from done")).records;
+    assert!(counted < 140_000, "the snapshot has to make up for {counted} records");
+}
