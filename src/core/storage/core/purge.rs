@@ -36,8 +36,8 @@ const PIECE_LEN_MAX: u64 = 8 * MIB;
 /// The pause after a purge step, for each MiB that it has freed. A step takes about six I/O operations, and delays a few
 /// writes whatever its size. The pause keeps those few out of the clients' p99.
 const PAUSE: Duration = Duration::from_millis(40);
-/// A shorter pause, which lets the purge catch up with heavy writes. It replaces `PAUSE` when more than `PIECE_LEN`
-/// bytes have been written since the last step.
+/// A shorter pause, which lets the purge catch up with heavy writes. It replaces `PAUSE` when more than half of
+/// `PIECE_LEN` has been written since the last step, so that the purge gains on the writes.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
@@ -114,7 +114,7 @@ impl Purge {
     /// The time left in the current pause between two purge steps.
     pub(super) fn remaining_pause(&self, now: Instant) -> Duration {
         let mebibytes = self.freed.min(PIECE_LEN).div_ceil(MIB).max(1) as u32;
-        let pause = if self.written > PIECE_LEN { CATCH_UP_PAUSE } else { mebibytes * PAUSE };
+        let pause = if self.written > PIECE_LEN / 2 { CATCH_UP_PAUSE } else { mebibytes * PAUSE };
         self.paused_since.map_or(pause, |since| pause.saturating_sub(now.since(since)))
     }
 }
