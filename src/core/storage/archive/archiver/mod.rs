@@ -128,7 +128,7 @@ pub struct Archiver {
     /// The id of the last timeline that this server was attached to.
     known: Option<u64>,
     former: Vec<u64>,
-    /// What was committed when a round last could not tell the timeline, unless a later round could.
+    /// What was committed when a round last was behind the timeline and could not tell it, unless a later round could.
     unproven_at: Option<Zxid>,
     /// Whether the store has passed the test of conditional writes.
     is_probed: bool,

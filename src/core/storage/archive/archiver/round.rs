@@ -231,7 +231,7 @@ impl Archiver {
         let is_current = self.is_urgent() || self.unproven_at.is_some_and(|before| before < committed);
         let memory = Memory { timeline: self.known, former: &self.former, is_current };
         let chosen = if is_forced { Ok(None) } else { attach::choose(store, &root, local, memory) };
-        self.unproven_at = matches!(chosen, Err(ArchiveError::Unproven(_))).then_some(committed);
+        self.unproven_at = matches!(chosen, Err(ArchiveError::Unproven(end)) if committed < end).then_some(committed);
         let timeline = match chosen? {
             Some(timeline) => timeline,
             None => {

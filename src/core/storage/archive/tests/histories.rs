@@ -84,6 +84,23 @@ fn a_lagging_member_without_an_origin_does_not_call_the_archive_foreign() {
     assert_eq!(lagging.try_round(&store), Ok(()));
 }
 
+/// Seed 3001092. The member's earlier doubt had another cause, so its progress since then proves nothing.
+#[test]
+fn a_member_that_falls_behind_in_a_gap_does_not_call_the_archive_foreign() {
+    let (store, mut writer) = (MemoryStore::default(), Server { origin: HistoryId::UNKNOWN, ..Server::member(1) });
+    writer.write(3);
+    writer.round(&store);
+    let mut lagging = Server::over(SimDisk::new(1), 2, writer.now().0 + 3_600_000);
+    lagging.archiver = archiver(FOREVER, false, 2);
+    lagging.outrun_log();
+    assert_eq!(lagging.try_round(&store), Ok(()));
+    lagging.write(1);
+    (0..2).for_each(|_| writer.outrun_log());
+    (0..7).for_each(|_| writer.round(&store));
+    assert!(writer.is_complete() && writer.archiver.status().gaps == 1 && lagging.last() < writer.last());
+    assert_eq!(lagging.try_round(&store), Ok(()));
+}
+
 #[test]
 fn two_living_histories_keep_a_timeline_each() {
     // Either one may be the first to continue the timeline that they share, and either may be the faster one.
