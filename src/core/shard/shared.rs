@@ -70,7 +70,7 @@ impl Lease {
     }
 
     /// Returns the end of the lease. If that is before `now`, the next [`Lease::grant`] wakes the shards.
-    pub(crate) fn poll(&self, now: Instant) -> Instant {
+    pub fn poll(&self, now: Instant) -> Instant {
         let until = self.until();
         if now <= until {
             return until;

@@ -1,4 +1,4 @@
-//! Chooses how the runtime runs tasks and reaches the disk. Both backends wait for sockets with epoll.
+//! Chooses how the runtime runs tasks, and reaches the sockets and the disk.
 //!
 //! Many containers and some kernels forbid io_uring, each in its own way. So the choice does not depend on error
 //! numbers or kernel versions. Every executor and every data folder tries io_uring, and any failure selects epoll for
@@ -20,9 +20,9 @@ static HAS_FALLEN_BACK: AtomicBool = AtomicBool::new(false);
 /// The system calls that the runtime uses for I/O. Durability and file formats do not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
-    /// glommio for tasks, and a ring for the disk.
+    /// glommio for tasks, and rings for the disk and the sockets. On older kernels, the sockets use epoll.
     Uring,
-    /// Our own run queue for tasks, and blocking system calls for the disk.
+    /// Our own run queue for tasks, epoll for the sockets, and blocking system calls for the disk.
     Epoll,
 }
 

@@ -1,7 +1,7 @@
 //! An executor on its own thread. Its tasks can spawn, sleep, yield and be woken by other threads.
 //!
 //! With io_uring, glommio runs the tasks. Otherwise `run_queue.rs` does, in the same order. On both backends, one task
-//! waits for sockets, timers and other threads (`reactor.rs`). It does so only when no other task is ready, and the
+//! waits for sockets, timers and other threads (`reactor/`). It does so only when no other task is ready, and the
 //! server's batching depends on that. So a busy task must call [`yield_now`], which waits until the sockets have been
 //! polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
 //!
@@ -181,7 +181,7 @@ where
     let (reactor, (worker, jobs)) = io.start(|backend| {
         let name = name.to_owned();
         let settings = Settings { backend, name, core, tick, time_slice };
-        let reactor = Reactor::new(spin)?;
+        let reactor = Reactor::new(io, backend, spin)?;
         let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
         Ok((reactor, idle.map_or_else(|| Worker::start(settings), Ok)?))
     })?;
@@ -358,7 +358,7 @@ pub async fn sleep(duration: Duration) {
     reactor::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run, and lets the reactor poll the sockets. This takes one system call.
+/// Lets all other ready tasks run, and lets the reactor poll the sockets. This takes at most one system call.
 pub async fn yield_now() {
     let local = Local::current();
     let before = local.yield_count.get();
@@ -391,6 +391,7 @@ impl RunBudget {
 
     /// Adds `duration` to the task's run time, and yields if the total reaches `MAX`. Returns whether the task yielded.
     pub async fn charge(&mut self, duration: Duration) -> bool {
+        reactor::submit_if_due();
         let polls = Local::current().polls.get();
         if std::mem::replace(&mut self.polls, polls) != polls {
             self.worked = Duration::ZERO;
@@ -610,6 +611,7 @@ pub(crate) fn signal_space(bell: &Bell) {
 fn noting_runs(mut future: Pin<&mut impl Future<Output = ()>>) -> impl Future<Output = ()> {
     poll_fn(move |cx| {
         HAS_RUN.set(true);
+        reactor::submit_if_due();
         future.as_mut().poll(cx)
     })
 }

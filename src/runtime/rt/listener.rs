@@ -186,7 +186,7 @@ impl Listener {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
                     Some(libc::EAGAIN) => {
-                        let mut watched = reactor::Socket::new(self.socket.as_fd().try_clone_to_owned()?);
+                        let watched = reactor::Socket::new(self.socket.as_fd().try_clone_to_owned()?);
                         poll_fn(|cx| watched.poll_readable(cx)).await?;
                     }
                     // The listener is still usable after these errors, so retry, as accept(2) advises.

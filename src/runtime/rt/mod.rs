@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`backend`], `selftest` | the choice between io_uring and epoll |
 //! | [`executor`] | one executor on a named thread; tasks, sleep, yield |
-//! | `reactor` | waits for an executor's sockets and timers |
+//! | `reactor` | waits for an executor's sockets and timers, with io_uring or epoll |
 //! | `run_queue` | runs the tasks where glommio cannot start |
 //! | `spin` | polls before a thread sleeps, while that pays off |
 //! | `seccomp` | finds the optional system calls that would kill the process |

@@ -1,18 +1,17 @@
 //! A TCP connection within one executor. An idle connection holds no buffer.
 //!
-//! A read waits until the poll reports data. It then receives the data into a large scratch buffer, so that one read
-//! returns all requests that have arrived. All connections of the executor share that buffer.
+//! A read waits for data, and moves it to a large scratch buffer, so that one read returns all requests that have
+//! arrived. All connections of the executor share that buffer.
 //!
-//! A write tries the system call first, and polls only if the kernel's buffer is full. Reads and writes are
-//! independent: a task that waits for requests does not block a task that writes responses.
-//!
-//! A read costs only one system call. If the data does not fill the buffer, the next read waits without trying first.
+//! A write tries the system call first, and waits only if the kernel's buffer is full. [`Stream::poll_queue`] may instead
+//! leave a short write to the end of the turn. Reads and writes are independent: a task that waits for requests does not
+//! block a task that writes responses.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -22,9 +21,7 @@ use crate::rt::executor::timeout;
 use crate::rt::listener::Accepted;
 use crate::rt::open_sockets;
 use crate::rt::reactor::Socket;
-
-/// The maximum number of bytes per read.
-pub const READ_MAX: usize = 256 * 1024;
+pub use crate::rt::reactor::{Lease, READ_MAX, set_lease};
 
 thread_local! {
     /// The receive buffer that all connections of this executor share. A connection borrows it only for the duration of
@@ -39,7 +36,7 @@ thread_local! {
 /// process holds a copy of it between `fork` and `exec`.
 #[derive(Debug)]
 pub struct Stream {
-    stream: RefCell<Socket>,
+    socket: Socket,
     peer: SocketAddr,
     reading: Cell<bool>,
     writing: Cell<bool>,
@@ -49,11 +46,7 @@ impl Stream {
     /// Takes over an accepted connection for use on this executor. Sets TCP_NODELAY, so that small responses are sent
     /// immediately.
     pub fn adopt(accepted: Accepted) -> Self {
-        // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
-        let _ = SockRef::from(&accepted.fd).set_nodelay(true);
-        open_sockets::register(accepted.fd.as_raw_fd());
-        let stream = Socket::new(accepted.fd);
-        Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
+        Self::new(Socket::new(accepted.fd), accepted.peer)
     }
 
     /// Connects to `peer`, and times out after `limit`.
@@ -62,15 +55,17 @@ impl Stream {
         let stream = stream.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "connection timed out"))??;
         // If `peer` is a local port without a listener, Linux may pick that same port as the source port. The socket is
         // then connected to itself. Reject this connection, because it would keep a server from starting on that port.
-        let fd = stream.as_fd();
-        if SockRef::from(&fd).local_addr()?.as_socket() == Some(peer) {
+        if SockRef::from(&stream).local_addr()?.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        // Ignore errors. `set_nodelay` fails if the connection was already reset, and the first read will report that
-        // reset.
-        let _ = SockRef::from(&fd).set_nodelay(true);
-        open_sockets::register(fd.as_raw_fd());
-        Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
+        Ok(Self::new(stream, peer))
+    }
+
+    fn new(socket: Socket, peer: SocketAddr) -> Self {
+        // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
+        let _ = SockRef::from(&socket).set_nodelay(true);
+        open_sockets::register(socket.as_fd().as_raw_fd());
+        Self { socket, peer, reading: Cell::new(false), writing: Cell::new(false) }
     }
 
     /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. On an idle connection, the
@@ -78,8 +73,7 @@ impl Stream {
     /// if the peer process is merely suspended, because the peer's kernel still sends acknowledgments.
     pub fn set_peer_timeout(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
-        let fd = self.fd();
-        let socket = SockRef::from(&fd);
+        let socket = SockRef::from(&self.socket);
         // Ignore errors: these calls fail if the connection was already reset, and the first read reports that.
         let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(probe).with_interval(probe).with_retries(3));
         let _ = socket.set_tcp_user_timeout(Some(limit));
@@ -97,7 +91,7 @@ impl Stream {
         /// A kernel delays an acknowledgment by about 40 ms.
         const DELAYED_ACK_MS: u32 = 50;
         let mut info = [0_u32; SND_WND + 1];
-        let (fd, mut len) = (self.fd().as_raw_fd(), size_of_val(&info) as libc::socklen_t);
+        let (fd, mut len) = (self.socket.as_fd().as_raw_fd(), size_of_val(&info) as libc::socklen_t);
         // SAFETY: The kernel writes at most `len` bytes to `info`, which has that size, and any bytes are valid in it.
         let result =
             unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, info.as_mut_ptr().cast(), &mut len) };
@@ -106,15 +100,20 @@ impl Stream {
         result == 0 && is_waiting && info[LAST_ACK_RECV] >= DELAYED_ACK_MS
     }
 
+    /// Lets the socket fill up sooner.
+    #[cfg(test)]
+    pub(super) fn set_send_buffer_size(&self, len: usize) {
+        SockRef::from(&self.socket).set_send_buffer_size(len).expect("an open socket");
+    }
+
     /// The peer's address.
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
 
-    /// The number of bytes in the socket's receive buffer.
+    /// The number of bytes that have arrived, and that no task has read.
     pub fn unread(&self) -> usize {
-        // FIONREAD does not fail on a working socket.
-        rustix::io::ioctl_fionread(self.fd()).map_or(0, |len| len as usize)
+        self.socket.unread()
     }
 
     /// Waits for data and appends up to [`READ_MAX`] bytes to `out`. Returns their number, or 0 at the end of the
@@ -140,18 +139,12 @@ impl Stream {
 
     /// The polling form of [`Stream::read_with`]. Only the task that polled last is woken.
     pub fn poll_read_with<T>(&self, cx: &mut Context<'_>, take: impl FnOnce(&[u8]) -> T) -> Poll<io::Result<T>> {
-        SCRATCH.with_borrow_mut(|scratch| self.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len])))
-    }
-
-    /// Like [`Stream::read`], into the caller's buffer.
-    pub async fn read_into(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
-        poll_fn(|cx| self.poll_read(cx, buffer)).await
+        SCRATCH.with_borrow_mut(|scratch| self.socket.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len])))
     }
 
     /// Writes without waiting. Returns `WouldBlock` if the send buffer is full.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        SockRef::from(&self.fd()).send_with_flags(bytes, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+        self.socket.try_write(bytes)
     }
 
     /// Waits until at least one byte is written, and returns the number written.
@@ -161,12 +154,18 @@ impl Stream {
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         assert!(!bytes.is_empty(), "empty write");
         let _one = Exclusive::claim(&self.writing, "two tasks write to one connection");
-        poll_fn(|cx| self.poll_write(cx, bytes)).await
+        poll_fn(|cx| self.socket.poll_write(cx, bytes)).await
     }
 
-    /// The polling form of [`Stream::write`]. Only the task that polled last is woken.
-    pub fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.stream.borrow_mut().poll_write(cx, bytes)
+    /// Like [`Stream::write`], but a few bytes may be queued, and leave with those of other connections within this turn.
+    /// They obey [`set_lease`]. If sending them fails, the connection ends. Only the task that polled last is woken.
+    pub fn poll_queue(&self, cx: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.socket.queue(bytes) { Poll::Ready(Ok(bytes.len())) } else { self.socket.poll_write(cx, bytes) }
+    }
+
+    /// Waits until the socket has taken the queued bytes. A shutdown drops those for which it has no space.
+    pub async fn flush(&self) -> io::Result<()> {
+        poll_fn(|cx| self.socket.poll_flush(cx)).await
     }
 
     /// Writes all of `bytes`, waiting as needed.
@@ -181,36 +180,27 @@ impl Stream {
     /// Shuts down both directions. Waiting tasks wake, and the peer sees the end of the stream after the data written
     /// so far.
     pub fn shutdown(&self) {
+        self.socket.end_output();
         // Ignore errors, because the peer may already have disconnected.
-        let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Both);
+        let _ = SockRef::from(&self.socket).shutdown(Shutdown::Both);
     }
 
     /// Shuts down the write side. The peer sees the end of the stream after the written data, and may still send.
     pub fn shutdown_write(&self) {
-        let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Write);
+        self.socket.end_output();
+        let _ = SockRef::from(&self.socket).shutdown(Shutdown::Write);
     }
 
     /// Shuts down the read side. A waiting reader wakes and sees the end of the stream.
     pub fn shutdown_read(&self) {
-        let _ = SockRef::from(&self.fd()).shutdown(Shutdown::Read);
-    }
-
-    fn poll_read(&self, cx: &Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        self.stream.borrow_mut().poll_read(cx, buffer)
-    }
-
-    fn fd(&self) -> BorrowedFd<'_> {
-        let fd = self.stream.borrow().as_fd().as_raw_fd();
-        // SAFETY: the stream owns the descriptor and lives as long as `self`. The result borrows `self`, so it cannot
-        // outlive the descriptor.
-        unsafe { BorrowedFd::borrow_raw(fd) }
+        let _ = SockRef::from(&self.socket).shutdown(Shutdown::Read);
     }
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
         self.shutdown();
-        open_sockets::unregister(self.stream.get_mut().as_fd().as_raw_fd());
+        open_sockets::unregister(self.socket.as_fd().as_raw_fd());
     }
 }
 

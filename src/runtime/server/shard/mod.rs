@@ -44,6 +44,7 @@ use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::rt::executor::{sleep, spawn_local, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Accepted;
+use crate::rt::socket::set_lease;
 use crate::rt::workers::Workers;
 use crate::rt::{clock, process};
 
@@ -236,6 +237,8 @@ pub(super) async fn run(
     to_replica: Sender<ToReplicaInbox>,
 ) {
     let core = zoo_core::shard::Options { is_monitored: options.is_monitored(), ..options.core.clone() };
+    let leased = Arc::clone(&shared.core);
+    set_lease(Box::new(move |now| leased.lease.poll(now)));
     let host = Rc::new(Host {
         shard: RefCell::new(Shard::new(number, core, shared.core.clone(), Rc::new(SystemClock), start)),
         number,

@@ -21,6 +21,8 @@ use crate::rt::socket::Stream;
 
 /// How long to wait for the client to close its side after the server has closed.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long a closed connection's last bytes may wait for space in the socket.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Host {
     /// Takes over a new connection.
@@ -46,6 +48,8 @@ impl Host {
             });
             output.or(self.serve(id, &socket, port_kind)).await;
             self.waiters.borrow_mut().forget(id);
+            // The connection counts towards the limits while a slow reader holds its last bytes up.
+            let _ = timeout(FLUSH_TIMEOUT, socket.stream.flush()).await;
             self.shared.remove_connection(self.number, peer.ip(), port_kind);
             socket.end_tls();
             linger(&socket.stream).await;

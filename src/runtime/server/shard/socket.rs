@@ -1,7 +1,6 @@
 //! A client's socket, with or without TLS, as the shard's state machine sees it.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::io::ErrorKind;
 use std::task::{Context, Poll, Waker};
 
 use zoo_core::shard::{Sent, Socket};
@@ -81,13 +80,7 @@ impl ClientSocket {
     }
 
     fn write(&self, bytes: &[u8]) -> Sent {
-        let written = match self.stream.try_write(bytes) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.stream.poll_write(&mut Context::from_waker(&self.task.borrow()), bytes)
-            }
-            written => Poll::Ready(written),
-        };
-        match written {
+        match self.stream.poll_queue(&Context::from_waker(&self.task.borrow()), bytes) {
             Poll::Ready(Ok(len)) => Sent::Bytes(len),
             Poll::Ready(Err(error)) => {
                 tracing::debug!(target: "client", peer = %self.stream.peer(), %error, "connection lost");
