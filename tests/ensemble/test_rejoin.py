@@ -1,6 +1,7 @@
 """A member with a large tree always comes back: by a DIFF from the leader's log, or without holding two trees."""
 
 import re
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -177,6 +178,7 @@ def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     member = ensemble[3]
     ensemble.kill(3)
     assert returns_by(ensemble, 3) == "SNAP"
+    assert int(member.four_letters("lgif").split()[-1]) >= 1 << 32, "lgif names the snapshot from before"
     count = int(member.figures()["zk_znode_count"])
     relay.bytes_max = 0.9 * int(member.figures()["zk_approximate_data_size"])
     ensemble.kill(3)
@@ -188,6 +190,22 @@ def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     assert int(ensemble[1].figures()["zk_znode_count"]) == count
     check_values(ensemble, 1, 10, 0)
     assert "still reads the old tree" not in member.log()
+
+
+@pytest.mark.cgroups
+def test_a_start_without_enough_memory_says_so_and_harms_nothing(cgroup, start_server):
+    server = start_server(CONFIG)
+    put([server], 0, 3000, 0)
+    server.stop()
+    server.launch = cgroup(260 * MIB)
+    server.spawn()
+    server.signals.add(signal.SIGKILL)      # the kernel sends it
+    server.wait_ended()
+    assert "raise its memory limit" in server.log(server.log_start)
+    server.launch = ()
+    server.start()
+    with Client(server) as client:
+        assert client.get("/2999").data == value(2999, 0)
 
 
 def is_stopped(member):

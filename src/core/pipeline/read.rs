@@ -214,8 +214,13 @@ pub enum Refusal {
     #[error("its response exceeds multiRead.maxResponseBytes")]
     ResponseBytes,
     /// See [`Requester::list_bytes_max`].
-    #[error("its response exceeds 2 GiB or the memory for responses, which is an eighth of the server's memory")]
-    Memory,
+    #[error(
+        "its response exceeds {mib} MiB; responses share an eighth of the memory, up to 2 GiB each, so raise the memory limit"
+    )]
+    Memory {
+        /// What was free for this response.
+        mib: u16,
+    },
 }
 
 /// Like [`answer`], but stops a list or a `multiRead` after as much work as listing `slice_bytes` takes.

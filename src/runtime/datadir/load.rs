@@ -19,6 +19,7 @@ use zoo_core::wire::txn::TxnRecord;
 
 use super::error::Error;
 use super::lock::{DataDir, Folder};
+use crate::rt::memory::Memory;
 use crate::rt::{clock, process};
 
 /// Interval of progress messages.
@@ -74,7 +75,7 @@ impl DataDir {
         let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
         log_findings(&recovered);
         tracing::info!(
-            target: "storage",
+            target: "server",
             zxid = %recovered.tree.view().zxid(),
             znodes = recovered.tree.view().node_count(),
             sessions = recovered.sessions.len(),
@@ -214,11 +215,40 @@ pub(super) fn pacer() -> impl FnMut() -> bool {
     move || (clock::now().since(logged_at) >= PROGRESS_AFTER).then(|| logged_at = clock::now()).is_some()
 }
 
+/// Returns a function that warns once if memory is about to run out. The kernel then ends the process without a word.
+fn memory_watch() -> impl FnMut() {
+    const INTERVAL: Duration = Duration::from_millis(20);
+    let (memory, mut next_check) = (Memory::find(), Some(clock::now()));
+    move || {
+        if next_check.is_some_and(|at| clock::now() >= at) {
+            let usage = memory.usage();
+            // Half of the reserve that a serving server keeps.
+            let is_tight = usage.left() < (usage.limit / 8).min(512 << 20);
+            next_check = (!is_tight).then(|| clock::now() + INTERVAL);
+            if is_tight {
+                tracing::warn!(
+                    target: "storage",
+                    used_mib = usage.used >> 20, limit_mib = usage.limit >> 20,
+                    "the data may not fit into memory; if this process is killed or aborts now, raise its memory limit"
+                );
+            }
+        }
+    }
+}
+
 /// Returns a function that logs the progress of a long recovery.
 pub(crate) fn progress_log() -> impl FnMut(Progress) {
-    let mut is_due = pacer();
-    move |progress| match progress {
-        _ if !is_due() => {}
+    let (mut is_due, mut watch_memory) = (pacer(), memory_watch());
+    move |progress| {
+        watch_memory();
+        if is_due() {
+            log_progress(progress);
+        }
+    }
+}
+
+fn log_progress(progress: Progress) {
+    match progress {
         Progress::Snapshot { zxid, read, len } => {
             let percent = (read * 100).checked_div(len).unwrap_or(100).min(100);
             tracing::warn!(target: "storage", snapshot = %zxid, percent, "still recovering: loading the snapshot");

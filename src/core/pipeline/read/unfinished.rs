@@ -116,7 +116,7 @@ impl Answer<'_> {
         let (read, is_first) = (Read::decode(op, body)?, list.is_none());
         let is_complete = self.read(&read, list, draft)?;
         if read.lists_only_names() {
-            let too_long = |_| ReadError::Refused(Refusal::Memory, ErrorCode::SYSTEM_ERROR);
+            let too_long = |_| ReadError::Refused(self.memory_refusal(), ErrorCode::SYSTEM_ERROR);
             self.check_size(draft, omitted, None, usize::MAX).map_err(too_long)?;
         } else {
             // Such a list replaces a `multiRead` of the children.
@@ -143,10 +143,14 @@ impl Answer<'_> {
         self.check_len(draft.len() - HEAD_BYTES + omitted + draft.omitted + promised, configured_max)
     }
 
+    fn memory_refusal(&self) -> Refusal {
+        Refusal::Memory { mib: (self.requester.list_bytes_max.min(REPLY_BYTES_MAX) >> 20) as u16 }
+    }
+
     /// Refuses a reply whose body of `len` bytes exceeds `multiRead.maxResponseBytes` or the memory.
     pub(super) fn check_len(&self, len: usize, configured_max: usize) -> Result<(), ReadError> {
         let memory_max = self.requester.list_bytes_max.min(REPLY_BYTES_MAX);
-        let refusal = if configured_max < memory_max { Refusal::ResponseBytes } else { Refusal::Memory };
+        let refusal = if configured_max < memory_max { Refusal::ResponseBytes } else { self.memory_refusal() };
         let fits = len <= configured_max.min(memory_max);
         if fits { Ok(()) } else { Err(ReadError::Refused(refusal, ErrorCode::BAD_ARGUMENTS)) }
     }

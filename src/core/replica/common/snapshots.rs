@@ -83,6 +83,11 @@ impl Snapshots {
         self.newest
     }
 
+    /// Records that the leader's snapshot has replaced all others.
+    pub(crate) const fn note_installed(&mut self, zxid: Zxid) {
+        self.newest = zxid;
+    }
+
     /// Records the zxid of the last snapshot, and its size in bytes.
     pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
         self.newest = zxid;

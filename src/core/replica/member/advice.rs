@@ -39,9 +39,9 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
     tracing::warn!(
         target: "ensemble",
         folder = names(folders), command, copies_to = %data_dir.display(),
-        "replacing this member's data with the leader's snapshot. The old files are kept as *.replaced until two more \
-         snapshots are written or the disk is full. To inspect them, copy them with the command shown here, then start \
-         a standalone server with the `copies_to` path as its dataDir"
+        "replacing this member's data with the leader's snapshot; no action is needed if it was only behind. The old \
+         files are kept as *.replaced until two more snapshots are written or the disk is full. To inspect them, copy \
+         them with the command shown here, then start a standalone server with the `copies_to` path as its dataDir"
     );
 }
 

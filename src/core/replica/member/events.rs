@@ -159,6 +159,7 @@ fn handle_truncate_impossible(role: &Role, cx: &mut Context<'_>) -> Step {
 fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     let requested_by = cx.disk.complete_install(zxid);
     cx.common.space_mut().restart();
+    cx.common.snapshots_mut().note_installed(zxid);
     if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
         following.handle_installed(cx.now(), zxid);
     }

@@ -18,6 +18,9 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_header_reply;
 
+/// The log shows this many characters of a client's path.
+const LOGGED_PATH_MAX: usize = 256;
+
 impl Shard {
     /// Executes the request in `frame`, or returns what it must wait for.
     #[inline]
@@ -112,16 +115,21 @@ impl Shard {
         }
         let len = out.len() - start;
         if let Some(refusal) = outcome.refusal {
-            self.log_refusal(slot, header.op, refusal);
+            self.log_refusal(slot, header.op, body, refusal);
         }
         self.count_read(slot, header, self.version.zxid(), len, received, now);
         Ok(cost_of_read(header.op, len))
     }
 
     #[cold]
-    pub(super) fn log_refusal(&self, slot: u32, op: OpCode, refusal: read::Refusal) {
+    pub(super) fn log_refusal(&self, slot: u32, op: OpCode, body: &[u8], refusal: read::Refusal) {
         let Connection { peer, session, .. } = &self.connections[slot];
-        tracing::warn!(target: "client", %peer, %session, %op, reason = %refusal, "read is too large, responding with an error");
+        let path = Reader::new(body).path().ok().filter(|_| op != OpCode::MULTI_READ);
+        let path: Option<String> = path.map(|path| path.chars().take(LOGGED_PATH_MAX).collect());
+        tracing::warn!(
+            target: "client",
+            %peer, %session, %op, path, reason = %refusal, "read is too large, responding with an error"
+        );
     }
 
     /// Counts a read's response of `len` bytes, and schedules a flush.

@@ -182,7 +182,7 @@ impl Shard {
             self.stats.reads.answered(read.header.op, read.body.bytes(self.connections[slot].input.rest()), &frame);
         }
         if let Some(refusal) = outcome.refusal {
-            self.log_refusal(slot, read.header.op, refusal);
+            self.log_refusal(slot, read.header.op, read.body.bytes(self.connections[slot].input.rest()), refusal);
         }
         self.count_read(slot, read.header, zxid, frame.len(), read.received, self.clock.now());
         let connection = &mut self.connections[slot];

@@ -205,7 +205,10 @@ impl Shard {
             );
         } else {
             tracing::warn!(
-                target: "client", %peer, len, max, "request length is invalid or exceeds jute.maxbuffer, closing connection"
+                target: "client",
+                %peer, len, max,
+                "request length is invalid or exceeds jute.maxbuffer, closing connection; send less, or raise that \
+                 limit on every member"
             );
         }
         self.stats.metrics.add(Counter::LargeRequestsRejected, 1);

@@ -391,7 +391,7 @@ impl Leading {
         let snapshot_bytes = tree.approximate_data_size() + tree.node_count() as u64 * SNAPSHOT_BYTES_PER_ZNODE;
         tracing::info!(
             target: "ensemble",
-            learner_zxid = %after, ?log_bytes, snapshot_bytes, "a learner is far behind, choosing between log and snapshot"
+            learner_zxid = %after, log_bytes, snapshot_bytes, "a learner is far behind, choosing between log and snapshot"
         );
         self.zab.log_measured(after, log_bytes, snapshot_bytes, cx.history);
     }
