@@ -1,8 +1,10 @@
 """Under a memory limit, every listing is sent completely or refused, and the server keeps serving."""
 
+import select
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +12,7 @@ from tests.faults.helpers import GIB, limit
 from tests.lib.client import OK, SYSTEM_ERROR, Client
 from tests.lib.frames import Op, Reader, multi_body, path_watch, set_watches_body, string
 from tests.lib.keeper import BAD_ARGUMENTS, flags, list_with
+from tests.lib.servers import zoo_binary
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.lib.web import admin_keys, fetch
 
@@ -44,6 +47,39 @@ def test_listings_of_too_many_ephemerals(start_server):
         assert fetch(server, f"/console/api/{path}", headers={"X-Zoo-Console": "1"}).json()["rows"], path
     assert "sid=" in server.four_letters("cons")
     server.check_healthy()
+
+
+@pytest.mark.full
+def test_long_reads_do_not_end_a_full_server(start_server):
+    """The watches of one multiRead, and long responses beside unread ones, have each taken more than the reserve."""
+    server, count = limited_server(start_server), 0
+    with Client(server) as client:
+        while client.create(f"/{count}", bytes(1_000_000)).err == OK:
+            count += 1
+    clients = [Client(server) for _ in range(6)]
+    assert all(map(flags, clients))
+    one = multi_body([(Op.EXISTS, path_watch("/" + "?" * 6, True))], end=False)
+    watching = b"".join(one.replace(b"??????", b"%06x" % number) for number in range(3_000_000)) + multi_body([])
+    assert clients[0].ask(Op.MULTI_READ, watching).err == BAD_ARGUMENTS and server.mntr()["zk_watch_count"] == "0"
+    gets = multi_body([(Op.GET_DATA, path_watch("/0", False))] * 130)
+    assert len(clients[0].ask(Op.MULTI_READ, gets).body) > 130_000_000
+    for client in clients[1:]:
+        client.push(Op.MULTI_READ, gets)
+        assert select.select([client.socket.sock], [], [], 60)[0], "neither a response nor a close"
+    assert clients[0].get("/0").err == OK
+
+
+@pytest.mark.parametrize("way", ["link", "loader"])
+def test_the_restart_with_one_arena_keeps_the_command(new_server, tmp_path, way):
+    server, link = new_server(launch=limit("AS", GIB)), tmp_path / "other-name"
+    link.symlink_to(zoo_binary())
+    maps = Path("/proc/self/maps").read_text().split()
+    first = [str(link)] if way == "link" else [next(file for file in maps if "/ld-" in file), zoo_binary()]
+    command = server.command()
+    server.command = lambda: [word for own in command for word in (first if own == zoo_binary() else [own])]
+    server.start()
+    assert b"MALLOC_ARENA_MAX=1" in Path(f"/proc/{server.pid}/environ").read_bytes()
+    assert Path(f"/proc/{server.pid}/comm").read_text().strip() == Path(first[0]).name[:15]
 
 
 def test_long_reads_that_exceed_the_memory(start_server):

@@ -215,7 +215,7 @@ pub enum Refusal {
     ResponseBytes,
     /// See [`Requester::list_bytes_max`].
     #[error(
-        "its response exceeds {mib} MiB; responses share an eighth of the memory, up to 2 GiB each, so raise the memory limit"
+        "it exceeds the memory for responses, of which it may have {mib} MiB; up to 2 GiB, more memory allows more"
     )]
     Memory {
         /// What was free for this response.

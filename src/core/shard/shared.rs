@@ -14,6 +14,8 @@ pub struct Shared {
     newest: AtomicI64,
     /// Bytes of unsent output and unhandled input.
     pub(crate) buffered: Arc<AtomicUsize>,
+    /// The memory that the process may still take, at the last measurement.
+    pub(crate) free_bytes: AtomicUsize,
     /// The memory of each shard's watches in bytes, as last reported by that shard.
     pub(crate) watch_bytes: Vec<AtomicUsize>,
 }
@@ -22,7 +24,12 @@ impl Shared {
     /// The state for a number of `shards` that start with the version at `zxid`.
     pub fn new(shards: usize, zxid: Zxid) -> Self {
         let watch_bytes = (0..shards).map(|_| AtomicUsize::new(0)).collect();
-        Self { newest: AtomicI64::new(zxid.0), watch_bytes, ..Self::default() }
+        Self {
+            newest: AtomicI64::new(zxid.0),
+            free_bytes: AtomicUsize::new(usize::MAX),
+            watch_bytes,
+            ..Self::default()
+        }
     }
 
     /// Announces a version. Call this before any shard receives it.
@@ -38,6 +45,11 @@ impl Shared {
     #[inline]
     pub fn newest(&self) -> Zxid {
         Zxid(self.newest.load(Ordering::SeqCst))
+    }
+
+    /// Records how many more bytes of memory the process may take.
+    pub fn report_free_memory(&self, bytes: u64) {
+        self.free_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
     pub(crate) const fn shards(&self) -> usize {

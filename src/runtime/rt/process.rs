@@ -1,9 +1,12 @@
 //! Information about the process and the machine, for operators. The functions are rarely called. Those that read
 //! /proc return `None` if it is hidden.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::path::{self, Path};
+use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, io};
 
@@ -56,6 +59,24 @@ pub fn limit_arenas(address_space: u64) {
         // SAFETY: the call takes no pointer and may be made at any time.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas.max(1)) };
     }
+}
+
+/// The command that has started this process. It keeps the name of a symbolic link, and an explicit dynamic loader.
+pub fn own_command() -> io::Result<Command> {
+    let (file, called) = (env::current_exe()?, Path::new(OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())));
+    let is_same = fs::canonicalize(called).is_ok_and(|target| target == file);
+    let mut command = Command::new(if is_same { path::absolute(called)? } else { file });
+    // Unlike `env::args`, this includes the loader's arguments.
+    let line = fs::read("/proc/self/cmdline")?;
+    let mut words = line.strip_suffix(b"\0").unwrap_or(&line).split(|&byte| byte == 0).map(OsStr::from_bytes);
+    command.arg0(words.next().unwrap_or_default()).args(words);
+    Ok(command)
+}
+
+/// Whether the program's file has capabilities or a set-user-ID bit. glibc then ignores or removes its own variables.
+pub fn has_gained_privileges() -> bool {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::getauxval(libc::AT_SECURE) != 0 }
 }
 
 /// Total size of all files below a folder. Unreadable entries count as 0.

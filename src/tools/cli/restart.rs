@@ -33,7 +33,8 @@ pub(super) fn with_one_arena_if_tight(data_dir: &Path, address_space: u64, can_r
     if env::var_os(ARENA_MAX).is_some_and(|arenas| arenas == "1") {
         return;
     }
-    if can_repeat && (address_space < u64::MAX || has_large_snapshot(data_dir)) {
+    // With privileges, the variable would be gone again, and the restarts would never end.
+    if can_repeat && !process::has_gained_privileges() && (address_space < u64::MAX || has_large_snapshot(data_dir)) {
         let error = with_variable(ARENA_MAX, OsStr::new("1"));
         tracing::warn!(target: "server", %error, "cannot limit the allocator, so data may take more memory; set {ARENA_MAX}=1");
     }
@@ -51,9 +52,13 @@ fn has_large_snapshot(data_dir: &Path) -> bool {
 }
 
 fn with_variable(variable: &str, value: &OsStr) -> io::Error {
-    let mut arguments = env::args_os();
-    let name = arguments.next().unwrap_or_default();
-    let program = env::current_exe().unwrap_or_else(|_| name.clone().into());
+    // Without /proc, the arguments must do.
+    let mut command = process::own_command().unwrap_or_else(|_| {
+        let mut arguments = env::args_os();
+        let mut command = Command::new(arguments.next().unwrap_or_default());
+        command.args(arguments);
+        command
+    });
     logging::flush();
-    Command::new(program).arg0(name).args(arguments).env(variable, value).exec()
+    command.env(variable, value).exec()
 }

@@ -28,6 +28,8 @@ const PREFETCHED_BYTES: usize = 16 << 10;
 
 /// The approximate memory of an entry of [`MultiRead::wanted`].
 const WANTED_BYTES: usize = 24;
+/// The approximate memory that the watch table needs for a new path, without its text.
+const WATCHED_BYTES: usize = 100;
 
 /// How far a `multiRead` has got.
 #[derive(Default)]
@@ -40,6 +42,8 @@ pub(super) struct MultiRead {
     list: Option<List>,
     /// The requested watches, by the hash of their path. A collision causes only a needless event.
     wanted: BTreeMap<u64, Wanted>,
+    /// The memory that the requested watches will take. It shares the limit of the response.
+    watch_bytes: usize,
     /// The positions of the operations that have failed, and therefore do not get their watch.
     unwatched: VecDeque<usize>,
     /// The data watches and the child watches that were set for a change, and whether the table has accepted them.
@@ -112,6 +116,7 @@ impl MultiRead {
                 (Pass::Read, Some(op)) => {
                     let is_complete = self.read(answer, &answer.read_of(op)?, draft);
                     answer.check_size(draft, omitted, self.list.as_ref(), answer.requester.multi_read_bytes_max())?;
+                    self.check_watches(answer, draft.len())?;
                     if !is_complete {
                         return Ok(false);
                     }
@@ -154,8 +159,15 @@ impl MultiRead {
             wanted.data |= kind == WatchKind::Data;
             wanted.creation |= read.op == OpCode::EXISTS;
             wanted.children |= kind == WatchKind::Child;
+            self.watch_bytes += WANTED_BYTES + WATCHED_BYTES + read.path().len();
+            self.check_watches(answer, scanned.bytes_min)?;
         }
         Ok(scanned)
+    }
+
+    /// Refuses the request if its watches do not fit beside `len` bytes of its response.
+    fn check_watches(&self, answer: &Answer<'_>, len: usize) -> Result<(), ReadError> {
+        if self.watch_bytes == 0 { Ok(()) } else { answer.check_len(len + self.watch_bytes, usize::MAX) }
     }
 
     /// Appends the result of one operation or its error, or a slice of it. Returns whether it is complete.

@@ -189,6 +189,10 @@ impl Unfinished {
         bytes: usize,
     ) -> Option<(Vec<u8>, Outcome)> {
         let mut answer = Answer { view, options, watches, requester, check_cache: mem::take(&mut self.check_cache) };
+        // The frame must not double, because a limit on the address space also counts its unused capacity.
+        if self.frame.capacity() - self.frame.len() < self.frame.len() / 16 {
+            self.frame.reserve_exact(self.frame.len() / 8);
+        }
         let outcome = self.progress.resume(&mut answer, body, bytes, &mut self.frame, 0);
         self.check_cache = answer.check_cache;
         outcome.map(|outcome| {

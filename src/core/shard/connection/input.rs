@@ -38,9 +38,12 @@ impl InputBuffer {
         self.bytes.len().max(self.bytes.capacity().min(KEEP_BYTES))
     }
 
-    /// The buffer that new bytes are appended to.
-    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
-        &mut self.bytes
+    /// Appends bytes. A large buffer must not double, because a limit on the address space counts its unused capacity.
+    pub(crate) fn extend(&mut self, new: &[u8]) {
+        if self.bytes.len() > KEEP_BYTES && self.bytes.capacity() - self.bytes.len() < new.len() {
+            self.bytes.reserve_exact(new.len() + self.bytes.len() / 8);
+        }
+        self.bytes.extend_from_slice(new);
     }
 
     /// Passes the unhandled bytes, followed by `new`, to `handle`. That returns its result, and how many bytes it has
@@ -49,7 +52,7 @@ impl InputBuffer {
     pub(crate) fn consume_with<T>(&mut self, new: &[u8], handle: impl FnOnce(&[u8]) -> (T, usize)) -> T {
         let is_buffered = self.len() > 0;
         if is_buffered {
-            self.bytes.extend_from_slice(new);
+            self.extend(new);
         }
         let (result, len) = handle(if is_buffered { self.rest() } else { new });
         if is_buffered {
@@ -89,7 +92,7 @@ mod tests {
         let (mut next_in, mut next_out) = (0_u8, 0_u8);
         for iteration in 1..2000_usize {
             for _ in 0..iteration % 97 {
-                input.tail().push(next_in);
+                input.bytes.push(next_in);
                 next_in = next_in.wrapping_add(1);
             }
             let len = input.len().min(iteration % 89);
@@ -105,25 +108,32 @@ mod tests {
     #[test]
     fn an_incomplete_request_counts_with_the_buffer_that_it_keeps() {
         let mut input = InputBuffer::default();
-        input.tail().resize(100, 1);
+        input.bytes.resize(100, 1);
         assert_eq!(input.buffered_bytes(), 0);
-        input.tail().resize(400_000, 1);
+        input.bytes.resize(400_000, 1);
         input.consume(399_999);
         assert!(input.buffered_bytes() >= 400_000);
-        input.tail().resize(1 << 20, 1);
+        input.bytes.resize(1 << 20, 1);
         assert_eq!(input.buffered_bytes(), 1 << 20);
         input.consume(1 << 20);
         assert_eq!(input.buffered_bytes(), 0);
     }
 
     #[test]
+    fn a_long_request_takes_little_more_than_its_length() {
+        let mut input = InputBuffer::default();
+        (0..257).for_each(|_| input.extend(&[1; 64 << 10]));
+        assert!(input.bytes.capacity() < input.len() * 6 / 5);
+    }
+
+    #[test]
     fn a_large_buffer_shrinks_although_a_few_bytes_stay() {
         let mut input = InputBuffer::default();
-        input.tail().resize(16 << 20, 1);
+        input.bytes.resize(16 << 20, 1);
         input.consume((16 << 20) - 3);
         assert_eq!(input.rest(), [1; 3]);
-        assert!(input.tail().capacity() < KEEP_BYTES);
+        assert!(input.bytes.capacity() < KEEP_BYTES);
         input.consume(3);
-        assert_eq!(input.tail().capacity(), 0);
+        assert_eq!(input.bytes.capacity(), 0);
     }
 }

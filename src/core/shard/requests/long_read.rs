@@ -7,6 +7,7 @@
 //! oldest may become very large. No read ever waits for its client, so the old versions are soon released.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 
 use super::{Cost, requester};
 use crate::pipeline::read::{Outcome, Unfinished};
@@ -26,6 +27,9 @@ const RUNNING_MAX: usize = 4;
 
 /// A read other than the oldest pauses at the shard's memory for responses divided by this number.
 const YOUNGER_DIVISOR: usize = 8;
+
+/// Half of the largest reserve of memory that a server keeps. A longer response must fit into the memory that is free.
+const WITHIN_RESERVE: usize = 512 << 20;
 
 /// Where the body of a request begins in its frame.
 const BODY_START: usize = LENGTH_FIELD_LEN + RequestHeader::LEN;
@@ -155,10 +159,12 @@ impl Shard {
 
     /// The memory that the response to `read` may have now.
     fn memory_for(&self, read: &LongRead) -> usize {
-        // The shard's share is certain, because clients that do not read their responses are closed to make space.
+        // Half of the shard's share is certain. Clients that do not read their responses are closed to make space, but only
+        // after the read. Until then, the server's reserve must hold both.
         let running: usize = self.long_reads.running().map(|other| other.bytes + other.body.len()).sum();
-        let share = self.options.buffered_bytes_max.saturating_sub(running - read.bytes);
-        share.max(self.memory.unused().saturating_add(read.bytes))
+        let certain = (self.options.buffered_bytes_max / 2).saturating_sub(running - read.bytes);
+        let free = self.shared.free_bytes.load(Ordering::Relaxed);
+        certain.max(self.memory.unused().saturating_add(read.bytes)).min((free / 2).max(WITHIN_RESERVE))
     }
 
     /// Counts the memory of an unfinished read, and notes if it has taken effect.

@@ -80,7 +80,7 @@ impl Shard {
         if connection.wait == Wait::Input {
             return self.run_requests(id.slot, &bytes, now);
         }
-        connection.input.tail().extend_from_slice(&bytes);
+        connection.input.extend(&bytes);
         connection.set_read_ahead(connection.input.len());
         if connection.wait == Wait::Client {
             self.run_requests(id.slot, &[], now);
