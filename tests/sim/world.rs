@@ -614,7 +614,9 @@ impl World {
             return;
         }
         let is_powered = self.servers.get(to).is_none_or(|server| server.is_powered);
-        if self.network.is_blocked(from, to) || !is_powered {
+        // A reset cannot pass a block either (seed 7004349).
+        let is_reset_lost = !own.is_open[1 - side] && self.network.is_blocked(to, from);
+        if self.network.is_blocked(from, to) || !is_powered || is_reset_lost {
             let again = self.random.between(10_000, 200_000);
             return self.at(again, Due::Piece { stream, side });
         }
