@@ -93,6 +93,11 @@ impl Batch {
         self.writes.drain(..count).filter(|(_, bytes)| !bytes.is_empty())
     }
 
+    /// Like [`Self::take`], if there is only one write.
+    pub(super) fn take_if_alone(&mut self) -> Option<(usize, Vec<u8>)> {
+        if self.writes.len() == 1 { self.take().next() } else { None }
+    }
+
     /// Takes the buffer of a write back.
     pub(super) fn recycle(&mut self, mut bytes: Vec<u8>) {
         if self.spare.len() < SPARE_MAX {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use rustix::net::{Shutdown, shutdown};
+use rustix::net::{SendFlags, Shutdown, send, shutdown};
 use slab::Slab;
 
 use super::batch::Batch;
@@ -87,6 +87,11 @@ impl Socket {
         }
     }
 
+    fn borrow_fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: the descriptor is open while its socket has an entry, by the contract of `Driver::add`.
+        unsafe { BorrowedFd::borrow_raw(self.fd()) }
+    }
+
     fn is_removed(&self) -> bool {
         matches!(self.fd, Descriptor::Removed(_))
     }
@@ -103,6 +108,18 @@ impl Uring {
             let socket = &mut self.sockets[key];
             socket.output = Output::Sending(self.ring.send(key, socket.fd(), bytes));
         }
+    }
+
+    /// Sends a lone write with a system call of its own. Its completion would end the wait, and cost a turn. Returns
+    /// whether that has woken a task.
+    fn send_if_alone(&mut self) -> bool {
+        let Some((key, bytes)) = self.batch.take_if_alone() else { return false };
+        let socket = &self.sockets[key];
+        let had_writer = socket.writer.is_some();
+        // After an error, the ring tries again and reports it.
+        let len = send(socket.borrow_fd(), &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).unwrap_or(0);
+        self.on_sent(key, bytes, len as i32);
+        had_writer
     }
 
     fn submit(&mut self) {
@@ -171,8 +188,7 @@ impl Uring {
             Ok(_) => Output::Idle,
             Err(_) => {
                 // The writer may have nothing more to send, so the reader must notice the failure.
-                // SAFETY: the descriptor is open while its socket has an entry, by the contract of `Driver::add`.
-                let _ = shutdown(unsafe { BorrowedFd::borrow_raw(socket.fd()) }, Shutdown::Both);
+                let _ = shutdown(socket.borrow_fd(), Shutdown::Both);
                 Output::Failed(-result)
             }
         };
@@ -294,10 +310,12 @@ impl Driver for Uring {
                 self.ring.cancel(key, Kind::Input, 0);
             }
         }
+        let has_woken = self.send_if_alone();
         self.start_sends();
+        let deadline = if has_woken { Some(Instant::now()) } else { deadline };
         self.ring.wait(deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())))?;
         let count = self.complete_all();
-        Ok(count + self.complete_up_to(TURN_EVENTS)? > 0)
+        Ok(count + self.complete_up_to(TURN_EVENTS)? > 0 || has_woken)
     }
 
     fn catch_up(&mut self) -> io::Result<()> {
