@@ -16,7 +16,7 @@ x-member: &member
     test: [CMD, zkServer.sh, status]
     interval: 5s
     timeout: 10s
-    # A start takes about 2 s for each million znodes.
+    # A start takes about 1.5 s for each million znodes.
     start_period: 60s
 
 x-environment: &environment
