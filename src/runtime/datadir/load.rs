@@ -75,7 +75,7 @@ impl DataDir {
         let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
         log_findings(&recovered);
         tracing::info!(
-            target: "server",
+            target: "storage",
             zxid = %recovered.tree.view().zxid(),
             znodes = recovered.tree.view().node_count(),
             sessions = recovered.sessions.len(),
@@ -217,7 +217,7 @@ pub(super) fn pacer() -> impl FnMut() -> bool {
 
 /// Returns a function that warns once if memory is about to run out. The kernel then ends the process without a word.
 fn memory_watch() -> impl FnMut() {
-    const INTERVAL: Duration = Duration::from_millis(20);
+    const INTERVAL: Duration = Duration::from_millis(5);
     let (memory, mut next_check) = (Memory::find(), Some(clock::now()));
     move || {
         if next_check.is_some_and(|at| clock::now() >= at) {

@@ -21,8 +21,11 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Runs `test` on one backend. Afterwards, the driver must hold no socket and no buffer.
 fn on<F: Future<Output = ()> + 'static>(backend: Backend, test: fn(Rig) -> F) {
-    if backend == Backend::Uring && check_io_uring().and_then(|()| Ring::new()).is_err() {
-        return skip("io_uring for sockets");
+    match backend {
+        // The tests of `rt::backend` report that, and also run these tests with io_uring refused.
+        Backend::Uring if check_io_uring().is_err() => return,
+        Backend::Uring if Ring::new().is_err() => return skip("io_uring for sockets"),
+        _ => {}
     }
     let run = move || async move {
         let in_use = || with_driver(|driver| driver.in_use());
@@ -213,25 +216,32 @@ fn queued_bytes_wait_for_the_renewal_of_their_lease() {
 #[test]
 fn after_a_pause_all_input_is_read_before_a_timer_fires() {
     on_both(|rig| async move {
-        let (mut clients, read) = (Vec::new(), Rc::new(Cell::new(0)));
+        let (mut pairs, read) = (Vec::new(), Rc::new(Cell::new(0)));
         // More than a turn takes, and within the usual limit of open files.
         for _ in 0..350 {
-            let ((stream, client), read) = (rig.pair().await, Rc::clone(&read));
-            clients.push(client);
+            let (stream, client) = rig.pair().await;
+            let (stream, read) = (Rc::new(stream), Rc::clone(&read));
+            pairs.push((Rc::clone(&stream), client));
             spawn_local(async move {
                 stream.read(&mut Vec::new()).await.expect("a ping");
                 read.set(read.get() + 1);
             });
         }
         yield_now().await;
-        let (mut timer, due) = (Box::pin(sleep(Duration::from_millis(20))), Duration::from_millis(21));
-        let _ = poll_once(&mut timer).await;
-        clients.iter_mut().for_each(|client| client.write_all(b"ping").expect("space"));
-        std::thread::sleep(due);
+        // The pause: the executor does not get to wait until the pings have arrived and the timer is due.
+        let mut timer = Box::pin(sleep(Duration::from_millis(1)));
+        while poll_once(&mut timer).await.is_some() {
+            timer.set(sleep(Duration::from_millis(1)));
+        }
+        let begun = Instant::now();
+        pairs.iter_mut().for_each(|(_, client)| client.write_all(b"ping").expect("space"));
+        while begun.elapsed() <= Duration::from_millis(1) || pairs.iter().any(|(stream, _)| stream.unread() == 0) {
+            assert!(begun.elapsed() < LIMIT, "the pings do not arrive");
+        }
         // Only the timer's wake-up may resume this task.
         let mut has_waited = false;
         poll_fn(|_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending }).await;
-        assert_eq!(read.get(), clients.len());
+        assert_eq!(read.get(), pairs.len());
     });
 }
 
