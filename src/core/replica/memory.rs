@@ -19,7 +19,7 @@ use super::common::Common;
 /// The *reserve* is memory that is kept free for responses, batches and snapshots. Its size is the memory limit divided
 /// by this number, but at most `RESERVE_BYTES_MAX`.
 const RESERVE_DIVISOR: u64 = 4;
-const RESERVE_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// Writes resume when the free memory is at least `reserve + reserve / RESUME_DIVISOR`.
 const RESUME_DIVISOR: u64 = 4;
 /// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`.
@@ -32,7 +32,8 @@ const LOAD_BYTES_PER_ZNODE: u64 = 40;
 /// Memory use is measured again as soon as this many bytes have been written to the log.
 const CHECK_AFTER_BYTES: u64 = 16 << 20;
 
-fn reserve(limit: u64) -> u64 {
+/// The bytes that a server with a memory `limit` keeps free.
+pub fn reserve(limit: u64) -> u64 {
     (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX)
 }
 

@@ -9,7 +9,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::latency::{Distribution, Milestones, Namespaces, Stages};
 use crate::time::{Instant, WallTime};
 use crate::tree::Version;
-use crate::wire::acl::Id;
+use crate::wire::acl::Identities;
 use crate::wire::connect::Password;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
@@ -109,7 +109,7 @@ pub struct Write {
     /// The operation.
     pub op: OpCode,
     /// The client's identities, for ACL checks.
-    pub identities: Arc<[Id<'static>]>,
+    pub identities: Identities,
     /// The position of the request's body in [`ShardBatch::bodies`].
     pub body: Range<usize>,
     /// Whether the session has reads queued between its previous write and this one. Those reads must see the state

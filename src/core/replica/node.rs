@@ -18,7 +18,7 @@ use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
 use crate::storage::snapshot::Growth;
 use crate::time::Instant;
-use crate::tree::Version;
+use crate::tree::{AHEAD_MAX, Version};
 use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
@@ -168,8 +168,12 @@ impl Replica {
 
     fn handle_shard(&mut self, batch: ShardBatch) {
         let bodies = Arc::new(batch.bodies);
-        for item in batch.items {
-            match item {
+        let mut items = batch.items.into_iter();
+        for number in 0..items.len() {
+            if number.is_multiple_of(AHEAD_MAX) {
+                self.prefetch(&bodies, items.as_slice());
+            }
+            match items.next().expect("the items were counted") {
                 ShardItem::Connect(connect) => self.handle_request(&bodies, ClientRequest::Connect(connect)),
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
                 // Unlike the requests above, reports of client activity never wait for the log. A slow disk
@@ -183,6 +187,16 @@ impl Replica {
                     self.common.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);
                 }
             }
+        }
+    }
+
+    /// Prefetches for the next writes, unless this server only forwards them.
+    fn prefetch(&self, bodies: &[u8], items: &[ShardItem]) {
+        if matches!(self.serving_state(), ServingState::Standalone | ServingState::Leading) {
+            self.common.pipeline().view().prefetch_writes(items.iter().take(AHEAD_MAX).filter_map(|item| match item {
+                ShardItem::Write(write) => Some((write.op, &bodies[write.body.clone()])),
+                _ => None,
+            }));
         }
     }
 

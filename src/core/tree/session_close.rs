@@ -11,7 +11,7 @@ use std::ops::Deref;
 
 use super::map::AHEAD_MAX;
 use super::writer::{Change, Tree};
-use super::znode::{Znode, split_path};
+use super::znode::Znode;
 use crate::ids::{SessionId, Zxid};
 use crate::wire::error_code::ErrorCode;
 
@@ -40,8 +40,8 @@ impl Tree {
         changes.reserve(2 * paths.len());
         for together in paths.chunks(AHEAD_MAX) {
             // Prefetch only for a full chunk of `AHEAD_MAX` paths. For fewer paths it does not pay off.
-            if let Some(together) = together.first_chunk() {
-                self.prefetch_siblings(together);
+            if let Some(together) = together.first_chunk::<AHEAD_MAX>() {
+                self.head.prefetch_siblings(&together.each_ref().map(|path| &**path));
             }
             for path in together {
                 let _ = self.delete_ephemeral(path, session, zxid, changes);
@@ -72,16 +72,5 @@ impl Tree {
         self.delete(path, zxid, changes)?;
         changes[deletion].ended_session = owner;
         Ok(())
-    }
-
-    /// Prefetches the znodes at `paths` and their entries in the parent's child map, to speed up creating or deleting
-    /// them. Uses only the first path's parent, on the assumption that most of the znodes are siblings.
-    pub(crate) fn prefetch_siblings(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
-        self.head.prefetch(&paths.each_ref().map(|path| path.as_bytes()));
-        let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));
-        if let Some(parent) = parent {
-            let names = paths.each_ref().map(|path| split_path(path).map_or("", |(_, name)| name));
-            parent.prefetch(self.head.seed, &names);
-        }
     }
 }

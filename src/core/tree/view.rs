@@ -2,19 +2,15 @@
 //! version.
 
 use std::cmp::Reverse;
-use std::hint::black_box;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
-use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes};
+use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
 use super::quota::way_to;
 use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
-
-/// [`View::prefetching`] does not help with longer paths.
-const PREFETCHED_LEN_MAX: usize = 256;
 
 /// A readable state of the tree.
 pub struct View {
@@ -98,28 +94,6 @@ impl View {
     #[inline]
     pub fn znode(&self, path: &str) -> Option<&Znode> {
         self.nodes.get(self.seed, path)
-    }
-
-    /// Prefetches memory to speed up later calls to [`View::znode`] for the first [`AHEAD_MAX`] of `paths`. The paths
-    /// need not exist or be valid.
-    pub fn prefetch(&self, paths: &[&[u8]]) {
-        let mut hashes = [0; AHEAD_MAX];
-        for (hash, path) in hashes.iter_mut().zip(paths) {
-            *hash = hash_bytes(self.seed, path);
-        }
-        self.nodes.prefetch(&hashes[..paths.len().min(AHEAD_MAX)]);
-    }
-
-    /// Yields `paths` unchanged, but prefetches their znodes in groups, for a caller that looks each of them up.
-    pub fn prefetching<'p>(&self, mut paths: impl Iterator<Item = &'p str>) -> impl Iterator<Item = &'p str> {
-        let next_group = move || {
-            let mut group = [""; AHEAD_MAX];
-            let len = group.iter_mut().zip(&mut paths).map(|(place, path)| *place = path).count();
-            // The caller may stop early, so its limit on the work must not be exceeded by hashing long paths.
-            self.prefetch(&group.map(|path| &path.as_bytes()[..path.len().min(PREFETCHED_LEN_MAX)])[..len]);
-            (len > 0).then(|| group.into_iter().take(len))
-        };
-        std::iter::from_fn(next_group).flatten()
     }
 
     /// Passes the children of `parent` to `visit`, in no particular order, until that returns false. Returns where to go
@@ -344,7 +318,8 @@ impl Walk {
             if index.is_multiple_of(AHEAD_MAX) {
                 // The cache misses of a group overlap.
                 let group: [_; AHEAD_MAX] = std::array::from_fn(|_| ahead.next());
-                black_box(group.into_iter().flatten().fold(0, |seen, znode| seen ^ znode.touch()));
+                group.into_iter().flatten().for_each(prefetch_value);
+                group.into_iter().flatten().for_each(Znode::prefetch);
             }
             let znode = iter.next().expect("a version has as many znodes as it counts");
             self.left -= 1;

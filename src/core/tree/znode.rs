@@ -197,8 +197,8 @@ impl Znode {
         }
     }
 
-    /// Prefetches the entries for these names in the child map, so that removing the children afterwards is faster.
-    pub(super) fn prefetch(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
+    /// Prefetches the entries for these names in the child map, so that adding or removing them afterwards is faster.
+    pub(super) fn prefetch_children(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
         self.children.prefetch(&names.map(|name| ChildName::hash(name, seed)));
     }
 
@@ -373,11 +373,9 @@ impl Entry for Znode {
         &*self.path == key
     }
 
-    fn touch(&self) -> usize {
-        let data = self.data().unwrap_or_default();
-        // Combine the values with XOR. A sum could overflow, because `version` may be -1 or any other number.
-        let ends = data.first().into_iter().chain(data.last()).fold(0, |ends, byte| ends ^ usize::from(*byte));
-        self.path.len() ^ ends ^ self.stat.version as usize ^ self.stat.czxid.0 as usize
+    fn prefetch(&self) {
+        self.path.prefetch();
+        self.data.iter().for_each(SharedBytes::prefetch);
     }
 
     fn nested(&self, visit: &mut Nested<'_>) {
@@ -407,8 +405,8 @@ impl Entry for ChildName {
         self.0.strip_suffix(key).is_some_and(|parent| parent.ends_with('/'))
     }
 
-    fn touch(&self) -> usize {
-        self.0.bytes().last().map_or(0, usize::from)
+    fn prefetch(&self) {
+        self.0.prefetch();
     }
 }
 

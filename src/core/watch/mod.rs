@@ -240,6 +240,9 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
+/// The approximate memory of the first watch on a path, without its text.
+pub(crate) const WATCHED_BYTES: usize = PATH_OVERHEAD_BYTES + WATCH_BYTES;
+
 /// The number of extra stale entries allowed in a watcher's list of paths. An entry becomes stale when its watch fires,
 /// because firing does not update the list. A watcher that still watches `live` paths has its list cleaned up when the
 /// length exceeds `2 * live + STALE_SLACK`.
@@ -452,9 +455,8 @@ impl WatchTable {
     /// share it.
     pub fn bytes_of(&self, watcher: Watcher) -> usize {
         let watched = self.watcher_paths.get(watcher.0 as usize);
-        watched.map_or(0, |watched| {
-            watched.path_units as usize * PATH_UNIT_BYTES + watched.live as usize * (PATH_OVERHEAD_BYTES + WATCH_BYTES)
-        })
+        watched
+            .map_or(0, |watched| watched.path_units as usize * PATH_UNIT_BYTES + watched.live as usize * WATCHED_BYTES)
     }
 
     /// Whether there are no watches.

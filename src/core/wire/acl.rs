@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::BitOr;
+use std::sync::Arc;
 
 use super::jute::{DecodeError, Put, Reader};
 
@@ -53,6 +54,9 @@ pub struct Id<'a> {
     /// The id, in the format of the scheme.
     pub id: Cow<'a, str>,
 }
+
+/// A client's identities, which all its requests share.
+pub type Identities = Arc<[Id<'static>]>;
 
 impl<'a> Id<'a> {
     /// Creates an identity without validating it.

@@ -14,9 +14,11 @@
 
 use std::fmt;
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::acl::Id;
+use super::acl::{Id, Identities};
 use super::capabilities::Capabilities;
 use super::connect::Password;
 use super::jute::{DecodeError, Put, Reader};
@@ -126,7 +128,7 @@ pub struct QuorumPacket {
     /// The packet's payload. `None` is encoded as a null buffer.
     pub data: Option<Bytes>,
     /// The client's identities in a REQUEST. `None` is encoded as a null list.
-    pub authinfo: Option<Vec<Id<'static>>>,
+    pub authinfo: Option<Identities>,
 }
 
 impl QuorumPacket {
@@ -142,7 +144,7 @@ impl QuorumPacket {
 
     /// Encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
-        let ids = self.authinfo.iter().flatten().map(|id| 8 + id.scheme.len() + id.id.len()).sum::<usize>();
+        let ids = self.authinfo.as_deref().unwrap_or_default().iter().map(Id::encoded_len).sum::<usize>();
         20 + self.data.as_ref().map_or(0, Bytes::len) + ids
     }
 
@@ -443,6 +445,8 @@ pub struct PacketReader {
     /// discards those identities as they arrive. Meanwhile, this field holds the packet's header and data, which are no
     /// longer in `unread`.
     oversized: Option<Oversized>,
+    /// Those of the last request. The next one often has the same, and then needs no allocation for them.
+    identities: Identities,
 }
 
 /// The length in bytes of a packet's header: its type, its zxid and the length of its data.
@@ -452,7 +456,14 @@ impl PacketReader {
     /// Creates a reader that rejects packets with more than `data_max` bytes of data. For comparison, Apache's limit is
     /// `jute.maxbuffer` plus `zookeeper.jute.maxbuffer.extrasize`, 2 MiB in total by default.
     pub fn new(data_max: usize) -> Self {
-        Self { unread: BytesMut::new(), needed: HEAD + 4, data_max, scan: None, oversized: None }
+        Self {
+            unread: BytesMut::new(),
+            needed: HEAD + 4,
+            data_max,
+            scan: None,
+            oversized: None,
+            identities: Identities::default(),
+        }
     }
 
     /// Buffers bytes from the peer. To bound memory, the caller must take all complete packets before pushing more.
@@ -470,6 +481,20 @@ impl PacketReader {
     pub fn take_rest(&mut self) -> Bytes {
         self.needed = HEAD + 4;
         self.unread.split().freeze()
+    }
+
+    /// The operations and bodies of the forwarded requests that come next, up to the first other or incomplete packet.
+    /// This is only a hint for prefetching: the packets are not validated.
+    pub fn peek_requests(&self) -> impl Iterator<Item = (OpCode, &[u8])> {
+        let mut packets = Reader::new(&self.unread);
+        std::iter::from_fn(move || {
+            packets.i32().ok().filter(|kind| PacketType(*kind) == PacketType::REQUEST)?;
+            let (_zxid, data, identities) = (packets.i64().ok()?, packets.buffer().ok()??, packets.i32().ok()?);
+            (0..identities).try_for_each(|_| packets.buffer().and_then(|_scheme| packets.buffer()).map(drop)).ok()?;
+            let mut request = Reader::new(data);
+            let (_session, _cxid, op) = (request.i64().ok()?, request.i32().ok()?, request.i32().ok()?);
+            Some((OpCode(op), request.rest()))
+        })
     }
 
     /// Returns the next packet, or `None` if it has not arrived completely yet.
@@ -509,7 +534,7 @@ impl PacketReader {
                     self.scan = None;
                     let head = self.unread.split_to(data_end);
                     self.oversized =
-                        Some(Oversized { head: finish(head, kind, zxid, data_len, Some(Vec::new())), scan });
+                        Some(Oversized { head: finish(head, kind, zxid, data_len, Some(Identities::default())), scan });
                     return self.skip_identities();
                 }
                 if !is_whole {
@@ -518,7 +543,7 @@ impl PacketReader {
                 }
                 let total = scan.next;
                 self.scan = None;
-                (Some(Self::identities(count, &self.unread[data_end + 4..total])?), total)
+                (Some(self.decode_identities(count, data_end + 4..total)?), total)
             }
         };
         let packet = self.unread.split_to(total);
@@ -539,9 +564,15 @@ impl PacketReader {
         Ok(self.oversized.take_if(|_| is_whole).map(|oversized| oversized.head))
     }
 
-    fn identities(count: i32, bytes: &[u8]) -> Result<Vec<Id<'static>>, DecodeError> {
-        let mut reader = Reader::new(bytes);
-        (0..count).map(|_| Ok(Id::decode(&mut reader)?.into_owned())).collect()
+    fn decode_identities(&mut self, count: i32, place: Range<usize>) -> Result<Identities, DecodeError> {
+        let decode = || {
+            let mut reader = Reader::new(&self.unread[place.clone()]);
+            (0..count).map(move |_| Id::decode(&mut reader))
+        };
+        if !decode().map(Result::ok).eq(self.identities.iter().map(|id| Some(id.borrowed()))) {
+            self.identities = decode().map(|id| id.map(Id::into_owned)).collect::<Result<_, _>>()?;
+        }
+        Ok(self.identities.clone())
     }
 }
 
@@ -552,7 +583,7 @@ fn finish(
     kind: PacketType,
     zxid: Zxid,
     data_len: Option<usize>,
-    authinfo: Option<Vec<Id<'static>>>,
+    authinfo: Option<Identities>,
 ) -> QuorumPacket {
     let data = data_len.map(|len| {
         bytes.advance(HEAD);
@@ -612,9 +643,9 @@ mod tests {
                 kind: PacketType::REQUEST,
                 zxid: Zxid(-1),
                 data: Some(Bytes::from_static(b"0123456789abcdef/path")),
-                authinfo: Some(vec![Id::new("ip", "127.0.0.1"), Id::new("digest", "bob:x")]),
+                authinfo: Some([Id::new("ip", "127.0.0.1"), Id::new("digest", "bob:x")].into()),
             },
-            QuorumPacket { kind: PacketType(99), zxid: Zxid(-1), data: None, authinfo: Some(vec![]) },
+            QuorumPacket { kind: PacketType(99), zxid: Zxid(-1), data: None, authinfo: Some([].into()) },
         ]
     }
 
@@ -643,6 +674,33 @@ mod tests {
             }
             assert_eq!(read, packets, "in pieces of {piece}");
             assert_eq!(reader.unread_len(), 0);
+        }
+    }
+
+    #[test]
+    fn each_request_gets_its_own_identities() {
+        let request = |ids: &[&'static str]| QuorumPacket {
+            authinfo: Some(ids.iter().map(|id| Id::new("digest", *id)).collect()),
+            ..sample().remove(3)
+        };
+        let packets = [&["a"][..], &["a"], &["b"], &["b", "a"], &["b"], &[], &["a"]].map(request);
+        let mut reader = PacketReader::new(1 << 20);
+        reader.push(&encoded(&packets));
+        for packet in packets {
+            assert_eq!(reader.next_packet(), Ok(Some(packet)));
+        }
+    }
+
+    #[test]
+    fn peeking_yields_only_the_complete_requests_at_the_front() {
+        let data = ForwardedRequest::encode(SessionId(1), 2, OpCode::SET_DATA, b"body");
+        let request = QuorumPacket { data: Some(data), ..sample().remove(3) };
+        let bytes = encoded(&[request.clone(), request.clone(), sample().remove(0), request.clone()]);
+        for len in 0..=bytes.len() {
+            let mut reader = PacketReader::new(1 << 20);
+            reader.push(&bytes[..len]);
+            let expected = vec![(OpCode::SET_DATA, &b"body"[..]); (len / request.encoded_len()).min(2)];
+            assert_eq!(reader.peek_requests().collect::<Vec<_>>(), expected, "with {len} bytes");
         }
     }
 
@@ -699,12 +757,12 @@ mod tests {
         }
         // A negative count is an empty vector, as in Java.
         let packet = with_count(-5, &[]).next_packet().unwrap().unwrap();
-        assert_eq!(packet.authinfo, Some(vec![]));
+        assert_eq!(packet.authinfo, Some([].into()));
     }
 
     #[test]
     fn oversized_authinfo_is_decoded_as_no_identities() {
-        let with = |ids: Vec<Id<'static>>| QuorumPacket { authinfo: Some(ids), ..sample()[3].clone() };
+        let with = |ids: Vec<Id<'static>>| QuorumPacket { authinfo: Some(ids.into()), ..sample()[3].clone() };
         let id = |len: usize| Id::new("digest", "u".repeat(len));
         let many: Vec<Id<'_>> = (0..10_000).map(|_| id(40)).collect();
         let packets =

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::replica::reserve;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::LogCore;
 use zoo_core::storage::disk::Disk;
@@ -222,8 +223,7 @@ fn memory_watch() -> impl FnMut() {
     move || {
         if next_check.is_some_and(|at| clock::now() >= at) {
             let usage = memory.usage();
-            // Half of the reserve that a serving server keeps.
-            let is_tight = usage.left() < (usage.limit / 8).min(512 << 20);
+            let is_tight = usage.left() < reserve(usage.limit) / 2;
             next_check = (!is_tight).then(|| clock::now() + INTERVAL);
             if is_tight {
                 tracing::warn!(

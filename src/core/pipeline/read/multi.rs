@@ -17,6 +17,7 @@ use super::list::{Draft, List, Read};
 use super::{Answer, Dialect, ReadError, Refusal};
 use crate::pipeline::tables_of;
 use crate::tree::{AHEAD_MAX, Change, View};
+use crate::watch::WATCHED_BYTES;
 use crate::watch::{Tables, WatchKind};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::{DecodeError, Reader};
@@ -28,8 +29,6 @@ const PREFETCHED_BYTES: usize = 16 << 10;
 
 /// The approximate memory of an entry of [`MultiRead::wanted`].
 const WANTED_BYTES: usize = 24;
-/// The approximate memory that the watch table needs for a new path, without its text.
-const WATCHED_BYTES: usize = 100;
 
 /// How far a `multiRead` has got.
 #[derive(Default)]

@@ -50,14 +50,14 @@ struct ResumingClient {
 
 /// Asks the leader to create a global session, that is, one that all members know.
 fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
-    zab.request(session, 0, OpCode::CREATE_SESSION, &timeout_ms.to_be_bytes(), Vec::new());
+    zab.request(session, 0, OpCode::CREATE_SESSION, &timeout_ms.to_be_bytes(), [].into());
 }
 
 /// Sends the leader a `sync` that no client requested.
 fn request_sync(zab: &mut Learner, session: SessionId) {
     let mut path = Vec::new();
     path.put_ustring(CONFIG_PATH);
-    zab.request(session, 0, OpCode::SYNC, &path, Vec::new());
+    zab.request(session, 0, OpCode::SYNC, &path, [].into());
 }
 
 /// The methods that forward writes and `sync` requests to the leader.
@@ -101,7 +101,7 @@ impl Forwarding {
                     self.waiting.push(session, waiting(write).answered(frame, false));
                     return self.answer_ready(common, session);
                 }
-                zab.request(session, xid.0, op, request.body, write.identities.to_vec());
+                zab.request(session, xid.0, op, request.body, write.identities.clone());
                 self.waiting.push_sync(session, waiting(write));
             }
             Route::Forward { upgrade_ms, refused } => {
@@ -116,7 +116,7 @@ impl Forwarding {
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
                 // reads that the client sent between the `sync` and the write are waiting for that answer. Those reads
                 // cannot see the later write, because the leader answers the `sync` before it commits the write.
-                zab.request(session, xid.0, op, request.body, write.identities.to_vec());
+                zab.request(session, xid.0, op, request.body, write.identities.clone());
                 self.waiting.push(session, waiting(write).forwarded(refused, shape));
             }
         }

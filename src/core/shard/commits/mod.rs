@@ -22,14 +22,13 @@ mod changed_paths;
 mod fan_out;
 mod postponed;
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::latency;
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::message::ConnectionId;
 use crate::time::Instant;
-use crate::tree::{AHEAD_MAX, Change};
+use crate::tree::Change;
 use crate::wire::header::RequestHeader;
 
 use crate::metrics::Counter;
@@ -121,14 +120,10 @@ impl Shard {
         if self.watches.is_empty() {
             *fired = changes.len();
         }
-        let changes = &changes[*fired..];
-        for (at, change) in changes.iter().enumerate() {
+        for change in Change::prefetching(&changes[*fired..]) {
             if fan_out.budget.is_exhausted() {
                 self.fire_pending(fan_out);
                 return false;
-            }
-            if at % AHEAD_MAX == 0 {
-                prefetch(&changes[at..]);
             }
             self.fire_change(fan_out, change);
             *fired += 1;
@@ -143,14 +138,6 @@ impl Shard {
         if self.turn.bytes >= FLUSH_BYTES {
             self.flush_dirty();
         }
-    }
-}
-
-/// Loads the paths of the next few changes into the CPU cache in one go. In a large batch, these paths are not cached
-/// yet. Without this prefetch, the CPU would wait for memory separately for each path.
-fn prefetch(changes: &[Change]) {
-    if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
-        black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use super::{Cost, requester};
 use crate::pipeline::read::{Outcome, Unfinished};
+use crate::replica::RESERVE_BYTES_MAX;
 use crate::replica::batch::Published;
 use crate::replica::message::ConnectionId;
 use crate::shard::connection::{Place, Resource, Wait};
@@ -29,7 +30,7 @@ const RUNNING_MAX: usize = 4;
 const YOUNGER_DIVISOR: usize = 8;
 
 /// Half of the largest reserve of memory that a server keeps. A longer response must fit into the memory that is free.
-const WITHIN_RESERVE: usize = 512 << 20;
+const WITHIN_RESERVE: usize = RESERVE_BYTES_MAX as usize / 2;
 
 /// Where the body of a request begins in its frame.
 const BODY_START: usize = LENGTH_FIELD_LEN + RequestHeader::LEN;

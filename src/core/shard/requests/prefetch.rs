@@ -4,30 +4,24 @@
 //! if the tree does not fit in the CPU caches. The cache misses then overlap, so the combined lookup takes only
 //! slightly longer than a single one.
 
-use crate::tree::{AHEAD_MAX, View};
+use crate::pipeline::read::is_read;
+use crate::tree::{AHEAD_MAX, View, guess_path};
 use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
 
-/// The minimum tree size for prefetching, because smaller trees fit in the CPU caches anyway. Prefetching multiplies
-/// read throughput by 1.1 with 30,000 znodes, by 1.6 with a million, and by 2 with 5 million.
-const ZNODES_MIN: usize = 20_000;
-/// The longest path that is prefetched. Longer strings are not worth hashing and are probably not paths.
-const PATH_LEN_MAX: usize = 1024;
-
-/// Scans the complete requests at the start of `bytes`. If there are at least two, prefetches the znodes that they
-/// refer to. Returns the number of bytes scanned, or 0 if the tree is too small to benefit.
+/// Scans up to [`AHEAD_MAX`] complete requests at the start of `bytes`. If at least two are reads, prefetches their
+/// znodes. Returns the number of bytes scanned, or 0 if the tree is too small to benefit.
 pub(crate) fn prefetch(view: &View, bytes: &[u8]) -> usize {
-    if view.node_count() < ZNODES_MIN {
+    if !view.exceeds_caches() {
         return 0;
     }
     let mut paths = [&[][..]; AHEAD_MAX];
     let (mut count, mut consumed) = (0, 0);
-    while let Some((path, len)) = first_path(&bytes[consumed..]) {
+    for _ in 0..AHEAD_MAX {
+        let Some((path, len)) = first_path(&bytes[consumed..]) else { break };
         consumed += len;
         paths[count] = path;
-        count += 1;
-        if count == AHEAD_MAX {
-            break;
-        }
+        count += usize::from(!path.is_empty());
     }
     if count > 1 {
         view.prefetch(&paths[..count]);
@@ -35,16 +29,14 @@ pub(crate) fn prefetch(view: &View, bytes: &[u8]) -> usize {
     consumed
 }
 
-/// Returns the path and the frame length of the first request, without fully decoding it. The function assumes that the
-/// request's body begins with a path, which is true of nearly all requests. A wrong guess is harmless, because the
-/// returned bytes then match no znode.
+/// Returns the path and the frame length of the first request, without fully decoding it. The path is empty unless the
+/// request is a read, because the replica prefetches for writes.
 fn first_path(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.i32().ok()?).ok()?;
     let mut frame = Reader::new(reader.rest().get(..len)?);
-    let (Ok(_xid), Ok(_op)) = (frame.i32(), frame.i32()) else { return Some((&[], 4 + len)) };
-    let path = frame.buffer().ok().flatten().filter(|path| path.len() <= PATH_LEN_MAX).unwrap_or_default();
-    Some((path, 4 + len))
+    let is_read = frame.i32().and_then(|_xid| frame.i32()).is_ok_and(|op| is_read(OpCode(op)));
+    Some((if is_read { guess_path(frame.rest()) } else { &[] }, 4 + len))
 }
 
 #[cfg(test)]
@@ -53,7 +45,6 @@ mod tests {
     use crate::time::WallTime;
     use crate::tree::{Options, Tree};
     use crate::wire::acl::AclList;
-    use crate::wire::op::OpCode;
     use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
     use super::*;
@@ -81,8 +72,9 @@ mod tests {
         }
         assert_eq!(first_path(&frame(&[0; 8])[..3]), None);
         assert_eq!(first_path(&(-1_i32).to_be_bytes()), None, "negative length");
-        let long = request(OpCode::GET_DATA, &"x".repeat(PATH_LEN_MAX + 1));
-        assert_eq!(first_path(&long), Some((&b""[..], long.len())));
+        for other in [request(OpCode::GET_DATA, &"x".repeat(2000)), request(OpCode::SET_DATA, "/a/path")] {
+            assert_eq!(first_path(&other), Some((&b""[..], other.len())));
+        }
     }
 
     #[test]
@@ -91,7 +83,7 @@ mod tests {
         let get = request(OpCode::GET_DATA, "/7");
         let many = get.repeat(AHEAD_MAX + 5);
         assert_eq!(prefetch(tree.view(), &many), 0, "a small tree needs no prefetching");
-        for number in 1..=ZNODES_MIN as i64 {
+        for number in 1..=20_000 {
             let path = format!("/{number}");
             let zxid = Zxid(number);
             let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::CREATE };

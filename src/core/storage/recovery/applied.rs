@@ -8,7 +8,7 @@ use crate::storage::log::ReplaySegment;
 use crate::storage::log::scan::Record;
 use crate::tree::{AHEAD_MAX, Change, Tree};
 use crate::wire::session_key::KeyChange;
-use crate::wire::txn::{CreateTxn, Txn, TxnDigest, TxnRecord};
+use crate::wire::txn::{Txn, TxnDigest, TxnRecord};
 
 /// The tree and the sessions, which recovery updates as it replays the log.
 pub(in crate::storage) struct Applied {
@@ -44,29 +44,12 @@ impl Applied {
                 let unusable = |what| StorageError::Unusable { file: segment.name.clone(), offset, zxid, what };
                 group.push((decode(zxid, payload).map_err(unusable)?, payload));
             }
-            self.prefetch(&group);
+            self.tree.view().prefetch_records(group.iter().map(|(_, payload)| *payload));
             for (record, payload) in group.drain(..) {
                 self.transaction(&record, payload);
             }
         }
         Ok(())
-    }
-
-    /// Most of a replay's time goes into cache misses. Those of several transactions can overlap.
-    fn prefetch(&self, group: &[(TxnRecord<'_>, &[u8])]) {
-        let (mut paths, mut changes_children) = (["/"; AHEAD_MAX], false);
-        for (place, (record, _)) in paths.iter_mut().zip(group) {
-            match &record.txn {
-                Txn::SetData { path, .. } => *place = path,
-                Txn::Create(CreateTxn { path, .. }) | Txn::Delete { path } => (*place, changes_children) = (path, true),
-                _ => {}
-            }
-        }
-        if changes_children {
-            self.tree.prefetch_siblings(&paths);
-        } else {
-            self.tree.view().prefetch(&paths.map(str::as_bytes));
-        }
     }
 
     /// Decodes and applies the record `zxid`. The error says why it is not a transaction.

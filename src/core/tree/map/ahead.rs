@@ -5,8 +5,6 @@
 //! lookups are independent, though. This module advances several lookups together, one level at a time, so that their
 //! cache misses overlap. The real lookups that follow then hit the cache.
 
-use std::hint::black_box;
-
 use super::fanout::FANOUT;
 use super::node::{Child, Leaf, Slot, digit, tag};
 use super::{Entry, Map};
@@ -15,57 +13,42 @@ use super::{Entry, Map};
 pub const AHEAD_MAX: usize = 16;
 
 impl<E: Entry> Map<E> {
-    /// Prefetches the nodes that [`Map::get`] will read for the keys with these hashes ([`Entry::hash`]). Also
-    /// prefetches the data that the entries point to ([`Entry::touch`]). Only the first [`AHEAD_MAX`] hashes are used.
+    /// Prefetches the nodes that a lookup or an edit will read for the keys with these hashes ([`Entry::hash`]). Also
+    /// prefetches the data that the entries point to ([`Entry::prefetch`]). Only the first [`AHEAD_MAX`] hashes are used.
     /// The call has no effect other than making the later lookups faster.
     pub fn prefetch(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
-        let mut slots = [(Slot::EMPTY, 0); AHEAD_MAX];
-        let slots = &mut slots[..hashes.len()];
-        for (place, hash) in slots.iter_mut().zip(hashes) {
-            *place = (self.root, *hash);
-        }
-        let mut is_through = false;
+        let mut slots = [self.root; AHEAD_MAX];
+        let (mut shift, mut is_through) = (0, false);
         while !is_through {
             is_through = true;
-            for (slot, digits) in &mut *slots {
-                if let Child::Branch(branch) = slot.child() {
-                    // SAFETY: the branch is reachable from this map's root, so it stays alive and unchanged while the
-                    // map is borrowed.
-                    *slot = unsafe { branch.as_ref() }.slots[digit(*digits, 0)];
-                    *digits >>= FANOUT.trailing_zeros();
-                    is_through = false;
-                }
+            for (slot, hash) in slots.iter_mut().zip(hashes) {
+                // SAFETY: the node is reachable from this map's root, so it stays alive and unchanged while the map is
+                // borrowed.
+                *slot = unsafe {
+                    match slot.child() {
+                        Child::Branch(branch) => branch.as_ref().slots[digit(hash >> shift, 0)],
+                        Child::Bucket(bucket) => {
+                            let found = bucket.slots().iter().find(|leaf| leaf.extra() == tag(*hash));
+                            found.copied().unwrap_or(Slot::EMPTY)
+                        }
+                        Child::Leaf(_) | Child::Empty => continue,
+                    }
+                };
+                slot.prefetch::<E>();
+                is_through = false;
             }
+            shift += FANOUT.trailing_zeros();
         }
-        // Read the length of every bucket first, to load the buckets into the cache. These cache misses overlap in
-        // time. Without this pass, each search below would stall on its own miss.
-        let mut seen = 0;
-        for (slot, _) in &*slots {
-            if let Child::Bucket(bucket) = slot.child() {
-                // SAFETY: the bucket is reachable from this map's root, so it stays alive while the map is borrowed.
-                seen ^= unsafe { bucket.len() };
-            }
-        }
-        for ((slot, _), hash) in slots.iter_mut().zip(hashes) {
-            if let Child::Bucket(bucket) = slot.child() {
-                // SAFETY: the bucket is reachable from this map's root, so it stays alive and unchanged while the map
-                // is borrowed.
-                let leaves = unsafe { bucket.slots() };
-                *slot = leaves.iter().find(|leaf| leaf.extra() == tag(*hash)).copied().unwrap_or(Slot::EMPTY);
-            }
-        }
-        for ((slot, _), hash) in slots.iter().zip(hashes) {
+        for (slot, hash) in slots.iter().zip(hashes) {
             if let Child::Leaf(leaf) = slot.child()
                 && slot.extra() == tag(*hash)
             {
                 // SAFETY: the leaf is reachable from this map's root, so it is alive and constant while the map is
                 // borrowed. Every leaf in this map is a `Leaf<E>`.
-                seen ^= unsafe { &(*leaf.cast::<Leaf<E>>().as_ptr()).entry }.touch();
+                unsafe { leaf.cast::<Leaf<E>>().as_ref() }.entry.prefetch();
             }
         }
-        // Use `seen`, or the compiler would remove the reads that do the prefetching.
-        black_box(seen);
     }
 }
 
@@ -74,10 +57,9 @@ impl<E: Entry> Map<E> {
 /// # Safety
 /// Each slot holds a live leaf of `E`.
 pub(super) unsafe fn prefetch_leaves<E: Entry>(slots: &[Slot]) {
+    slots.iter().for_each(|slot| slot.prefetch::<E>());
     // SAFETY: by this function's contract.
-    let leaves = || slots.iter().map(|slot| unsafe { slot.as_leaf::<E>().as_ref() });
-    black_box(leaves().fold(0, |seen, leaf| seen ^ leaf.version));
-    black_box(leaves().fold(0, |seen, leaf| seen ^ leaf.entry.touch()));
+    slots.iter().for_each(|slot| unsafe { slot.as_leaf::<E>().as_ref() }.entry.prefetch());
 }
 
 #[cfg(test)]
@@ -109,8 +91,8 @@ mod tests {
             self.key == *key
         }
 
-        fn touch(&self) -> usize {
-            self.times.fetch_add(1, Ordering::Relaxed)
+        fn prefetch(&self) {
+            self.times.fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -25,17 +25,18 @@
 //!
 //! To let valgrind and the address sanitizer see each block, build with `--cfg zoo_map_unpooled`.
 
-use std::alloc::{Layout, dealloc};
+use std::alloc::Layout;
 use std::cell::UnsafeCell;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use super::pool::{HUGE_PAGE_LEN, chunk, system};
+use super::recycle;
 
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
-/// The maximum length of a block from this allocator, in bytes. Longer blocks come from the system allocator.
+/// The maximum length of a block from this allocator, in bytes. Longer blocks come from the `recycle` module.
 ///
 /// The limit keeps free blocks from wasting too much memory. Unlike the system allocator, this one never merges
 /// adjacent free blocks, so it reuses a block only for the same size. Data that keeps growing therefore leaves a free
@@ -107,7 +108,7 @@ thread_local! {
 }
 
 /// Returns the size class for `layout`, which is the block length in words. Returns `None` if the block must come from
-/// the system allocator instead.
+/// the `recycle` module instead.
 #[inline(always)]
 fn class_of(layout: Layout) -> Option<usize> {
     (layout.size() <= LEN_MAX && layout.align() <= STEP).then(|| layout.size().div_ceil(STEP).max(CLASS_MIN))
@@ -116,7 +117,7 @@ fn class_of(layout: Layout) -> Option<usize> {
 /// Allocates memory for a layout of non-zero size. Any thread may release it with [`free`].
 #[inline]
 pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
-    let Some(class) = class_of(layout) else { return system(layout) };
+    let Some(class) = class_of(layout) else { return recycle::allocate(layout) };
     // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
     // `OWN` may already be destroyed if the thread is exiting. In that case, use the system allocator. Allocate the
@@ -131,8 +132,8 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
 #[inline]
 pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     let Some(class) = class_of(layout) else {
-        // SAFETY: blocks of this layout come from the system allocator. The caller guarantees that the block is unused.
-        return unsafe { dealloc(block.as_ptr(), layout) };
+        // SAFETY: blocks of this layout come from `recycle`. The caller guarantees that the block is unused.
+        return unsafe { recycle::free(block, layout) };
     };
     let block = block.cast::<Free>();
     // SAFETY: as in `allocate`, no other borrow of the thread-local state is active. The block is at least `CLASS_MIN`

@@ -42,6 +42,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, mem};
 
+use super::ahead::AHEAD_MAX;
 use super::node::Node;
 use super::part::{PARTS, Part, Passed};
 use super::pool::Pool;
@@ -140,7 +141,7 @@ impl Version {
     /// to `parts` and decrements `budget`. It stops searching `bag` when `budget` reaches zero.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
-            return self.bag.pop().or_else(|| self.take_before(PARTS));
+            return pop_prefetching(&mut self.bag).or_else(|| self.take_before(PARTS));
         };
         // This Acquire pairs with the Release in `Pin::give_up`, so that a node is freed only after the reader has
         // finished with it.
@@ -164,7 +165,7 @@ impl Version {
     /// Removes and returns one retired node. Searches only the first `part` lists in `parts`.
     fn take_before(&mut self, part: usize) -> Option<Node> {
         while self.first_part < part.min(self.parts.len()) {
-            let node = self.parts[self.first_part].pop();
+            let node = pop_prefetching(&mut self.parts[self.first_part]);
             if node.is_some() {
                 return node;
             }
@@ -179,6 +180,16 @@ impl Version {
     fn bags(&mut self) -> impl Iterator<Item = &mut Vec<Node>> {
         std::iter::once(&mut self.bag).chain(&mut self.parts)
     }
+}
+
+/// Takes the last node of a bag. Retired nodes have left the CPU cache, so this prefetches those that come next.
+#[inline(always)]
+fn pop_prefetching(bag: &mut Vec<Node>) -> Option<Node> {
+    if let Some(next) = bag.last_chunk::<{ 2 * AHEAD_MAX }>() {
+        next[0].prefetch_start();
+        next[AHEAD_MAX].prefetch_contents();
+    }
+    bag.pop()
 }
 
 /// Memory usage of a heap.

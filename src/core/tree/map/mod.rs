@@ -38,6 +38,7 @@
 mod ahead;
 mod blocks;
 mod bulk;
+mod cache;
 mod fanout;
 mod hash;
 mod heap;
@@ -45,6 +46,7 @@ mod iter;
 mod node;
 mod part;
 mod pool;
+mod recycle;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -54,6 +56,7 @@ use std::ptr::NonNull;
 
 pub use ahead::AHEAD_MAX;
 pub use bulk::Leaves;
+pub(super) use cache::prefetch_value;
 use fanout::FANOUT;
 pub use hash::{PrefixHasher, hash_bytes, hash_str};
 pub use heap::{Heap, HeapStats, Pin};
@@ -84,12 +87,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// Whether this entry's key is `key`.
     fn matches(&self, key: &Self::Key) -> bool;
 
-    /// Reads the entry's fields and the data that they point to, so that [`Map::prefetch`] brings this memory into
-    /// the CPU cache. The returned number only keeps the compiler from removing the reads, so it must depend on all of
-    /// them.
-    fn touch(&self) -> usize {
-        0
-    }
+    /// Prefetches the memory that the entry points to.
+    fn prefetch(&self) {}
 
     /// Passes all maps nested in this entry to `visit`. If an implementation omits a map, that map's memory leaks.
     fn nested(&self, visit: &mut Nested<'_>) {

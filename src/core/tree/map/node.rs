@@ -28,6 +28,7 @@ use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
 use super::Entry;
+use super::cache::prefetch;
 use super::fanout::{BRANCH_LEN, FANOUT};
 use super::part::Part;
 use super::pool::Pool;
@@ -135,6 +136,19 @@ impl Slot {
             LEAF => Child::Leaf(node),
             BUCKET => Child::Bucket(Bucket(node.cast())),
             _ => Child::Branch(node.cast()),
+        }
+    }
+
+    /// Prefetches the whole node, because an edit copies it.
+    #[inline(always)]
+    pub(super) fn prefetch<E>(self) {
+        match self.child() {
+            Child::Empty => {}
+            Child::Leaf(leaf) => prefetch(leaf.as_ptr(), size_of::<Leaf<E>>()),
+            Child::Branch(branch) => prefetch(branch.as_ptr().cast(), size_of::<Branch>()),
+            Child::Bucket(bucket) => {
+                prefetch(bucket.node().as_ptr(), size_of::<BucketHead>() + self.weight() * size_of::<Self>());
+            }
         }
     }
 
@@ -333,15 +347,18 @@ pub(super) struct Kind {
     layout: unsafe fn(NonNull<u8>) -> Layout,
     /// Drops the node's contents, but does not free the node's memory.
     drop: Option<unsafe fn(NonNull<u8>)>,
+    /// Prefetches what `drop` changes outside the node.
+    prefetch: Option<unsafe fn(NonNull<u8>)>,
 }
 
 impl Kind {
-    const BRANCH: &'static Self = &Self { layout: |_| Layout::new::<Branch>(), drop: None };
+    const BRANCH: &'static Self = &Self { layout: |_| Layout::new::<Branch>(), drop: None, prefetch: None };
 
     const BUCKET: &'static Self = &Self {
         // SAFETY: the contract of `Node` guarantees that `node` is a live bucket. `cap` never changes.
         layout: |node| Bucket::layout(unsafe { node.cast::<BucketHead>().as_ref() }.cap),
         drop: None,
+        prefetch: None,
     };
 
     const fn leaf<E: Entry>() -> &'static Self {
@@ -351,6 +368,8 @@ impl Kind {
                 layout: |_| Layout::new::<Leaf<E>>(),
                 // SAFETY: `Node` calls this only once, with a leaf of `E` whose entry is no longer in use.
                 drop: Some(|node| unsafe { ptr::drop_in_place(&raw mut (*node.cast::<Leaf<E>>().as_ptr()).entry) }),
+                // SAFETY: `Node` calls this with a live leaf of `E`.
+                prefetch: Some(|node| unsafe { node.cast::<Leaf<E>>().as_ref() }.entry.prefetch()),
             };
         }
         Of::<E>::KIND
@@ -414,6 +433,21 @@ impl Node {
     pub(super) fn version(self) -> u64 {
         // SAFETY: the type's invariant guarantees that the node is alive. Every node begins with its version (repr(C)).
         unsafe { self.address().cast::<u64>().read() }
+    }
+
+    /// Prefetches the start of the node, which has its version, its size and the pointers of its entry.
+    #[inline(always)]
+    pub(super) fn prefetch_start(self) {
+        prefetch(self.address().as_ptr(), 48);
+    }
+
+    /// Prefetches what the entry of a leaf points to. This reads the node.
+    #[inline(always)]
+    pub(super) fn prefetch_contents(self) {
+        if let Some(prefetch) = self.kind.prefetch {
+            // SAFETY: the type's invariant guarantees that the node is alive and that `self.kind` is its kind.
+            unsafe { prefetch(self.address()) };
+        }
     }
 
     /// The size of the node in bytes, excluding the data that its entry points to.

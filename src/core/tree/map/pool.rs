@@ -25,6 +25,7 @@
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::{self, NonNull};
 
+use super::cache::prefetch;
 use super::fanout::BRANCH_LEN;
 
 /// The size of the largest node that the pool serves. Larger nodes, such as buckets of colliding keys or entries of
@@ -146,6 +147,7 @@ impl Pool {
         let node = NonNull::new(self.free[class]).expect("the free list is not empty");
         // SAFETY: a free list holds only free nodes of this pool, initialized by `push`.
         self.free[class] = unsafe { node.as_ref().next };
+        prefetch(self.free[class].cast(), class * STEP);
         self.non_empty &= !(u64::from(self.free[class].is_null()) << class);
         node.cast()
     }

@@ -22,6 +22,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use super::blocks;
+use super::cache::prefetch;
 
 /// The reference count of a block.
 type Count = AtomicU32;
@@ -82,6 +83,12 @@ impl SharedBytes {
     fn count(&self) -> Option<&Count> {
         // SAFETY: a non-empty value has a block that starts with the count and lives at least as long as `self`.
         (self.len > 0).then(|| unsafe { self.bytes.sub(COUNT_LEN).cast().as_ref() })
+    }
+
+    /// Prefetches the reference count and the first bytes. The CPU foresees the rest of a long copy by itself.
+    #[inline]
+    pub fn prefetch(&self) {
+        prefetch(self.bytes.as_ptr().wrapping_sub(COUNT_LEN), COUNT_LEN + self.len.min(124) as usize);
     }
 
     /// Mutable access to the bytes, if this is the only owner.
@@ -170,6 +177,12 @@ impl SharedStr {
                 len => (1, len.into()),
             }
         }
+    }
+
+    /// Prefetches the reference count and as much text as a usual path has. Reading the length would wait for memory.
+    #[inline]
+    pub fn prefetch(&self) {
+        prefetch(self.0.as_ptr().wrapping_sub(COUNT_LEN), 48);
     }
 
     /// The underlying block. `self` keeps ownership.

@@ -46,7 +46,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Lineage;
 use crate::quorum::Membership;
 use crate::time::Instant;
-use crate::wire::acl::Id;
+use crate::wire::acl::Identities;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
@@ -177,7 +177,7 @@ pub enum LeaderAction {
         /// The client's request.
         request: ForwardedRequest,
         /// The client's identities.
-        identities: Vec<Id<'static>>,
+        identities: Identities,
     },
     /// A client has reconnected to a learner, which asks whether the session is still valid. The caller must answer
     /// with [`Leader::revalidated`]. If the session is valid, the caller must also make the learner the session's

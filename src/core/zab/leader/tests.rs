@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::quorum::{Configurations, Membership};
+use crate::wire::acl::Id;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
@@ -883,7 +884,7 @@ fn a_follower_that_does_not_acknowledge_is_closed_after_sync_limit() {
 #[test]
 fn the_leader_handles_forwarded_requests_touches_and_revalidations() {
     let mut leader = established();
-    let identities = vec![Id::new("ip", "127.0.0.1")];
+    let identities = Identities::from([Id::new("ip", "127.0.0.1")]);
     let request =
         ForwardedRequest { session: SessionId(9), cxid: 4, op: OpCode::CREATE, body: Bytes::from_static(b"body") };
     let mut up = QuorumPacket::with_data(PacketType::REQUEST, Zxid(-1), request.to_bytes());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::sync::record_of;
 use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::wire::acl::Id;
+use crate::wire::acl::Identities;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::op::OpCode;
@@ -167,7 +167,7 @@ impl Learner {
     ///
     /// # Panics
     /// If synchronization is not complete. No clients are served before that.
-    pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], identities: Vec<Id<'static>>) {
+    pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], identities: Identities) {
         if !self.can_send() {
             return;
         }

@@ -677,11 +677,11 @@ fn pings_are_answered_with_the_touched_sessions_in_order() {
 fn syncs_requests_and_revalidations() {
     let mut learner = following(false);
     assert_eq!(feed(&mut learner, [packet(PacketType::SYNC, Zxid::ZERO)]), [], "no sync was requested");
-    learner.request(SessionId(9), 4, OpCode::SYNC, b"/", Vec::new());
+    learner.request(SessionId(9), 4, OpCode::SYNC, b"/", [].into());
     learner.revalidate(SessionId(9), 4000, None);
     let sent = actions(&mut learner);
     let [LearnerAction::Send(request), LearnerAction::Send(revalidate)] = &sent[..] else { panic!("{sent:?}") };
-    assert_eq!((request.kind, request.zxid, &request.authinfo), (PacketType::REQUEST, Zxid(-1), &Some(Vec::new())));
+    assert_eq!((request.kind, request.zxid, &request.authinfo), (PacketType::REQUEST, Zxid(-1), &Some([].into())));
     assert_eq!(request.data.as_deref(), Some(&b"\0\0\0\0\0\0\0\x09\0\0\0\x04\0\0\0\x09/"[..]));
     assert_eq!((revalidate.kind, revalidate.zxid), (PacketType::REVALIDATE, Zxid(-1)));
     let answer =

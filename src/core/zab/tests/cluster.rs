@@ -496,7 +496,7 @@ impl Cluster {
         {
             let node = self.node(id);
             let Role::Learning(learner, ..) = &mut node.role else { return };
-            learner.request(SessionId(7), 1, OpCode::CREATE, b"/a", Vec::new());
+            learner.request(SessionId(7), 1, OpCode::CREATE, b"/a", [].into());
             return self.carry_out(id);
         }
         // Send most writes to the newest leader, so that in some runs an old leader gets no writes at all. An old
@@ -539,7 +539,7 @@ impl Cluster {
         match &mut node.role {
             Role::Leading(leader, _) => leader.sync_request(None, leader.last_proposed()),
             Role::Learning(learner, ..) => {
-                learner.request(SessionId(7), 2, OpCode::SYNC, b"/", Vec::new());
+                learner.request(SessionId(7), 2, OpCode::SYNC, b"/", [].into());
             }
             _ => unreachable!("it was picked for its role"),
         }

@@ -44,7 +44,7 @@ fn on_both<F: Future<Output = ()> + 'static>(test: fn(Rig) -> F) {
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         yield_now().await;
     }
 }

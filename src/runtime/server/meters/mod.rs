@@ -18,6 +18,7 @@ use zoo_core::replica::message::{ServingState, WorkDone};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::log::Batch;
 use zoo_core::time::Instant;
+use zoo_core::tree::Change;
 use zoo_core::wire::watch_event::EventType;
 
 use self::learners::LearnerMeter;
@@ -77,7 +78,8 @@ impl Meters {
     pub(super) fn published(&mut self, published: &Published) {
         for sub_batch in &published.sub_batches {
             self.turn.replies += sub_batch.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
-            for change in sub_batch.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
+            let changes = Change::prefetching(&sub_batch.changes);
+            for change in changes.filter(|change| change.event != EventType::NodeChildrenChanged) {
                 if let Some(bytes) = self.writes.of_path(change.path.as_bytes()) {
                     bytes.record(change.path.len() as u64 + u64::from(change.data_len));
                 }

@@ -33,7 +33,7 @@ use crate::replica::transfer::TransferRefused;
 use crate::storage::apache::{Limits, SnapReader};
 use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
-use crate::tree::Outline;
+use crate::tree::{AHEAD_MAX, Outline};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::PacketType;
@@ -594,6 +594,9 @@ impl Following {
     /// Applies the pending proposals, up to and including the one with zxid `through`.
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
+            if (zxid.counter() as usize).is_multiple_of(AHEAD_MAX) {
+                cx.common.pipeline().view().prefetch_records(self.pending.iter().map(|(_, record)| &record[..]));
+            }
             let applied = match self.phase {
                 Phase::Synchronizing { .. } => {
                     self.release_if_due(cx, record.len());

@@ -6,7 +6,7 @@ use crate::ids::SessionId;
 use crate::pipeline::Request;
 use crate::replica::event::LinkId;
 use crate::session::Owner;
-use crate::wire::acl::Id;
+use crate::wire::acl::Identities;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::ForwardedRequest;
@@ -15,7 +15,7 @@ use crate::wire::quorum::ForwardedRequest;
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
-    identities: Vec<Id<'static>>,
+    identities: Identities,
     /// Identifies the sender of the request, normally by the link of the learner that forwarded it. The pipeline
     /// rejects the request if a different sender owns the session. The leader can force that rejection by setting this
     /// field to [`Owner::MOVED`].
@@ -23,14 +23,14 @@ pub(super) struct LearnerRequest {
 }
 
 impl LearnerRequest {
-    pub(super) const fn new(request: ForwardedRequest, identities: Vec<Id<'static>>, link: LinkId) -> Self {
+    pub(super) const fn new(request: ForwardedRequest, identities: Identities, link: LinkId) -> Self {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
     /// The request for a move record, which the leader makes for the learner that resumes `session`.
-    pub(super) const fn for_move(session: SessionId, link: LinkId) -> Self {
+    pub(super) fn for_move(session: SessionId, link: LinkId) -> Self {
         let request = ForwardedRequest { session, cxid: Xid::MOVE.0, op: OpCode::ERROR, body: Bytes::new() };
-        Self::new(request, Vec::new(), link)
+        Self::new(request, Identities::default(), link)
     }
 
     /// Notes that the request's session now belongs to the server `owner`. Unless that server forwarded the request,

@@ -10,6 +10,7 @@ use crate::replica::event::{Action, LinkId};
 use crate::replica::member::buffers::take_filled;
 use crate::replica::message::LinkReport;
 use crate::time::WallTime;
+use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
 
 /// Maximum bytes buffered before a connection identifies itself with its first packet (about 30 bytes). This bounds the
@@ -98,6 +99,11 @@ impl Links {
         if let Some(entry) = self.links.get_mut(&link) {
             entry.reader.push(bytes);
         }
+    }
+
+    /// See [`PacketReader::peek_requests`].
+    pub(super) fn peek_requests(&self, link: LinkId) -> impl Iterator<Item = (OpCode, &[u8])> {
+        self.links.get(&link).into_iter().flat_map(|entry| entry.reader.peek_requests())
     }
 
     /// Takes the next complete packet from the received bytes.

@@ -28,7 +28,7 @@ use crate::session::{Hold, Owner, SessionError};
 use crate::storage::core::Command;
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
-use crate::tree::Version;
+use crate::tree::{AHEAD_MAX, Version};
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
@@ -308,6 +308,7 @@ impl Leading {
 
     /// Processes the packets that a learner has sent.
     fn read_link(&mut self, cx: &mut Context<'_>, link: LinkId) -> Step {
+        let mut requests = 0_usize;
         while let Some(incoming) = self.links.take_incoming(link) {
             match incoming {
                 Incoming::Greeting(packet) => {
@@ -317,7 +318,15 @@ impl Leading {
                     }
                     self.accept_greeting(cx, link, packet);
                 }
-                Incoming::Packet(packet) => self.zab.packet(cx.now(), link, packet, cx.history),
+                Incoming::Packet(packet) => {
+                    if packet.kind == PacketType::REQUEST {
+                        if requests.is_multiple_of(AHEAD_MAX) {
+                            cx.common.pipeline().view().prefetch_writes(self.links.peek_requests(link));
+                        }
+                        requests += 1;
+                    }
+                    self.zab.packet(cx.now(), link, packet, cx.history);
+                }
                 Incoming::Invalid => {
                     self.close_link(cx.common, link);
                     break;
