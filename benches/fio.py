@@ -25,6 +25,7 @@ import statistics
 import subprocess
 import sys
 
+from benches.compare.lib.figures import plain
 from tests import ROOT
 from tests.lib.bench_binary import bench_binary
 
@@ -46,7 +47,7 @@ def file_size(size):
 class Bench:
     def __init__(self, args):
         self.folder = os.path.abspath(args.folder)
-        self.seconds = args.seconds
+        self.seconds, self.tables = args.seconds, []
         os.makedirs(self.folder, exist_ok=True)
         self.chrt = ["chrt", "-f", "50"]
         if subprocess.run(self.chrt + ["true"], capture_output=True).returncode != 0:
@@ -55,6 +56,10 @@ class Bench:
 
     def path(self, name):
         return os.path.join(self.folder, name)
+
+    def show(self, title, header, rows):
+        self.tables.append((title, header, rows))
+        print(f"\n{title}\n{plain(header, rows)}", flush=True)
 
     def write_file(self):
         """Creates a file and writes every block."""
@@ -148,11 +153,7 @@ def efficiency(bench, rounds):
             note("dsync", *bench.written("dsync", size))
             ours("lone", *prepared, "--ahead", 0)
             ours("as it runs")
-    print(f"\nLog efficiency: durable appends a second, one at a time, medians of {rounds} rounds of {bench.seconds} s")
-    print("TABLE | frame | fio: write, fdatasync | fio: DSYNC | ours | log efficiency (spread) | by median times | a lone writer | "
-          "as it runs |")
-    print("TABLE |---|---|---|---|---|---|---|---|")
-    short = []
+    rows, short = [], []
     busy = os.getloadavg()[0] > os.cpu_count()
     for size in SIZES:
         of = rates[size]
@@ -164,11 +165,12 @@ def efficiency(bench, rounds):
 
         each = sorted(ours / fio for ours, fio in zip(of["ours"], of[best]))
         by_times = quickest / middle(times[size]["ours"])
-        print(f"TABLE | {name_of(size)} | {middle(of['fdatasync']):,.0f} /s | {middle(of['dsync']):,.0f} /s | "
-              f"{middle(of['ours']):,.0f} /s | **{ratio('ours'):.2f}** ({each[0]:.2f} - {each[-1]:.2f}) | {by_times:.2f} | "
-              f"{ratio('lone'):.2f} | {ratio('as it runs'):.2f} |")
+        rows.append([name_of(size), *(f"{middle(of[name]):,.0f} /s" for name in names[:3]), f"{ratio('ours'):.2f} ({each[0]:.2f} to {each[-1]:.2f})",
+                     *(f"{value:.2f}" for value in (by_times, ratio("lone"), ratio("as it runs")))])
         if (by_times if busy else ratio("ours")) < TARGET:
             short.append(name_of(size))
+    bench.show("Log efficiency: our durable appends divided by fio's",
+               ["Frame", "fio: write, fdatasync", "fio: DSYNC", "Ours", "Ratio", "By median times", "A lone writer", "As it runs"], rows)
     print(f"The log writes with {form}." + (" The machine is busy: the target applies to the median times." if busy else ""))
     return {"rates": rates, "median_us": times}, short
 
@@ -185,12 +187,8 @@ def forms(bench, rounds):
         for size in SIZES:
             for name, run in columns:
                 rates[size][name].append(run(size))
-    print(f"\nCost of each method: microseconds for one durable append by fio, medians of {rounds} rounds")
-    print("TABLE | append | " + " | ".join(name for name, _ in columns) + " |")
-    print("TABLE |---" + "|---" * len(columns) + "|")
-    for size in SIZES:
-        cells = (f"{1e6 / middle(rates[size][name]):,.0f}" for name, _ in columns)
-        print(f"TABLE | {name_of(size)} | " + " | ".join(cells) + " |")
+    bench.show("Microseconds for one durable append by fio", ["Append", *(name for name, _ in columns)],
+               [[name_of(size), *(f"{1e6 / middle(rates[size][name]):,.0f}" for name, _ in columns)] for size in SIZES])
     return rates
 
 
@@ -203,12 +201,11 @@ def snapshot(bench, rounds):
         rates["ours alone"].append(bench.ours("append", "--frame", 4096)["frames_per_second"])
         beside = bench.ours("append", "--frame", 4096, "--snapshot-mib", SNAPSHOT_MIB)
         rates["ours beside"].append(beside["frames_per_second"])
-    print("\nA snapshot beside the log: durable 4 KiB appends a second")
-    print("TABLE | | alone | while a snapshot is written | share kept |")
-    print("TABLE |---|---|---|---|")
+    rows = []
     for who in ("fio", "ours"):
         alone, beside = middle(rates[f"{who} alone"]), middle(rates[f"{who} beside"])
-        print(f"TABLE | {who} | {alone:,.0f} | {beside:,.0f} | {beside / alone:.2f} |")
+        rows.append([who, f"{alone:,.0f} /s", f"{beside:,.0f} /s", f"{beside / alone:.2f}"])
+    bench.show("Durable appends of 4 KiB beside a snapshot", ["Writer", "Alone", "Beside a snapshot", "Ratio"], rows)
     return rates
 
 
@@ -218,8 +215,8 @@ def read(bench, rounds):
         rates["fio"].append(bench.fio("recovery-read.fio")["read"]["read"]["bw_bytes"])
         rates["ours"].append(bench.ours("read")["bytes_per_second"])
     fio, ours = middle(rates["fio"]), middle(rates["ours"])
-    print(f"\nRecovery's reads, 1 MiB at a time with O_DIRECT: fio {fio / 1e6:,.0f} MB/s, ours {ours / 1e6:,.0f} MB/s, "
-          f"ratio {ours / fio:.2f}")
+    bench.show("Recovery's reads, 1 MiB at a time with O_DIRECT", ["fio", "Ours", "Ratio"],
+               [[f"{fio / 1e6:,.0f} MB/s", f"{ours / 1e6:,.0f} MB/s", f"{ours / fio:.2f}"]])
     return rates
 
 
@@ -238,16 +235,14 @@ def main():
         sys.exit(f"fio-profiles/run: 8 GiB are needed in {bench.folder}, {free >> 30} are free")
     print(bench.machine(), flush=True)
     bench.write_file()
-    result, short = {"machine": bench.machine()}, []
+    result, short = {"machine": bench.machine(), "tables": bench.tables}, []
     sections = args.only or SECTIONS
     try:
         if "efficiency" in sections:
             result["efficiency"], short = efficiency(bench, args.rounds)
-            sys.stdout.flush()
         for name, section in (("forms", forms), ("snapshot", snapshot), ("read", read)):
             if name in sections:
                 result[name] = section(bench, args.rounds)
-                sys.stdout.flush()
     finally:
         for name in ("written", "reserved", "snapshot"):
             if os.path.exists(bench.path(name)):

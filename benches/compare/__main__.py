@@ -1,185 +1,237 @@
-"""Compares our server with Apache ZooKeeper on one machine, and reports a ratio for every row of the target table.
+"""Compares zoo_server with Apache ZooKeeper and etcd on this machine, runs the fio profiles, and writes one HTML report.
 
-    benches/compare/run                        all rows, three rounds (half an hour)
-    benches/compare/run --quick                one short round, as a smoke test
-    benches/compare/run --only reads --only lone --rounds 5
-    benches/compare/run --list                 the rows and their targets
-    benches/compare/run --readme               writes the tables to benches/README.md
+    benches/compare/run                          everything; about 90 minutes
+    benches/compare/run --folder /mnt/nvme/b     with all data on that disk, which needs 30 GiB
+    benches/compare/run --rounds 1               about 45 minutes
+    benches/compare/run --quick                  a smoke test of 5 minutes, whose figures mean nothing
 
-Apache ZooKeeper is Debian's package, which tests/lib/setup installs. ZOO_APACHE_CP selects the class path of another
-release. Both servers use the same zoo.cfg and their default durability, with their data in target/compare. Each round
-measures one server after the other. Where the results may be close (one outstanding request), they alternate at every
-point. `zoo-server bench` generates the load on the same cores. Figures are medians over the rounds, with the lowest and
-highest ratio of a round.
-
-Results go to target/compare: results.json (every figure of every round), table.md, and report.html (percentiles of all
-runs). The exit code is 1 if a target was missed, and 2 if a measurement failed.
+It installs and builds what is missing. The report is target/compare/report.html. The exit code is 1 if something could
+not be measured; the report then says what. Only root can measure the pause after a dead machine.
 """
 
 import argparse
 import json
 import os
+import resource
+import shutil
+import subprocess
 import sys
 import time
-import traceback
+from contextlib import ExitStack, closing
+from pathlib import Path
 
 from benches.compare.lib import machine
 from benches.compare.lib.begin import set_up
-from benches.compare.lib.figures import Samples, markdown, number, write_tables
-from benches.compare.lib.load import Load
-from benches.compare.lib.rows import ROWS, SWEEP
-from benches.compare.lib.sides import HEAP, KINDS, NAMES, ROOT, server_binary
-from benches.compare.lib.stages import RATE, SNAPSHOT_RATE, STAGES, WRITE_PERCENT, Stages, Times
+from benches.compare.lib.contenders import ETCD as ETCD_BINARY
+from benches.compare.lib.contenders import Etcd, ZooKeeper
+from benches.compare.lib.failover import CRASH, DEAD_MACHINE, pause_after
+from benches.compare.lib.load import Failed
+from benches.compare.lib.report import APACHE, BACKENDS, ETCD, OURS, Report
+from benches.compare.lib.sides import ROOT, One, server_binary, wait_quiet
+from benches.compare.lib.workloads import WORKLOADS
+from tests.lib.bench_binary import bench_binary
+from tests.lib.ensemble import namespaces_permitted
+from tests.takeover.releases import NEWEST, fetch
 
-OUT = os.path.join(ROOT, "target", "compare")
-
-
-def measure(stages, rounds, names, say):
-    """Runs all rounds, and returns the failures."""
-    failures = []
-    for number_of_round in range(1, rounds + 1):
-        for stage in names:
-            # Alternate the order, because the first server runs on a cooler machine.
-            for kind in KINDS if number_of_round % 2 else reversed(KINDS):
-                try:
-                    getattr(stages, stage)(kind, number_of_round)
-                except KeyboardInterrupt:
-                    raise
-                except Exception as error:
-                    failures.append(f"{stage}, {NAMES[kind]}, round {number_of_round}: {error}")
-                    say(f"FAILED {failures[-1]}")
-                    traceback.print_exc()
-    return failures
+OUT = Path(ROOT, "target", "compare")
+PARTS = ("one", "three", "fio")
+# The programs in benches/, and the variables that name their binaries.
+BENCHES = {"etcd": "ZOO_ETCD_BENCH", "log": "ZOO_LOG_BENCH"}
+FREE_GIB_MIN = 30
+# Apache runs all workloads for this long before the first measurement, so that the JVM compiles its code.
+JVM_WARM_UP_SECONDS = 20
+FAILOVER_ROUNDS = 3
+IDLE_SECONDS = 5
+# 10,000 clients, and some files.
+DESCRIPTORS_MIN = 11_000
 
 
-def verdicts(samples, rows):
-    return [verdict for row in rows for verdict in row.verdicts(samples)]
+def in_turns(sides, rounds):
+    """Yields each side once per round. Every round begins with another side, because the machine's speed drifts."""
+    sides = list(sides)
+    for number in range(rounds):
+        first = number % len(sides)
+        yield from sides[first:] + sides[:first]
 
 
-def table(found):
-    return markdown(
-        ["work", NAMES["apache"], NAMES["zoo"], "ratio", "wanted", ""],
-        [[line.what, line.theirs, line.ours, line.ratio, line.wanted, "met" if line.met else "missed"] for line in found],
-    )
+class Comparison:
+    def __init__(self, options):
+        self.options, self.began, self.running = options, time.monotonic(), []
+        self.results = {"machine": machine.describe(options.folder, server_binary(), ETCD_BINARY), "options": vars(options),
+                        "workloads": {}, "backends": {}, "others": {}, "fio": [], "missing": []}
+
+    def say(self, what):
+        print(f"{(time.monotonic() - self.began) / 60:5.1f} min  {what}", file=sys.stderr, flush=True)
+
+    def miss(self, what):
+        self.say(f"NOT MEASURED: {what}")
+        self.results["missing"].append(what.splitlines()[0])
+
+    def note(self, name, unit, side, value):
+        self.results["others"].setdefault(name, {"unit": unit, "values": {}})["values"].setdefault(side, []).append(value)
+
+    def wait_quiet(self):
+        wait_quiet([pid for contender in self.running for pid in contender.pids])
+
+    def compare(self, count):
+        """Measures everything with `count` servers. All sides run at once, but only one has load at a time."""
+        obstacle = count > 1 and namespaces_permitted()
+        settings = count, self.options.keys, "loopback" if obstacle else "namespaces"
+        with ExitStack() as stack:
+            self.running = []
+
+            def start(name, create):
+                self.say(f"starting {name} with {count} server{'s' * (count > 1)}, and creating {self.options.keys:,} znodes")
+                self.running.append(contender := stack.enter_context(closing(create())))
+                contender.prepare()
+                return contender
+
+            names = BACKENDS if has_ring() else BACKENDS[1:]
+            backends = {name: start(f"{OURS} on {name}", lambda: ZooKeeper(*settings, name)) for name in names}
+            ours = backends[names[0]]
+            if names != BACKENDS:
+                self.miss("io_uring, which cannot serve the sockets of this machine; zoo_server uses epoll")
+                backends = {}
+            sides = {OURS: ours, APACHE: start(APACHE, lambda: ZooKeeper(*settings)), ETCD: start(ETCD, lambda: Etcd(*settings))}
+            self.measure_idle(sides, count)
+            for workload in [] if self.options.quick else reversed(WORKLOADS[count]):
+                self.run(APACHE + " warms up", sides[APACHE], workload, JVM_WARM_UP_SECONDS / len(WORKLOADS[count]), 0)
+            for workload in WORKLOADS[count]:
+                self.measure("backends", backends, workload, self.options.backend_rounds, self.options.backend_seconds, 0)
+                self.measure("workloads", sides, workload, self.options.rounds, self.options.seconds, 0 if self.options.quick else 2)
+            if obstacle:
+                self.miss(f"the pause after {DEAD_MACHINE}, which needs network namespaces ({obstacle})")
+            for fault in [] if count == 1 else [CRASH] if obstacle else [CRASH, DEAD_MACHINE]:
+                self.measure_pause(sides, fault)
+
+    def run(self, side, contender, workload, seconds, warm_up):
+        self.wait_quiet()
+        try:
+            result = contender.run(workload, seconds, warm_up)
+        except Failed as failure:
+            return self.miss(f"{workload.name}, {side}: {failure}")
+        self.say(f"{workload.name}, {side}: {result['per_second']:,.0f} /s")
+        return result
+
+    def measure(self, table, sides, workload, rounds, seconds, warm_up):
+        for side in in_turns(sides, rounds) if sides else []:
+            if result := self.run(side, sides[side], workload, seconds, warm_up):
+                self.results[table].setdefault(workload.name, {}).setdefault(side, []).append(result)
+
+    def measure_idle(self, sides, count):
+        self.wait_quiet()
+        before = {side: contender.cpu_seconds() for side, contender in sides.items()}
+        time.sleep(IDLE_SECONDS)  # the measured interval
+        for side, contender in sides.items():
+            used = contender.cpu_seconds() - before[side]
+            self.note(f"Idle CPU time of {'one server' if count == 1 else 'three servers'}", "% of a core", side, 100 * used / IDLE_SECONDS)
+            if count == 1:
+                self.note("Resident memory after creating the znodes", "bytes", side, contender.resident_bytes())
+
+    def measure_pause(self, sides, fault):
+        for side in in_turns(sides, 1 if self.options.quick else FAILOVER_ROUNDS):
+            self.wait_quiet()
+            seconds = pause_after(fault, sides[side])
+            self.say(f"{fault}, {side}: writes pause for {seconds:.3f} s")
+            self.note(f"Pause of writes after {fault}", "s", side, seconds)
+
+    def fio(self):
+        self.say("running the fio profiles")
+        folder = Path(self.options.folder, "fio")
+        (folder / "result.json").unlink(missing_ok=True)
+        length = ["--seconds", "0.2", "--only", "efficiency"] if self.options.quick else []
+        subprocess.run([Path(ROOT, "fio-profiles", "run"), "--folder", folder, "--rounds", str(self.options.rounds), *length], stdout=sys.stderr)
+        # Its exit code also reports a missed target, which the tables show.
+        if (folder / "result.json").exists():
+            self.results["fio"] = json.loads((folder / "result.json").read_text())["tables"]
+        else:
+            self.miss("the fio profiles, which failed")
+
+    def measure_part(self, part):
+        # Otherwise the kernel would write old data to disk during a measurement.
+        os.sync()
+        try:
+            self.fio() if part == "fio" else self.compare({"one": 1, "three": 3}[part])
+        except (AssertionError, RuntimeError, Failed) as error:
+            self.miss(f"the rest of the part “{part}”: {error}")
 
 
-def sweep_table(samples, render):
-    """Throughput by the number of clients."""
-    rows = []
-    for work in ("get", "set"):
-        for clients in SWEEP:
-            name = f"sweep {work} {clients}"
-            if samples.has(name, *KINDS):
-                rows.append(
-                    [
-                        f"{work}, {clients} client{'s' * (clients > 1)}",
-                        *(f"{number(samples.median(name, kind))} /s" for kind in KINDS),
-                        f"{samples.ratio(name):.1f} ×",
-                    ]
-                )
-    return (
-        render(["one request outstanding on each connection", *(NAMES[kind] for kind in KINDS), "ratio"], rows)
-        if rows
-        else ""
-    )
+def has_ring():
+    """Whether io_uring can serve the sockets of this machine."""
+    try:
+        with One("zoo", {"zoo.io": "io_uring"}) as one:
+            return "sockets use epoll" not in one.server.log()
+    except RuntimeError as error:
+        if "zoo.io=io_uring" not in str(error):
+            raise
+        return False
 
 
-def conditions(where, rounds, times):
-    return (
-        f"Measured on {machine.in_words(where)}. Both servers in turn in one run, {rounds} round{'s' * (rounds > 1)}, medians; load and server "
-        f"on the same cores; default durability (every write synced before it is acknowledged), snapCount at its default; Java with "
-        f"`{' '.join(HEAP)}`; 100 bytes of data. After a warm-up of {times.warm_up:g} s (three servers: twice that) {times.measure:g} s are "
-        f"measured, {times.rate:g} s at the fixed rate, {times.rate / 2:g} s beside snapshots, {times.short:g} s a point with one request outstanding."
-    )
+def positive(kind):
+    def parse(text):
+        if (value := kind(text)) < 1:
+            raise argparse.ArgumentTypeError("must be at least 1")
+        return value
+    parse.__name__ = kind.__name__
+    return parse
+
+
+def parse():
+    parser = argparse.ArgumentParser(prog="benches/compare/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--folder", type=os.path.abspath, default=os.environ["ZOO_TEST_TMP"], help="for all data (default: target/compare/data)")
+    parser.add_argument("--rounds", type=positive(int), default=3, help="default: 3")
+    parser.add_argument("--seconds", type=positive(int), default=30, help="of one measurement (default: 30)")
+    parser.add_argument("--keys", type=positive(int), default=1_000_000, help="the number of znodes (default: a million)")
+    parser.add_argument("--backend-rounds", type=positive(int), default=5, help="for io_uring against epoll (default: 5)")
+    parser.add_argument("--backend-seconds", type=positive(int), default=6, help="default: 6")
+    parser.add_argument("--only", action="append", choices=PARTS, help="only one server, three servers or fio; may be repeated")
+    parser.add_argument("--quick", action="store_true", help="a smoke test")
+    parser.add_argument("--no-set-up", action="store_true", help="install and build nothing; measure ZOO_SERVER, if it is set")
+    parser.add_argument("--readme", action="store_true", help="measure nothing, but write the last results to both README files")
+    options = parser.parse_args()
+    if options.quick:
+        vars(options).update(rounds=1, seconds=1, keys=10_000, backend_rounds=1, backend_seconds=1)
+    return options
+
+
+def check_machine(folder):
+    try:
+        os.makedirs(folder, exist_ok=True)
+    except OSError as error:
+        sys.exit(f"benches/compare/run: cannot create {folder}: {error.strerror}")
+    if (free := shutil.disk_usage(folder).free >> 30) < FREE_GIB_MIN:
+        sys.exit(f"benches/compare/run: {folder} has {free} GiB free, but needs {FREE_GIB_MIN}; choose another with --folder")
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if most < DESCRIPTORS_MIN:
+        sys.exit(f"benches/compare/run: a process may open only {most} files; raise `ulimit -Hn` to {DESCRIPTORS_MIN}")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+
+
+def write_readmes():
+    results = json.loads((OUT / "results.json").read_text()) if (OUT / "results.json").exists() else None
+    if not results or results["options"]["quick"] or results["options"]["only"]:
+        sys.exit("benches/compare/run: --readme needs the results of a run without --quick and --only")
+    Report(results).write_readmes()
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, help="default: 3, or 1 with --quick")
-    parser.add_argument("--quick", action="store_true", help="short measurements with unreliable figures")
-    parser.add_argument("--only", action="append", metavar="ROW", help="only this row; may be repeated")
-    parser.add_argument("--list", action="store_true")
-    parser.add_argument("--readme", action="store_true", help="write the tables to benches/README.md")
-    parser.add_argument("--rate", type=int, default=RATE, help="requests per second for the rows with a fixed rate (%(default)s)")
-    parser.add_argument("--no-set-up", action="store_true", help="do not install or build anything")
-    options = parser.parse_args()
-    if options.list:
-        for row in ROWS:
-            print(f"{row.name:14} {row.what}")
-        return 0
-    names = [row.name for row in ROWS]
-    if unknown := set(options.only or ()) - set(names):
-        parser.error(f"no row {', '.join(sorted(unknown))}; there are {', '.join(names)}")
-    rows = [row for row in ROWS if not options.only or row.name in options.only]
-    if options.readme and (options.quick or options.only):
-        parser.error("--readme replaces all results in benches/README.md: omit --quick and --only")
-    set_up(not options.no_set_up)
-    times = Times.quick() if options.quick else Times.full()
-    rounds = options.rounds or (1 if options.quick else 3)
-    begin = time.monotonic()
-
-    def say(what):
-        print(f"{time.monotonic() - begin:6.0f} s  {what}", flush=True)
-
-    where = machine.describe(OUT, server_binary())
-    samples = Samples()
-    load = Load(os.environ.get("ZOO_BENCH", server_binary()), os.path.join(OUT, "json"))
-    stages = Stages(load, samples, times, {row.name for row in rows}, options.rate, say)
-    wanted = [stage for stage in STAGES if any(row.stage == stage for row in rows)]
-    # The failover tool runs its own rounds.
-    failures = measure(stages, rounds, [stage for stage in wanted if stage != "failover"], say)
-    if "failover" in wanted:
-        failures += measure(stages, 1, ["failover"], say)
-
-    found = verdicts(samples, rows)
-    text = f"{conditions(where, rounds, times)}\n\n{table(found)}\n"
-    if any(row.name.startswith("rate") or row.name == "snapshot" for row in rows):
-        text += (
-            f"\nThe fixed rate is {stages.rate:,} requests/s, {WRITE_PERCENT} % of them writes, over 32 connections, latency counted from when each request was due; beside snapshots it is "
-            f"{SNAPSHOT_RATE:,}.\n"
-        )
-    for line in found:
-        if not line.met and line.note:
-            text += f"\nMissed: {line.what}. {line.note[0].upper()}{line.note[1:]}.\n"
-    if told := sweep_table(samples, markdown):
-        text += f"\n{told}\n"
-    print(f"\n{text}")
-    for line in found:
-        print(f"{'met   ' if line.met else 'MISSED'} {line.what}: {line.spread}" + (f"; {line.note}" if line.note else ""))
-    os.makedirs(OUT, exist_ok=True)
-    with open(os.path.join(OUT, "results.json"), "w") as file:
-        json.dump(
-            {
-                "format": "zoo-compare-1",
-                "machine": where,
-                "rounds": rounds,
-                "quick": options.quick,
-                "heap": HEAP,
-                "rate": stages.rate,
-                "samples": samples.as_dict(),
-                "verdicts": [vars(line) for line in found],
-                "failures": failures,
-            },
-            file,
-            indent=1,
-        )
-    with open(os.path.join(OUT, "table.md"), "w") as file:
-        file.write(text)
-    try:
-        report = load.report(os.path.join(OUT, "report.html"))
-        print(f"\n{os.path.relpath(OUT)}: results.json, table.md" + (", report.html" if report else ""))
-    except Exception as error:
-        failures.append(f"the report: {error}")
-    for failure in failures:
-        print(f"NOT MEASURED {failure}")
-    missing = [row.name for row in rows if not row.verdicts(samples)]
-    if missing:
-        print(f"NOT MEASURED {', '.join(missing)}")
-    if options.readme and not (failures or missing):
-        write_tables("benches/README.md", "run", text)
-    met = sum(line.met for line in found)
-    print(f"{met} of {len(found)} targets met, in {time.monotonic() - begin:.0f} s")
-    return 2 if failures or missing else 0 if met == len(found) else 1
+    options = parse()
+    if options.readme:
+        return write_readmes()
+    check_machine(options.folder)
+    set_up(not options.no_set_up, BENCHES)
+    for bench, variable in BENCHES.items():
+        os.environ[variable] = bench_binary(bench, variable)
+    os.environ |= {"ZOO_TEST_TMP": options.folder, "ZOO_APACHE_CP": fetch(NEWEST).class_path}
+    comparison = Comparison(options)
+    OUT.mkdir(parents=True, exist_ok=True)
+    for part in options.only or PARTS:
+        comparison.measure_part(part)
+        (OUT / "results.json").write_text(json.dumps(comparison.results))
+    report = Report(comparison.results)
+    (OUT / "report.html").write_text(report.page())
+    print(f"{report.text()}\n\nThe report with all plots: {OUT / 'report.html'}")
+    return int(bool(comparison.results["missing"]))
 
 
 if __name__ == "__main__":

@@ -21,8 +21,8 @@ import tempfile
 from benches.compare.lib.begin import set_up
 from benches.compare.lib.load import Load, results_of
 from benches.compare.lib.sides import One, Three
-from benches.compare.lib.stages import DATA, KEYS
 
+KEYS, DATA = 1000, 100
 SETUPS = (("one server", One, ("get", "set", "create")), ("three servers", Three, ("set",)))
 LOAD = {"keys": KEYS, "data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s",
         "reuse": True, "keep": True}

@@ -53,7 +53,7 @@ class Dimension:
             "keep": True,
             **options,
         }
-        return self.load.run(work, hosts, name=f"growth {label}", report=False, **options)
+        return self.load.run(work, hosts, name=f"growth {label}", **options)
 
     def judge(self, what, least, most, allowed):
         """`most` is the cost per unit at the last step, and `least` that at the cheapest earlier step."""
@@ -170,7 +170,6 @@ class Payload(Dimension):
                         work,
                         server.hosts,
                         name=f"growth payload {work} {size}",
-                        report=False,
                         data=size,
                         keys=100,
                         duration=self.seconds,

@@ -68,7 +68,6 @@ class Pressure:
             work,
             server.hosts,
             name=f"pressure {label}",
-            report=False,
             **{
                 "keys": 1000,
                 "data": 100,

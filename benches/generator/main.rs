@@ -4,27 +4,20 @@
 //! ```sh
 //! cargo bench --bench generator
 //! cargo bench --bench generator -- --rounds 5 --seconds 5
-//! cargo bench --bench generator -- --serve        # only the responder, until stdin closes: baseline latency
-//! cargo bench --bench generator -- --serve --log /some/file  # the same, but syncs each write before responding
-//! cargo bench --bench generator -- --serve --log /some/file --apart  # the same, but syncs on a dedicated thread
 //! ```
 //!
 //! Prints two rates: requests per second of elapsed time, and requests per second of the generator's CPU time. Other
 //! load on the machine does not affect the second rate.
 
-mod log;
 mod responder;
 
-use std::io;
-use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
 use serde_json::Value;
 use zoo_runtime::rt::limits::{cores, spawn_thread};
 
-use log::Log;
-use responder::{BeforeAnswers, Character, Responder};
+use responder::{Character, Responder};
 
 /// Measures the load generator itself.
 #[derive(Parser, Debug)]
@@ -35,16 +28,6 @@ struct Args {
     /// Seconds per round, after one second of warm-up.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Runs only the responder, without pinning it to a core. The responder prints its address, and exits when standard
-    /// input is closed.
-    #[arg(long)]
-    serve: bool,
-    /// With `--serve`: syncs each write to this file, in the simplest possible way, before responding.
-    #[arg(long, value_name = "FILE", requires = "serve")]
-    log: Option<PathBuf>,
-    /// With `--log`: writes on a dedicated thread.
-    #[arg(long, requires = "log")]
-    apart: bool,
     /// Passed by cargo, and ignored.
     #[arg(long, hide = true)]
     bench: bool,
@@ -55,9 +38,6 @@ const ROWS: [(&str, u32, u32); 4] = [("get", 32, 32), ("get", 32, 128), ("set", 
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if args.serve {
-        return serve(args.log.as_deref(), args.apart);
-    }
     let cores = cores().expect("the CPU affinity is readable");
     let (ours, theirs) = (cores[0], *cores.last().expect("at least one core"));
     if ours == theirs {
@@ -85,31 +65,6 @@ fn main() -> ExitCode {
         }
     }
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Serves requests until standard input is closed.
-fn serve(log: Option<&Path>, is_apart: bool) -> ExitCode {
-    let durable = |path| -> io::Result<BeforeAnswers> {
-        let mut log = Log::create(path)?;
-        Ok(if is_apart { Box::new(log.apart()?) } else { Box::new(move || log.append()) })
-    };
-    let started =
-        log.map(durable).transpose().and_then(|durable| Responder::start_with(None, Character::default(), durable));
-    let responder = match started {
-        Ok(responder) => responder,
-        Err(error) => {
-            eprintln!("generator: the responder does not start: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    println!("{}", responder.address());
-    match io::copy(&mut io::stdin(), &mut io::sink()) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("generator: standard input: {error}");
-            ExitCode::FAILURE
-        }
-    }
 }
 
 /// Returns two rates: requests per second of wall time, and requests per second of the generator's CPU time.

@@ -53,9 +53,6 @@ impl Default for Character {
     }
 }
 
-/// A hook that runs after writes have arrived and before they are answered.
-pub(crate) type BeforeAnswers = Box<dyn FnMut() -> io::Result<()> + Send>;
-
 /// A running responder, which stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Responder {
@@ -67,24 +64,13 @@ pub(crate) struct Responder {
 impl Responder {
     /// Starts on a free loopback port, pinned to `core` if given.
     pub(crate) fn start(core: Option<usize>, character: Character) -> io::Result<Self> {
-        Self::start_with(core, character, None)
-    }
-
-    /// Like `start`, but calls `before_answers` before it answers writes.
-    pub(crate) fn start_with(
-        core: Option<usize>,
-        character: Character,
-        before_answers: Option<BeforeAnswers>,
-    ) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let stop = Arc::new(AtomicBool::new(false));
         let asked = Arc::clone(&stop);
         let serve = move || {
-            Serving::new(listener, character, before_answers)
-                .and_then(|mut serving| serving.run(&asked))
-                .expect("the responder runs")
+            Serving::new(listener, character).and_then(|mut serving| serving.run(&asked)).expect("the responder runs")
         };
         Ok(Self { address, stop, thread: Some(spawn_thread("responder", core, serve)?) })
     }
@@ -117,15 +103,14 @@ struct Serving {
     lines: Vec<Option<Line>>,
     buffer: Vec<u8>,
     replies: Replies,
-    before_answers: Option<BeforeAnswers>,
 }
 
 impl Serving {
-    fn new(listener: TcpListener, character: Character, before_answers: Option<BeforeAnswers>) -> io::Result<Self> {
+    fn new(listener: TcpListener, character: Character) -> io::Result<Self> {
         let poller = Poller::new()?;
         poller.add(&listener, LISTENER)?;
         let replies = Replies::new(character);
-        Ok(Self { listener, poller, lines: Vec::new(), buffer: vec![0; 256 << 10], replies, before_answers })
+        Ok(Self { listener, poller, lines: Vec::new(), buffer: vec![0; 256 << 10], replies })
     }
 
     fn run(&mut self, stop: &AtomicBool) -> io::Result<()> {
@@ -192,10 +177,6 @@ impl Serving {
                 Err(_) => return false,
             }
         }
-        let has_written = std::mem::take(&mut self.replies.has_written);
-        if let Some(before_answers) = self.before_answers.as_mut().filter(|_| has_written) {
-            before_answers().expect("the before_answers hook succeeds");
-        }
         while line.written < line.output.len() {
             match line.stream.write(&line.output[line.written..]) {
                 Ok(len) => line.written += len,
@@ -219,8 +200,6 @@ struct Replies {
     sessions: i64,
     began: Option<Instant>,
     has_paused: bool,
-    /// Whether a write has arrived since the last check.
-    has_written: bool,
 }
 
 impl Replies {
@@ -235,16 +214,7 @@ impl Replies {
             stat.encode(out);
         });
         put_reply(&mut only_stat, Xid(0), Zxid(1), |out| stat.encode(out));
-        Self {
-            character,
-            data,
-            stat: only_stat,
-            requests: 0,
-            sessions: 0,
-            began: None,
-            has_paused: false,
-            has_written: false,
-        }
+        Self { character, data, stat: only_stat, requests: 0, sessions: 0, began: None, has_paused: false }
     }
 
     fn pause_if_it_is_time(&mut self) {
@@ -274,7 +244,6 @@ impl Replies {
             let number = |at: usize| i32::from_be_bytes(*frame[at..].first_chunk().expect("a request has its header"));
             let (xid, op, body) = (number(0), OpCode(number(4)), &frame[8..]);
             let start = out.len();
-            self.has_written |= matches!(op, OpCode::SET_DATA | OpCode::CREATE | OpCode::DELETE);
             match op {
                 OpCode::GET_DATA => {
                     if !self.get(xid, body, out) {

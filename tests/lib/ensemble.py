@@ -202,6 +202,10 @@ class Namespaces:
         self._inside(identity, ["ip rule add pref 10 iif eth0 blackhole",
                                 *(f"ip neigh replace {host} lladdr 02:00:00:00:00:ff dev eth0 nud permanent" for host in hosts)])
 
+    def plug_in(self, identity):
+        """Undoes `unplug`."""
+        self._inside(identity, ["ip rule del pref 10 iif eth0 blackhole", "ip neigh flush dev eth0 nud permanent"])
+
     def reset(self, identity, peers):
         """Resets the connections between `identity` and `peers`. Its new attempts fail at once, and theirs get no answer."""
         hosts = [self.host(peer) for peer in peers]

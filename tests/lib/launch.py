@@ -2,6 +2,7 @@
 
     --user N                 as this user and group, without supplementary groups
     --limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
+    --cores N,N...           on these cores
     --group FOLDER           in this control group
     --mount KIND OPTIONS DIR with this file system mounted, in a mount namespace of its own
     --write FILE TEXT        after writing this file, for example into such a mount
@@ -59,6 +60,8 @@ def main():
         elif option == "--limit":
             name, soft, hard = arguments.pop(0), int(arguments.pop(0)), int(arguments.pop(0))
             resource.setrlimit(getattr(resource, f"RLIMIT_{name}"), (soft, hard))
+        elif option == "--cores":
+            os.sched_setaffinity(0, map(int, arguments.pop(0).split(",")))
         elif option == "--mount":
             mount(arguments.pop(0), arguments.pop(0), arguments.pop(0))
         elif option == "--write":
@@ -84,7 +87,7 @@ def main():
         refuse(refused)
     if only:
         install_filter(KILL, [(call, ALLOW) for call in only])
-    os.execv(arguments[0], arguments)
+    os.execvp(arguments[0], arguments)
 
 
 if __name__ == "__main__":

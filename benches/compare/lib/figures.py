@@ -1,41 +1,4 @@
-"""Figures of several rounds: medians, spread, and tables of them."""
-
-import statistics
-from collections import defaultdict
-from pathlib import Path
-
-from tests import ROOT
-
-
-class Samples:
-    """Measurements by name and side, with one value per round."""
-
-    def __init__(self):
-        self.of = defaultdict(lambda: defaultdict(list))
-
-    def add(self, name, side, value):
-        self.of[name][side].append(float(value))
-
-    def has(self, name, *sides):
-        return name in self.of and all(self.of[name][side] for side in sides)
-
-    def median(self, name, side):
-        return statistics.median(self.of[name][side])
-
-    def spread(self, name, side):
-        return min(self.of[name][side]), max(self.of[name][side])
-
-    def ratio(self, name, over="apache", of="zoo"):
-        """Median over median."""
-        return self.median(name, of) / self.median(name, over)
-
-    def ratio_spread(self, name, over="apache", of="zoo"):
-        """The lowest and highest ratio of a single round."""
-        pairs = [one / other for one, other in zip(self.of[name][of], self.of[name][over])]
-        return min(pairs), max(pairs)
-
-    def as_dict(self):
-        return {name: dict(sides) for name, sides in self.of.items()}
+"""Formats figures and tables."""
 
 
 def number(value):
@@ -67,15 +30,6 @@ def markdown(header, rows):
     """A table."""
     lines = ["| " + " | ".join(header) + " |", "|" + "---|" * len(header)]
     return "\n".join(lines + ["| " + " | ".join(str(cell) for cell in row) + " |" for row in rows])
-
-
-def write_tables(page, tool, text):
-    """Replaces the text between the tool's markers in a page of the project."""
-    path, begin, end = Path(ROOT, page), f"<!-- benches/compare/{tool} --readme writes this -->", "<!-- to here -->"
-    before, _, rest = path.read_text().partition(begin)
-    if end not in rest:
-        raise SystemExit(f"{page} lacks the markers {begin} and {end}")
-    path.write_text(f"{before}{begin}\n\n{text.strip()}\n\n{rest[rest.index(end):]}")
 
 
 def plain(header, rows, indent=""):

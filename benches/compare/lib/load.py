@@ -14,7 +14,6 @@ import os
 import re
 import subprocess
 
-from benches.compare.lib import sides  # noqa: F401  (which leads to tests/lib)
 from tests.lib.servers import die_with_parent
 
 ROOT_ZNODE = "/bench"
@@ -63,57 +62,37 @@ def results_of(loads):
 
 
 class Load:
-    def __init__(self, binary, folder):
-        self.binary, self.folder = binary, folder
-        self.files = []  # results of the finished runs, for the report
+    def __init__(self, binary, folder, command=None):
+        """`command` replaces `binary bench` for the runs."""
+        self.binary, self.folder, self.command = binary, folder, command or [binary, "bench"]
         os.makedirs(folder, exist_ok=True)
 
     def start(self, work, hosts, *, name, root=ROOT_ZNODE, **options):
         """Begins a run; `Running.result` waits for it."""
+        return self.start_command(work, hosts, name, {"name": name, "quiet": True, "root": root, **options})
+
+    def start_command(self, work, hosts, name, options):
         file = os.path.join(self.folder, re.sub(r"[^A-Za-z0-9.]+", "-", name) + ".json")
         if os.path.exists(file):
             os.remove(file)
-        command = [
-            self.binary,
-            "bench",
-            work,
-            "--hosts",
-            ",".join(hosts),
-            "--name",
-            name,
-            "--quiet",
-            "--root",
-            root,
-            "--json",
-            file,
-        ]
+        command = [*self.command, work, "--hosts", ",".join(hosts), "--json", file]
         for key, value in options.items():
             word = "--" + key.replace("_", "-")
             if value is True:
                 command.append(word)
             elif value is not None and value is not False:
                 command += [word, str(value)]
-        process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            preexec_fn=die_with_parent,
-        )
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                                   preexec_fn=die_with_parent)
         return Running(process, file, name)
 
-    def run(self, work, hosts, *, name, tolerant=False, report=True, **options):
+    def run(self, work, hosts, *, name, tolerant=False, **options):
         running = self.start(work, hosts, name=name, **options)
         try:
-            result = running.result(tolerant)
-        except BaseException:
+            return running.result(tolerant)
+        finally:
             if running.process.poll() is None:
                 running.stop()
-            raise
-        if report:
-            self.files.append(running.file)
-        return result
 
     def prepare(self, hosts, *, keys, data=100):
         """Makes the znodes, and leaves them there for runs with `reuse`."""
@@ -149,15 +128,3 @@ class Load:
         )
         if done.returncode != 0:
             raise Failed(f"making {keys} znodes: exit code {done.returncode}\n{done.stdout[-1500:]}{done.stderr[-1500:]}")
-
-    def report(self, target, files=None):
-        """Writes one HTML report for all runs."""
-        files = [file for file in (files or self.files) if os.path.exists(file)]
-        if not files:
-            return None
-        done = subprocess.run(
-            [self.binary, "bench", "report", *files, "-o", target], capture_output=True, text=True, timeout=120, check=False
-        )
-        if done.returncode != 0:
-            raise Failed(f"the report: {done.stdout[-1500:]}{done.stderr[-1500:]}")
-        return target

@@ -47,7 +47,7 @@ def _disk(folder):
     }
 
 
-def describe(folder, server_binary):
+def describe(folder, server_binary, etcd_binary=None):
     """Returns all known facts, as a dictionary for the JSON output."""
     return {
         "processor": _processor(),
@@ -58,6 +58,7 @@ def describe(folder, server_binary):
         "kernel": platform.release(),
         "java": _java(),
         "apache": _apache() or "?",
+        "etcd": etcd_binary and _said(etcd_binary, "--version").partition("\n")[0].replace(" Version:", ""),
         "zoo_server": _said(server_binary, "--version") or "?",
         "commit": _said("git", "-C", ROOT, "describe", "--always", "--dirty"),
         "rustc": _said("rustc", "--version"),
@@ -88,10 +89,11 @@ def in_words(machine):
     disk = machine["disk"]
     virtual = "a virtual machine" if machine["virtual"] not in ("no", "none") else "a machine"
     ahead = "; servers and load with real-time priority" if machine["is_ahead_of_others"] else ""
+    etcd = f"{machine['etcd']}; " if machine["etcd"] else ""
     return (
         f"{virtual} with {machine['cores']} cores ({machine['processor']}), {machine['memory_gib']:.0f} GiB, "
-        f"{disk['device']} with {disk['file_system']} (scheduler {disk['scheduler']}, cache {disk['write_cache']}), Linux "
-        f"{machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {machine['zoo_server']} "
+        f"a disk with {disk['file_system']} (scheduler {disk['scheduler']}, cache {disk['write_cache']}), Linux "
+        f"{machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {etcd}{machine['zoo_server']} "
         f"({machine['commit']}, {machine['rustc']}); load average {machine['load_average_at_start']:.1f} before the first "
         f"measurement{ahead}"
     )

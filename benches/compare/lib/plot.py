@@ -8,8 +8,8 @@ LEFT, RIGHT, TOP, BOTTOM = 84, 190, 30, 52
 COLOURS = ("#1f6feb", "#d1242f", "#1a7f37", "#9a6700", "#8250df", "#57606a")
 STYLE = """body{font:15px/1.5 system-ui,sans-serif;margin:2em auto;max-width:72em;color:#1f2328;background:#fff}
 table{border-collapse:collapse;margin:1em 0}th,td{border:1px solid #d1d9e0;padding:.25em .7em;text-align:right}
-th:first-child,td:first-child{text-align:left}svg text{font:12px system-ui,sans-serif;fill:#1f2328}
-@media(prefers-color-scheme:dark){body{background:#0d1117;color:#e6edf3}svg text{fill:#e6edf3}th,td{border-color:#3d444d}}"""
+th:first-child,td:first-child{text-align:left}
+@media(prefers-color-scheme:dark){body{background:#0d1117;color:#e6edf3}th,td{border-color:#3d444d}}"""
 
 
 def _short(value):
@@ -20,62 +20,74 @@ def _short(value):
     return f"{value:g}"
 
 
-def _decades(low, high):
-    """Powers of ten around a range; a range within one decade gets two."""
-    first, last = math.floor(math.log10(low)), math.ceil(math.log10(high))
-    return list(range(first, max(last, first + 1) + 1))
+class Logarithmic:
+    """An axis between powers of ten. Values that are not positive are omitted."""
+
+    least = math.ulp(0)
+
+    def __init__(self, values):
+        first = math.floor(math.log10(min(values)))
+        self.ticks = [10.0**power for power in range(first, max(math.ceil(math.log10(max(values))), first + 1) + 1)]
+
+    def share(self, value):
+        return math.log(value / self.ticks[0]) / math.log(self.ticks[-1] / self.ticks[0])
+
+    def label(self, tick):
+        return _short(tick)
 
 
-def lines(title, x_label, y_label, series):
-    """Draws a log-log plot. `series` maps each name to [(x, y)]. Points that are not positive are omitted."""
-    series = {name: [(x, y) for x, y in points if x > 0 and y > 0] for name, points in series.items()}
+class Percentiles(Logarithmic):
+    """HdrHistogram's axis, on which 90 %, 99 % and 99.9 % are equally far apart. A value is 100 / (100 - percentile)."""
+
+    def label(self, tick):
+        return f"{100 - 100 / tick:g} %"
+
+
+class Linear(Logarithmic):
+    """An axis from zero, with about five round ticks."""
+
+    least = 0
+
+    def __init__(self, values):
+        most = max(*values, 1)
+        size = 10 ** math.floor(math.log10(most / 6))
+        step = next(size * factor for factor in (1, 2, 5, 10) if size * factor >= most / 6)
+        self.ticks = [step * number for number in range(math.ceil(most / step) + 1)]
+
+    def share(self, value):
+        return value / self.ticks[-1]
+
+
+def lines(title, x_label, y_label, series, x_axis=Logarithmic, y_axis=Logarithmic):
+    """Draws a plot that also works as a file of its own. `series` maps each name to [(x, y)]."""
+    series = {name: [(x, y) for x, y in points if x >= x_axis.least and y >= y_axis.least] for name, points in series.items()}
     points = [point for of in series.values() for point in of]
     if not points:
         return ""
-    across = _decades(min(x for x, _ in points), max(x for x, _ in points))
-    up = _decades(min(y for _, y in points), max(y for _, y in points))
-    inner_width, inner_height = WIDTH - LEFT - RIGHT, HEIGHT - TOP - BOTTOM
+    across, up = x_axis([x for x, _ in points]), y_axis([y for _, y in points])
+    right, bottom = WIDTH - RIGHT, HEIGHT - BOTTOM
 
     def place(x, y):
-        return (
-            LEFT + inner_width * (math.log10(x) - across[0]) / (across[-1] - across[0]),
-            TOP + inner_height * (1 - (math.log10(y) - up[0]) / (up[-1] - up[0])),
-        )
+        return round(LEFT + (right - LEFT) * across.share(x), 1), round(bottom - (bottom - TOP) * up.share(y), 1)
 
-    out = [
-        f'<svg viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" role="img" aria-label="{html.escape(title)}">',
-        f'<text x="{LEFT}" y="18" font-weight="bold">{html.escape(title)}</text>',
-    ]
-    for power in across:
-        x, _ = place(10.0**power, 10.0 ** up[0])
-        out.append(
-            f'<line x1="{x:.1f}" x2="{x:.1f}" y1="{TOP}" y2="{HEIGHT - BOTTOM}" stroke="#8884" />'
-            f'<text x="{x:.1f}" y="{HEIGHT - BOTTOM + 16}" text-anchor="middle">{_short(10.0 ** power)}</text>'
-        )
-    for power in up:
-        _, y = place(10.0 ** across[0], 10.0**power)
-        out.append(
-            f'<line x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y:.1f}" y2="{y:.1f}" stroke="#8884" />'
-            f'<text x="{LEFT - 8}" y="{y + 4:.1f}" text-anchor="end">{_short(10.0 ** power)}</text>'
-        )
-    out.append(
-        f'<text x="{LEFT + inner_width / 2}" y="{HEIGHT - 12}" text-anchor="middle">{html.escape(x_label)}</text>'
-        f'<text transform="translate(16 {TOP + inner_height / 2}) rotate(-90)" text-anchor="middle">{html.escape(y_label)}</text>'
-    )
+    def text(x, y, words, anchor="middle", more=""):
+        return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}"{more}>{html.escape(words)}</text>'
+
+    out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" role="img" '
+           f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
+           '<rect width="100%" height="100%" fill="#fff" />', text(LEFT, 18, title, "start", ' font-weight="bold"'),
+           text((LEFT + right) / 2, HEIGHT - 12, x_label), text(-(TOP + bottom) / 2, 24, y_label, more=' transform="rotate(-90)"')]
+    for tick in across.ticks:
+        x, _ = place(tick, up.ticks[0])
+        out.append(f'<path d="M{x} {TOP}V{bottom}" stroke="#ddd" />' + text(x, bottom + 16, across.label(tick)))
+    for tick in up.ticks:
+        _, y = place(across.ticks[0], tick)
+        out.append(f'<path d="M{LEFT} {y}H{right}" stroke="#ddd" />' + text(LEFT - 8, y + 4, up.label(tick), "end"))
     for number, (name, of) in enumerate(series.items()):
-        colour = COLOURS[number % len(COLOURS)]
-        placed = [place(x, y) for x, y in of]
-        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in placed)
+        colour, y = COLOURS[number % len(COLOURS)], TOP + 14 + 18 * number
+        path = " ".join("{},{}".format(*place(*point)) for point in of)
         out.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2" />')
-        out += [
-            f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{colour}"><title>{html.escape(name)}: {of[at][0]:g}, {of[at][1]:g}</title></circle>'
-            for at, (x, y) in enumerate(placed)
-        ]
-        y = TOP + 14 + 18 * number
-        out.append(
-            f'<rect x="{WIDTH - RIGHT + 12}" y="{y - 9}" width="10" height="10" fill="{colour}" />'
-            f'<text x="{WIDTH - RIGHT + 28}" y="{y}">{html.escape(name)}</text>'
-        )
+        out.append(f'<rect x="{right + 12}" y="{y - 9}" width="10" height="10" fill="{colour}" />' + text(right + 28, y, name, "start"))
     return "\n".join([*out, "</svg>"])
 
 

@@ -7,8 +7,7 @@
         server.kill(); server.start(); server.first_read()
 
 Both kinds get the same zoo.cfg. It sets ports and folders, allows four-letter commands, and removes the connection
-limit per address. Everything else is the default: each write is synced before it is acknowledged (`forceSync`), and a
-snapshot starts after at most snapCount = 100,000 writes.
+limit per address. Everything else is the default: each write is synced before it is acknowledged (`forceSync`).
 """
 
 import os
@@ -35,8 +34,6 @@ QUIET = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 START_SECONDS_MAX = 180.0
 QUIET_SECONDS, QUIET_SECONDS_MAX = 0.2, 60.0
 PROBE = "/compare-probe"
-NAMES = {"apache": "Apache ZooKeeper", "zoo": "zoo_server"}
-KINDS = ("apache", "zoo")
 
 
 def resident_bytes(pid):
@@ -69,15 +66,14 @@ def wait_quiet(pids, seconds=QUIET_SECONDS):
 class One:
     """A standalone server."""
 
-    def __init__(self, kind, config=None, heap=HEAP, binary=None):
-        self.kind, self.binary = kind, binary
+    def __init__(self, kind, config=None, heap=HEAP):
+        self.kind = kind
         self.folder = tempfile.mkdtemp(prefix=f"one-{kind}-", dir=os.environ["ZOO_TEST_TMP"])
         self.heap = heap
         self.server = self._server(config)
 
     def _server(self, config):
-        return Server(self.kind, {"maxClientCnxns": 0, **(config or {})}, folder=self.folder, jvm_flags=[*self.heap, *QUIET],
-                      binary=self.binary)
+        return Server(self.kind, {"maxClientCnxns": 0, **(config or {})}, folder=self.folder, jvm_flags=[*self.heap, *QUIET])
 
     def __enter__(self):
         try:
@@ -217,20 +213,16 @@ class SnapshotWatch:
             self.busy += time.monotonic() - grown_at < self.STILL_SECONDS
 
 
-def choose_programs(ensemble, binary=None):
-    """Lets the members run `binary` or ZOO_APACHE_CP. In the tests, "apache" members always run Debian's release."""
-    for member in ensemble.members.values():
-        member.binary, member.class_path = binary, os.environ.get("ZOO_APACHE_CP", member.class_path)
-
-
 class Three:
     """An ensemble of three of one kind, on one machine."""
 
-    def __init__(self, kind, members=3, heap=HEAP, config=None, binary=None):
+    def __init__(self, kind, members=3, heap=HEAP, config=None, network="loopback"):
         self.kind = kind
-        self.ensemble = Ensemble([kind] * members, config=SAMPLE_CONFIG | (config or {}), label="compare",
+        self.ensemble = Ensemble([kind] * members, config=SAMPLE_CONFIG | (config or {}), label="compare", network=network,
                                  plain_jvm_flags=[*heap, *QUIET])
-        choose_programs(self.ensemble, binary)
+        # In the tests, "apache" members always run Debian's release.
+        for member in self.ensemble.members.values():
+            member.class_path = os.environ.get("ZOO_APACHE_CP", member.class_path)
 
     def __enter__(self):
         try:
@@ -254,7 +246,3 @@ class Three:
     @property
     def pids(self):
         return [member.pid for member in self.ensemble.members.values()]
-
-    def host_of(self, mode):
-        """The address of the "leader" or of a "follower"."""
-        return next(member.address for member in self.ensemble.members.values() if member.mode() == mode)

@@ -1,0 +1,204 @@
+"""One interface for the systems that are compared, each with one server or with three.
+
+Servers have the ids 1, 2 and 3. Each has a network namespace of its own where the machine allows that, so that it can
+be cut off like a machine without power.
+"""
+
+import base64
+import http.client
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+from contextlib import suppress
+
+from benches.compare.lib.load import Load
+from benches.compare.lib.sides import START_SECONDS_MAX, One, Three, resident_bytes, server_binary
+from benches.compare.lib.workloads import DATA_BYTES
+from tests import TEST_ENV
+from tests.lib.bench_binary import bench_binary
+from tests.lib.client import NODE_EXISTS, OK, Client, Gone, Refused
+from tests.lib.ensemble import NETWORKS
+from tests.lib.servers import launched, spawn_child
+from tests.lib.wait import wait_for
+
+ETCD = os.path.join(TEST_ENV, "etcd", "etcd")
+# From this many cores on, the load generator and each server get their own.
+DIVIDED_CORES_MIN = 8
+
+
+def divide_cores(count):
+    """Returns the cores of the load generator, and those of each of `count` servers."""
+    cores = sorted(os.sched_getaffinity(0))
+    if len(cores) < DIVIDED_CORES_MIN:
+        return cores, [cores] * count
+    quarter = len(cores) // 4
+    share = (len(cores) - quarter) // count
+    return cores[:quarter], [cores[quarter + number * share:][:share] for number in range(count)]
+
+
+def on_cores(cores):
+    return ["--cores", ",".join(map(str, cores))]
+
+
+class Contender:
+    """Subclasses add `hosts`, `pids`, `network`, `leader`, `start`, `kill`, `writer`, `prepare`, `generate` and `close`."""
+
+    def __init__(self, count, keys, load_command):
+        self.ids, self.keys = list(range(1, count + 1)), keys
+        load_cores, self.cores = divide_cores(count)
+        self.threads = len(load_cores) if load_cores not in self.cores else 1
+        self.load = Load(server_binary(), os.path.join(os.environ["ZOO_TEST_TMP"], "json"), launched(on_cores(load_cores), load_command))
+
+    def run(self, workload, seconds, warm_up):
+        """Returns the result of the load generator, and the servers' CPU time per operation."""
+        hosts = self.hosts
+        if workload.to_follower:
+            hosts = [hosts[self.leader() % len(hosts)]]
+        options = {"duration": f"{round(seconds * 1000)}ms", "warm_up": f"{round(warm_up * 1000)}ms", **workload.options}
+        if workload.command not in ("lock", "watch"):
+            options |= {"keys": self.keys, "data": DATA_BYTES, "threads": min(self.threads, options["connections"])}
+        before = self.cpu_seconds()
+        result = self.generate(workload.command, hosts, options)
+        result["cpu_us"] = (self.cpu_seconds() - before) * 1e6 / max(1, result["per_second"] * (seconds + warm_up))
+        return result
+
+    def cpu_seconds(self):
+        # This is the id that clock_getcpuclockid(3) returns. The clock also counts threads that have ended.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
+
+    def resident_bytes(self):
+        return max(resident_bytes(pid)[0] for pid in self.pids)
+
+
+class ZooKeeper(Contender):
+    """Apache's server or ours. `backend` is the value of `zoo.io`, or None for Apache's."""
+
+    def __init__(self, count, keys, network, backend=None):
+        super().__init__(count, keys, [server_binary(), "bench"])
+        kind, config = ("zoo", {"zoo.io": backend}) if backend else ("apache", {})
+        if count == 1:
+            self.servers = One(kind, config)
+            self.members = [self.servers.server]
+        else:
+            self.servers = Three(kind, config=config, network=network)
+            self.members, self.network = list(self.servers.ensemble.members.values()), self.servers.ensemble.network
+        for member, cores in zip(self.members, self.cores):
+            member.launch = on_cores(cores)
+        self.servers.__enter__()
+
+    hosts = property(lambda self: self.servers.hosts)
+    pids = property(lambda self: self.servers.pids)
+
+    def prepare(self):
+        self.load.prepare(self.hosts, keys=self.keys, data=DATA_BYTES)
+
+    def generate(self, command, hosts, options):
+        znodes = {"reuse": True} if "keys" in options else {"root": "/recipe"}
+        return self.load.run(command, hosts, name=command, **options, **znodes)
+
+    def leader(self):
+        return self.servers.ensemble.wait_settled(START_SECONDS_MAX)
+
+    def start(self, identity):
+        self.servers.ensemble.spawn([identity])
+
+    def kill(self, identity):
+        self.servers.ensemble.kill(identity)
+
+    def writer(self, identity):
+        """Yields after each attempt to write through this server whether it has succeeded. It keeps its session."""
+        ticket = {}
+        while True:
+            try:
+                client = Client(self.members[identity - 1], connect_seconds=1.0, **ticket)
+                try:
+                    ticket = client.ticket()
+                    while client.create("/failover").err in (OK, NODE_EXISTS):
+                        yield True
+                finally:
+                    client.drop()
+            except Refused:
+                ticket = {}
+            except Gone:
+                pass
+            yield False
+
+    def close(self):
+        self.servers.close()
+
+
+class Etcd(Contender):
+    def __init__(self, count, keys, network):
+        super().__init__(count, keys, [bench_binary("etcd", "ZOO_ETCD_BENCH")])
+        self.folder = tempfile.mkdtemp(prefix="etcd-", dir=os.environ["ZOO_TEST_TMP"])
+        self.network, self.processes = NETWORKS[network if count > 1 else "loopback"](self.ids), {}
+        try:
+            for identity in self.ids:
+                self.start(identity)
+            self.leader()
+        except BaseException:
+            self.close()
+            raise
+
+    hosts = property(lambda self: [self.address(identity, 0) for identity in self.ids])
+    pids = property(lambda self: [process.pid for process in self.processes.values()])
+
+    def address(self, identity, port):
+        return f"{self.network.host(identity)}:{self.network.ports[identity][port]}"
+
+    def start(self, identity):
+        clients, peers = (f"http://{self.address(identity, port)}" for port in (0, 1))
+        cluster = ",".join(f"{each}=http://{self.address(each, 1)}" for each in self.ids)
+        # etcd keeps all old values unless it is told otherwise, and would soon reach its quota.
+        options = {"name": identity, "data-dir": os.path.join(self.folder, str(identity)), "initial-cluster": cluster,
+                   "listen-client-urls": clients, "advertise-client-urls": clients, "listen-peer-urls": peers,
+                   "initial-advertise-peer-urls": peers, "quota-backend-bytes": 8 << 30, "auto-compaction-retention": "1h",
+                   "logger": "zap", "log-level": "error"}
+        command = self.network.wrap(identity, [ETCD, *(f"--{key}={value}" for key, value in options.items())])
+        with open(os.path.join(self.folder, f"{identity}.log"), "ab") as log:
+            self.processes[identity] = spawn_child(launched(on_cores(self.cores[identity - 1]), command), stdin=subprocess.DEVNULL,
+                                                   stdout=log, stderr=log, start_new_session=True)
+
+    def kill(self, identity):
+        process = self.processes.pop(identity)
+        process.kill()
+        process.wait()
+
+    def ask(self, identity, method, request, seconds_max):
+        """Calls the JSON gateway. Returns None after a failure."""
+        connection = http.client.HTTPConnection(self.address(identity, 0), timeout=seconds_max)
+        try:
+            with suppress(OSError, http.client.HTTPException):
+                connection.request("POST", f"/v3/{method}", json.dumps(request))
+                response = connection.getresponse()
+                return json.load(response) if response.status == 200 else None
+        finally:
+            connection.close()
+
+    def leader(self):
+        def settled():
+            states = {identity: self.ask(identity, "maintenance/status", {}, 2.0) for identity in self.ids}
+            if all(states.values()) and len({(state.get("leader"), state.get("raftAppliedIndex")) for state in states.values()}) == 1:
+                return next((identity for identity, state in states.items() if state["header"]["member_id"] == state.get("leader")), None)
+        return wait_for("all of etcd's servers follow one leader", settled, START_SECONDS_MAX)
+
+    def writer(self, identity):
+        # A write that was forwarded to a dead leader waits for 7 s, so the client gives up early.
+        key = base64.b64encode(b"/failover").decode()
+        while True:
+            yield self.ask(identity, "kv/put", {"key": key}, 0.1) is not None
+
+    def prepare(self):
+        self.load.start_command("prepare", self.hosts, "prepare", {"keys": self.keys, "data": DATA_BYTES, "connections": 8}).result()
+
+    def generate(self, command, hosts, options):
+        return self.load.start_command(command, hosts, command, options).result()
+
+    def close(self):
+        for identity in list(self.processes):
+            self.kill(identity)
+        self.network.close()
+        shutil.rmtree(self.folder, ignore_errors=True)

@@ -1,0 +1,113 @@
+"""Turns the results of the comparison into tables and plots, for the HTML report and for the two README files."""
+
+import statistics
+from pathlib import Path
+
+from benches.compare.lib import machine, plot
+from benches.compare.lib import workloads as work
+from benches.compare.lib.figures import markdown, with_unit
+from tests import ROOT
+
+OURS, APACHE, ETCD = SIDES = ("zoo_server", "Apache ZooKeeper", "etcd")
+BACKENDS = ("io_uring", "epoll")
+BEGIN, END = "<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
+HEADLINES = [work.LONE_WRITE, work.LOCK, *work.READS, work.WATCH, work.PIPELINED_READS, work.PIPELINED_WRITES, *work.WORKLOADS[3]]
+MISSING = "not measured"
+
+
+def seconds_of(run):
+    """The operations of each whole second. The timeline may omit a second that had none."""
+    counts = {second: operations for second, operations, *_ in run["timeline"]}
+    return [counts.get(second, 0) for second in range(int(run["seconds"]))]
+
+
+FIGURES = {"Mean": (lambda run: run["per_second"], "/s"), "Worst second": (lambda run: min(seconds_of(run)), "/s"),
+           "p99": (lambda run: run["latency_us"]["p99"], "us"), "p99.9": (lambda run: run["latency_us"]["p999"], "us")}
+
+
+def median(runs, figure):
+    return statistics.median(map(figure, runs))
+
+
+def cell(runs, figure, unit):
+    return with_unit(median(runs, figure), unit) if runs else MISSING
+
+
+def typical(runs):
+    """The round with the median rate."""
+    return sorted(runs, key=lambda run: run["per_second"])[len(runs) // 2]
+
+
+class Report:
+    def __init__(self, results):
+        self.results = results
+
+    def about(self):
+        options = self.results["options"]
+        return (f"Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
+                f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}, with {options['seconds']:g} s for each measurement.")
+
+    def workloads(self):
+        rows = [["" if side != OURS else f"**{name}**", side, *(cell(of.get(side), *figure) for figure in FIGURES.values())]
+                for name, of in self.results["workloads"].items() for side in SIDES]
+        return "Throughput and latency", ["Workload", "Server", *FIGURES], rows
+
+    def others(self):
+        rows = [[name, *(cell(of["values"].get(side), float, of["unit"]) for side in SIDES)] for name, of in self.results["others"].items()]
+        return "Failures and resources", ["Figure", *SIDES], rows
+
+    def backends(self):
+        rows = []
+        for name, of in self.results["backends"].items():
+            if all(of.get(backend) for backend in BACKENDS):
+                row = [name, *(cell(of[backend], *FIGURES["Mean"]) for backend in BACKENDS)]
+                for figure in ("per_second", "cpu_us"):
+                    ratios = [ring[figure] / epoll[figure] for ring, epoll in zip(*(of[backend] for backend in BACKENDS))]
+                    row.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+                rows.append(row)
+        options = self.results["options"]
+        title = f"io_uring against epoll, in {options['backend_rounds']} rounds of {options['backend_seconds']:g} s"
+        return title, ["Workload", *BACKENDS, "Ratio of the rates", "Ratio of the CPU time per operation"], rows
+
+    def tables(self):
+        return [table for table in (self.workloads(), self.others(), self.backends(), *self.results["fio"]) if table[2]]
+
+    def runs(self, name):
+        of = self.results["workloads"][name]
+        return {side: typical(of[side]) for side in SIDES if of.get(side)}
+
+    def throughput_plot(self, name):
+        series = {side: list(enumerate(seconds_of(run), 1)) for side, run in self.runs(name).items()}
+        return plot.lines(f"{name}: throughput over time", "second", "operations per second", series, plot.Linear, plot.Linear)
+
+    def latency_plot(self, name):
+        series = {side: [(100 / (100 - percent), us / 1000) for percent, us, *_ in run["percentiles"] if percent <= 99.99]
+                  for side, run in self.runs(name).items()}
+        return plot.lines(f"{name}: latency by percentile", "percentile", "milliseconds", series, plot.Percentiles)
+
+    def text(self):
+        parts = [self.about(), *(f"Not measured: {what}." for what in self.results["missing"])]
+        return "\n\n".join(parts + [f"### {title}\n\n{markdown(header, rows)}" for title, header, rows in self.tables()])
+
+    def page(self):
+        parts = [plot.paragraph(self.about()), *(plot.paragraph(f"Not measured: {what}.") for what in self.results["missing"]),
+                 plot.paragraph("“32 × 32” means 32 connections with 32 outstanding requests each. benches/README.md has the method.")]
+        for title, header, rows in self.tables():
+            parts += [plot.paragraph(title, "h2"), plot.table(header, [[cell.replace("**", "") for cell in row] for row in rows])]
+        for name in self.results["workloads"]:
+            parts += [plot.paragraph(name, "h2"), self.throughput_plot(name), self.latency_plot(name)]
+        return plot.page("zoo_server, Apache ZooKeeper and etcd", parts)
+
+    def headlines(self):
+        def row(workload, figure, suffix=""):
+            return [workload.name + suffix, *(cell(self.results["workloads"][workload.name].get(side), *FIGURES[figure]) for side in SIDES)]
+        rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
+        return markdown(["", *SIDES], rows + [row for row in self.others()[2] if not row[0].startswith("Idle")])
+
+    def write_readmes(self):
+        for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):
+            before, rest = Path(ROOT, page).read_text().split(BEGIN)
+            Path(ROOT, page).write_text(f"{before}{BEGIN}\n\n{text}\n\n{rest[rest.index(END):]}")
+        images = Path(ROOT, "src", "guide", "images")
+        (images / "throughput.svg").write_text(self.throughput_plot(work.PIPELINED_WRITES.name) + "\n")
+        (images / "latency.svg").write_text(self.latency_plot(work.FIXED_RATE.name) + "\n")
