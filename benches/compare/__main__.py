@@ -126,7 +126,7 @@ class Comparison:
             used = contender.cpu_seconds() - before[side]
             self.note(f"Idle CPU time of {'one server' if count == 1 else 'three servers'}", "% of a core", side, 100 * used / IDLE_SECONDS)
             if count == 1:
-                self.note("Resident memory after creating the znodes", "bytes", side, contender.resident_bytes())
+                self.note("Resident memory of one server", "bytes", side, contender.resident_bytes())
 
     def measure_pause(self, sides, fault):
         for side in in_turns(sides, 1 if self.options.quick else FAILOVER_ROUNDS):

@@ -20,6 +20,7 @@ use zoo_core::storage::log::format::{FRAME_HEADER_LEN, FrameLayout, RECORD_HEADE
 use zoo_core::storage::log::{Batch, BatchBuilder};
 use zoo_core::storage::recovery;
 use zoo_core::storage::snapshot::{SnapshotInfo, SnapshotSource};
+use zoo_runtime::rt::clock;
 use zoo_runtime::rt::ring::{self, Durability, Ring};
 
 /// The log id used by the benchmarks.
@@ -141,6 +142,8 @@ impl Log {
     }
 
     fn step(&mut self) {
+        // Without the time, the core reads the modification time for every frame, which makes the write slower.
+        self.core.set_time(clock::now());
         while self.core.step(&mut self.disk) {
             self.report();
             // Poll for completions between steps, as the log thread does.

@@ -193,6 +193,11 @@ class Etcd(Contender):
 
     def prepare(self):
         self.load.start_command("prepare", self.hosts, "prepare", {"keys": self.keys, "data": DATA_BYTES, "connections": 8}).result()
+        # After large transactions, etcd 3.4 allocates a large buffer for every read, until it restarts.
+        for identity in self.ids:
+            self.kill(identity)
+            self.start(identity)
+            self.leader()
 
     def generate(self, command, hosts, options):
         return self.load.start_command(command, hosts, command, options).result()
