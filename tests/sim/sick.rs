@@ -121,10 +121,26 @@ impl World {
         let may_win = sickness == Sickness::Deaf && self.plan.failover_ms == 0;
         let lost = if may_win { u64::from(INIT_LIMIT + 1) * self.plan.tick() } else { 0 };
         let is_replaced = |world: &Self| world.leader().is_some_and(|new| world.servers[new].current_epoch > epoch);
-        if !self.run_checking(bound, 1_000, |world| world.has_left(leader, epoch)) {
+        if !self.await_departure(leader, epoch, sickness, bound) {
             self.check(Err(format!("server {leader} is {sickness:?}, and still has its followers after {bound} µs")));
         } else if !self.run_until(lost + ELECTION_MAX, is_replaced) {
             self.check(Err(format!("server {leader} is {sickness:?}, and the others elect no leader in time")));
+        }
+    }
+
+    /// Returns whether the followers leave in time. A deaf leader's own proposals, such as the end of a container, are signs
+    /// of life. Each restarts the `bound`, until `syncLimit` ends the term.
+    fn await_departure(&mut self, leader: usize, epoch: Epoch, sickness: Sickness, bound: u64) -> bool {
+        let end = self.now + bound.max(u64::from(SYNC_LIMIT + 1) * self.plan.tick());
+        let proposed = |world: &Self| (sickness == Sickness::Deaf).then(|| world.ledger.disk_states[leader].last());
+        loop {
+            let (before, left) = (proposed(self), bound.min(end.saturating_sub(self.now)));
+            if !self.run_checking(left, 1_000, |world| world.has_left(leader, epoch) || proposed(world) != before) {
+                return false;
+            }
+            if self.has_left(leader, epoch) {
+                return true;
+            }
         }
     }
 

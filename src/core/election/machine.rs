@@ -271,7 +271,13 @@ impl Election {
     /// this server can join. Any winner is safe, because `zab` checks its history.
     ///
     /// The time also applies to the candidates that are still avoided. Otherwise two bad ones could take turns forever.
+    ///
+    /// A server that is no voter avoids nobody. It may be one in a proposed configuration that it does not know. Two such
+    /// servers would keep ending each other's round, and never support the candidate together (seed 7026052).
     pub fn avoid(&mut self, candidate: ServerId, until: Instant) {
+        if !self.is_voter() {
+            return;
+        }
         self.avoided.entry(candidate).or_insert(until);
         self.avoided.values_mut().for_each(|end| *end = until.max(*end));
     }

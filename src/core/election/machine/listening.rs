@@ -128,7 +128,9 @@ impl Election {
         let my_id = self.options.my_id;
         // A vote may name this server for a history that it has lost. It counts too, or its sender could keep it forever.
         // If this server wins with it, discovery finds the better history, and the next round has fresh votes.
-        let is_usable = |vote: &Vote| !self.avoided.contains_key(&vote.leader);
+        // A vote for an avoided candidate is an answer too, unless that candidate would become the floor (seed 7023266).
+        let own = Vote { leader: my_id, ..self.own }.rank();
+        let is_usable = |vote: &Vote| !self.avoided.contains_key(&vote.leader) || vote.rank() < own;
         let answers = || received.iter().filter(|(_, vote)| vote.state == ServerState::Looking && is_usable(vote));
         let answered: BTreeSet<_> = answers().map(|(from, _)| *from).chain([my_id]).collect();
         let complete = answers().filter(|(_, vote)| vote.zxid != LOST).map(|(from, _)| *from).collect();
@@ -148,7 +150,6 @@ impl Election {
         self.listening = None;
         // Set `vote_floor` to the best candidate that the other voters reported. From now on, this server never votes
         // for a worse candidate. No floor is needed if this server ranks at least as high as the best candidate.
-        let own = self.initial().rank();
         self.vote_floor = best.filter(|best| best.rank() > own);
         self.begin_round(now);
     }

@@ -1112,6 +1112,29 @@ fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
 }
 
 #[test]
+fn an_observer_avoids_no_candidate() {
+    let mut election = Election::new(options(2, plain(1, 1)));
+    election.avoid(ServerId(1), at(1000));
+    election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
+    election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 9, 1));
+    election.tick(at(300));
+    assert_eq!(outcome(&mut election), Some((1, Observing)));
+}
+
+#[test]
+fn a_recovering_server_outvotes_an_avoided_candidate_only_with_a_better_history() {
+    for (own, votes) in [(10, true), (8, false)] {
+        let mut election = Election::new(options(2, plain(3, 0)));
+        election.avoid(ServerId(1), at(1000));
+        election.listen(at(0), Zxid::new(Epoch(1), own), [Epoch(1); 2], Trust::Recovering);
+        for from in [1, 3] {
+            election.handle(at(1), ServerId(from), &notification_of(Looking, 1, 9, 1));
+        }
+        assert_eq!(election.vote().zxid, if votes { Zxid::new(Epoch(1), own) } else { LOST });
+    }
+}
+
+#[test]
 fn a_failure_with_one_candidate_extends_the_time_for_the_others() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.avoid(ServerId(3), at(100));
