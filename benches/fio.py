@@ -164,8 +164,9 @@ def efficiency(bench, rounds):
             return middle(of[name]) / middle(of[best])
 
         each = sorted(ours / fio for ours, fio in zip(of["ours"], of[best]))
+        spread = f" ({each[0]:.2f} to {each[-1]:.2f})" if rounds > 1 else ""
         by_times = quickest / middle(times[size]["ours"])
-        rows.append([name_of(size), *(f"{middle(of[name]):,.0f} /s" for name in names[:3]), f"{ratio('ours'):.2f} ({each[0]:.2f} to {each[-1]:.2f})",
+        rows.append([name_of(size), *(f"{middle(of[name]):,.0f} /s" for name in names[:3]), f"{ratio('ours'):.2f}{spread}",
                      *(f"{value:.2f}" for value in (by_times, ratio("lone"), ratio("as it runs")))])
         if (by_times if busy else ratio("ours")) < TARGET:
             short.append(name_of(size))

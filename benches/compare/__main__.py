@@ -41,7 +41,6 @@ FREE_GIB_MIN = 30
 # Apache runs all workloads for this long before the first measurement, so that the JVM compiles its code.
 JVM_WARM_UP_SECONDS = 20
 FAILOVER_ROUNDS = 3
-IDLE_SECONDS = 5
 # 10,000 clients, and some files.
 DESCRIPTORS_MIN = 11_000
 
@@ -93,7 +92,8 @@ class Comparison:
                 self.miss("io_uring, which cannot serve the sockets of this machine; zoo_server uses epoll")
                 backends = {}
             sides = {OURS: ours, APACHE: start(APACHE, lambda: ZooKeeper(*settings)), ETCD: start(ETCD, lambda: Etcd(*settings))}
-            self.measure_idle(sides, count)
+            for side in sides if count == 1 else []:
+                self.note("Resident memory of one server", "bytes", side, sides[side].resident_bytes())
             for workload in [] if self.options.quick else reversed(WORKLOADS[count]):
                 self.run(APACHE + " warms up", sides[APACHE], workload, JVM_WARM_UP_SECONDS / len(WORKLOADS[count]), 0)
             for workload in WORKLOADS[count]:
@@ -117,16 +117,6 @@ class Comparison:
         for side in in_turns(sides, rounds) if sides else []:
             if result := self.run(side, sides[side], workload, seconds, warm_up):
                 self.results[table].setdefault(workload.name, {}).setdefault(side, []).append(result)
-
-    def measure_idle(self, sides, count):
-        self.wait_quiet()
-        before = {side: contender.cpu_seconds() for side, contender in sides.items()}
-        time.sleep(IDLE_SECONDS)  # the measured interval
-        for side, contender in sides.items():
-            used = contender.cpu_seconds() - before[side]
-            self.note(f"Idle CPU time of {'one server' if count == 1 else 'three servers'}", "% of a core", side, 100 * used / IDLE_SECONDS)
-            if count == 1:
-                self.note("Resident memory of one server", "bytes", side, contender.resident_bytes())
 
     def measure_pause(self, sides, fault):
         for side in in_turns(sides, 1 if self.options.quick else FAILOVER_ROUNDS):

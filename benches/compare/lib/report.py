@@ -66,7 +66,7 @@ class Report:
                     row.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
                 rows.append(row)
         options = self.results["options"]
-        title = f"io_uring against epoll, in {options['backend_rounds']} rounds of {options['backend_seconds']:g} s"
+        title = f"io_uring against epoll (rounds: {options['backend_rounds']}, of {options['backend_seconds']:g} s each)"
         return title, ["Workload", *BACKENDS, "Ratio of the rates", "Ratio of the CPU time per operation"], rows
 
     def tables(self):
@@ -74,7 +74,12 @@ class Report:
 
     def runs(self, name):
         of = self.results["workloads"][name]
-        return {side: typical(of[side]) for side in SIDES if of.get(side)}
+        return {side + " (overloaded)" * self.is_overloaded(name, side): typical(of[side]) for side in SIDES if of.get(side)}
+
+    def is_overloaded(self, name, side):
+        """Whether the server has missed the fixed rate. Its latency then measures a growing queue."""
+        runs = self.results["workloads"][name].get(side)
+        return bool(name == work.FIXED_RATE.name and runs and median(runs, FIGURES["Mean"][0]) < 0.99 * work.FIXED_RATE.rate)
 
     def throughput_plot(self, name):
         series = {side: list(enumerate(seconds_of(run), 1)) for side, run in self.runs(name).items()}
@@ -100,9 +105,11 @@ class Report:
 
     def headlines(self):
         def row(workload, figure, suffix=""):
-            return [workload.name + suffix, *(cell(self.results["workloads"][workload.name].get(side), *FIGURES[figure]) for side in SIDES)]
+            of = self.results["workloads"].get(workload.name, {})
+            return [workload.name + suffix,
+                    *("overloaded" if of and self.is_overloaded(workload.name, side) else cell(of.get(side), *FIGURES[figure]) for side in SIDES)]
         rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
-        return markdown(["", *SIDES], rows + [row for row in self.others()[2] if not row[0].startswith("Idle")])
+        return markdown(["", *SIDES], rows + self.others()[2])
 
     def write_readmes(self):
         for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):
