@@ -16,6 +16,7 @@ import resource
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -176,19 +177,20 @@ def parse():
     parser.add_argument("--backend-seconds", type=positive(int), default=6, help="default: 6")
     parser.add_argument("--only", action="append", choices=PARTS, help="only one server, three servers or fio; may be repeated")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
-    parser.add_argument("--no-set-up", action="store_true", help="install and build nothing; measure ZOO_SERVER, if it is set")
+    parser.add_argument("--no-set-up", action="store_true", help=f"skip the packages and the server's build. ZOO_SERVER, {' and '.join(BENCHES.values())} may name binaries")
     parser.add_argument("--readme", action="store_true", help="measure nothing, but write the last results to both README files")
     options = parser.parse_args()
     if options.quick:
-        vars(options).update(rounds=1, seconds=1, keys=10_000, backend_rounds=1, backend_seconds=1)
+        vars(options).update(rounds=1, seconds=2, keys=10_000, backend_rounds=1, backend_seconds=1)
     return options
 
 
 def check_machine(folder):
     try:
         os.makedirs(folder, exist_ok=True)
+        tempfile.TemporaryFile(dir=folder).close()
     except OSError as error:
-        sys.exit(f"benches/compare/run: cannot create {folder}: {error.strerror}")
+        sys.exit(f"benches/compare/run: cannot write to {folder}: {error.strerror}")
     if (free := shutil.disk_usage(folder).free >> 30) < FREE_GIB_MIN:
         sys.exit(f"benches/compare/run: {folder} has {free} GiB free, but needs {FREE_GIB_MIN}; choose another with --folder")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -210,6 +212,9 @@ def main():
         return write_readmes()
     check_machine(options.folder)
     set_up(not options.no_set_up, BENCHES)
+    for program in (server_binary(), ETCD_BINARY):
+        if not os.access(program, os.X_OK):
+            sys.exit(f"benches/compare/run: cannot run {program}; omit --no-set-up, and unset ZOO_SERVER")
     for bench, variable in BENCHES.items():
         os.environ[variable] = bench_binary(bench, variable)
     os.environ |= {"ZOO_TEST_TMP": options.folder, "ZOO_APACHE_CP": fetch(NEWEST).class_path}

@@ -10,8 +10,10 @@ from benches.compare.lib.sides import ROOT
 
 def set_up(is_wanted, benches=()):
     """Installs and builds everything before the measurements start, unless `--no-set-up` is given."""
-    # Stop the servers and remove their data on SIGTERM too.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    # Stop the servers and remove their data after a signal too.
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda number, _: sys.exit(128 + number))
     if not is_wanted:
         return
     subprocess.run([os.path.join(ROOT, "tests", "lib", "setup"), "--bench"], check=True)

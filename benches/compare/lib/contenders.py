@@ -13,13 +13,14 @@ import subprocess
 import tempfile
 import time
 from contextlib import suppress
+from pathlib import Path
 
 from benches.compare.lib.load import Load
 from benches.compare.lib.sides import START_SECONDS_MAX, One, Three, resident_bytes, server_binary
 from benches.compare.lib.workloads import DATA_BYTES
 from tests import TEST_ENV
 from tests.lib.bench_binary import bench_binary
-from tests.lib.client import NODE_EXISTS, OK, Client, Gone, Refused
+from tests.lib.client import OK, Client, Gone, Refused
 from tests.lib.ensemble import NETWORKS
 from tests.lib.servers import launched, spawn_child
 from tests.lib.wait import wait_for
@@ -29,9 +30,15 @@ ETCD = os.path.join(TEST_ENV, "etcd", "etcd")
 DIVIDED_CORES_MIN = 8
 
 
+def place_of(core):
+    """Sorts the threads of one physical core, and the cores of one socket, next to each other."""
+    files = (Path(f"/sys/devices/system/cpu/cpu{core}/topology", name) for name in ("physical_package_id", "core_id"))
+    return [int(file.read_text()) for file in files if file.exists()], core
+
+
 def divide_cores(count):
     """Returns the cores of the load generator, and those of each of `count` servers."""
-    cores = sorted(os.sched_getaffinity(0))
+    cores = sorted(os.sched_getaffinity(0), key=place_of)
     if len(cores) < DIVIDED_CORES_MIN:
         return cores, [cores] * count
     quarter = len(cores) // 4
@@ -116,7 +123,8 @@ class ZooKeeper(Contender):
                 client = Client(self.members[identity - 1], connect_seconds=1.0, **ticket)
                 try:
                     ticket = client.ticket()
-                    while client.create("/failover").err in (OK, NODE_EXISTS):
+                    client.create("/failover")
+                    while client.set("/failover", b"").err == OK:
                         yield True
                 finally:
                     client.drop()
@@ -180,6 +188,9 @@ class Etcd(Contender):
 
     def leader(self):
         def settled():
+            for identity, process in self.processes.items():
+                if process.poll() is not None:
+                    raise RuntimeError(f"etcd has exited: {Path(self.folder, f'{identity}.log').read_text()[-1000:]}")
             states = {identity: self.ask(identity, "maintenance/status", {}, 2.0) for identity in self.ids}
             if all(states.values()) and len({(state.get("leader"), state.get("raftAppliedIndex")) for state in states.values()}) == 1:
                 return next((identity for identity, state in states.items() if state["header"]["member_id"] == state.get("leader")), None)

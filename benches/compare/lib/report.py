@@ -30,7 +30,10 @@ def median(runs, figure):
 
 
 def cell(runs, figure, unit):
-    return with_unit(median(runs, figure), unit) if runs else MISSING
+    if not runs:
+        return MISSING
+    value = median(runs, figure)
+    return with_unit(value, unit) if value or unit != "us" else "no response"
 
 
 def typical(runs):
@@ -44,7 +47,8 @@ class Report:
 
     def about(self):
         options = self.results["options"]
-        return (f"Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
+        warning = "This is a smoke test, whose figures mean nothing. " * options["quick"]
+        return (f"{warning}Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
                 f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}, with {options['seconds']:g} s for each measurement.")
 
     def workloads(self):

@@ -132,7 +132,8 @@ pub enum ElectionAction {
     /// A notification carried a newer ensemble configuration, and the election now uses it. The caller must save that
     /// configuration (Apache's `QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
-    /// Reports that the leader that this server has chosen is looking in a later round, so it has given up.
+    /// Reports that the leader that this server has chosen has given up: it is looking in a later round, or supports
+    /// a better candidate.
     LeaderLooking,
 }
 
@@ -340,12 +341,21 @@ impl Election {
             }
             self.count(now, from, notification);
         } else if notification.state == ServerState::Looking {
-            let has_given_up = from == self.vote().leader && notification.election_epoch > self.round;
-            if has_given_up && !self.actions.contains(&ElectionAction::LeaderLooking) {
+            if self.has_leader_given_up(from, &Vote::of(notification))
+                && !self.actions.contains(&ElectionAction::LeaderLooking)
+            {
                 self.actions.push_back(ElectionAction::LeaderLooking);
             }
             self.send(from);
         }
+    }
+
+    /// Whether this `vote` of a looking server shows that the chosen leader will not lead. It is then in a later round, or
+    /// has heard of a better candidate just after this server decided. Within a round, it never returns to a worse one.
+    fn has_leader_given_up(&self, from: ServerId, vote: &Vote) -> bool {
+        let supports_other = vote.leader != from && vote.is_better_than(&self.vote(), self.membership());
+        from == self.vote().leader
+            && (vote.election_epoch > self.round || vote.election_epoch == self.round && supports_other)
     }
 
     /// Tells the election that `peer` has become reachable. The election resends its vote, because earlier messages may

@@ -1151,8 +1151,12 @@ fn a_server_learns_that_its_chosen_leader_has_given_up() {
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
     election.tick(at(300));
     assert_eq!(outcome(&mut election), Some((3, Following)));
-    for (from, round, has_given_up) in [(3, 1, false), (2, 2, false), (3, 2, true)] {
-        election.handle(at(301), ServerId(from), &notification_of(Looking, 3, 9, round));
+    // The sender, its candidate, that candidate's last zxid, and the round.
+    let harmless = [(3, 3, 9, 1), (2, 3, 9, 2), (3, 2, 8, 1), (3, 2, 10, 0), (2, 2, 10, 1)].map(|vote| (vote, false));
+    for ((from, leader, zxid, round), has_given_up) in
+        harmless.into_iter().chain([((3, 3, 9, 2), true), ((3, 2, 10, 1), true)])
+    {
+        election.handle(at(301), ServerId(from), &notification_of(Looking, leader, zxid, round));
         let actions: Vec<_> = std::iter::from_fn(|| election.poll()).collect();
         assert_eq!(actions.contains(&ElectionAction::LeaderLooking), has_given_up, "{from} {round}");
     }
