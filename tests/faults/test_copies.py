@@ -94,7 +94,7 @@ def test_repair_command(start_server, temp_folder, tmp_path):
         done = zoo_server("repair", server.config_file, *words)
         return done.returncode, done.stdout + done.stderr
 
-    assert repair() == (0, "nothing to repair: the server can recover its data\n")
+    assert repair("--log-level", "warn") == (0, "nothing to repair: the server can recover its data\n")
     segment = used_segments(temp_folder)[-1]
     flip_bit_in(segment, writer.acknowledged[7].encode())
     code, said = server.fails_to_start()
