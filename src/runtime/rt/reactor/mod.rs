@@ -8,10 +8,12 @@
 //! | this file | the turn, the timers and the sockets as tasks see them |
 //! | `driver` | the interface of `epoll` and `uring` |
 //! | `batch` | the writes that `uring` sends together |
+//! | `crowd` | when `uring` waits for several requests |
 //! | `ring`, `buffers` | the memory that `uring` shares with the kernel |
 
 mod batch;
 mod buffers;
+mod crowd;
 mod driver;
 mod epoll;
 mod ring;

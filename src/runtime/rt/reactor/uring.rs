@@ -18,6 +18,7 @@ use slab::Slab;
 
 use super::batch::Batch;
 use super::buffers::{BUFFERS, Chain, Filled};
+use super::crowd::{Crowd, GATHER_MAX, GATHERED};
 use super::driver::{Driver, Lease, try_read, wake};
 use super::ring::{Completion, Kind, Ring};
 use crate::rt::bell::Bell;
@@ -37,6 +38,7 @@ pub(super) struct Uring {
     batch: Batch,
     /// The sockets that have reached [`HELD_MAX`] since the last wait.
     holding: Vec<usize>,
+    crowd: Crowd,
 }
 
 struct Socket {
@@ -99,7 +101,14 @@ impl Socket {
 
 impl Uring {
     pub(super) fn new(ring: Ring, bell: Arc<Bell>) -> Self {
-        Self { ring, bell, sockets: Slab::new(), batch: Batch::default(), holding: Vec::new() }
+        Self {
+            ring,
+            bell,
+            sockets: Slab::new(),
+            batch: Batch::default(),
+            holding: Vec::new(),
+            crowd: Crowd::new(Instant::now()),
+        }
     }
 
     /// Passes the batch to the ring, unless its lease has ended.
@@ -142,7 +151,8 @@ impl Uring {
                     self.release_if_removed(key);
                 }
                 Completion::Bell { is_over: true } => self.ring.watch_bell(self.bell.event_fd().as_raw_fd()),
-                Completion::Bell { is_over: false } | Completion::Canceled => {}
+                Completion::Bell { is_over: false } => self.crowd.note_bell(),
+                Completion::Canceled => {}
             }
         }
         count
@@ -159,6 +169,7 @@ impl Uring {
     }
 
     fn on_input(&mut self, key: usize, filled: Option<Filled>, end: Option<i32>) {
+        self.crowd.note_input(key);
         let socket = &mut self.sockets[key];
         if let Some(filled) = filled {
             self.ring.buffers_mut().append(&mut socket.received, filled);
@@ -310,10 +321,16 @@ impl Driver for Uring {
                 self.ring.cancel(key, Kind::Input, 0);
             }
         }
-        let has_woken = self.send_if_alone();
+        let now = Instant::now();
+        let gathers = self.crowd.is_dense(now) && deadline.is_none_or(|deadline| deadline >= now + GATHER_MAX);
+        let has_woken = !gathers && self.send_if_alone();
         self.start_sends();
-        let deadline = if has_woken { Some(Instant::now()) } else { deadline };
-        self.ring.wait(deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())))?;
+        if gathers {
+            self.ring.gather(GATHERED, GATHER_MAX)?;
+        } else {
+            let deadline = if has_woken { Some(now) } else { deadline };
+            self.ring.wait(deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())))?;
+        }
         let count = self.complete_all();
         Ok(count + self.complete_up_to(TURN_EVENTS)? > 0 || has_woken)
     }
