@@ -18,52 +18,12 @@ pub enum Kind {
 impl Kind {
     /// Classifies an operation.
     pub const fn of(op: OpCode) -> Self {
-        match op.logged_as() {
-            OpCode::CREATE
-            | OpCode::CREATE2
-            | OpCode::CREATE_CONTAINER
-            | OpCode::CREATE_TTL
-            | OpCode::DELETE
-            | OpCode::DELETE_CONTAINER
-            | OpCode::SET_DATA
-            | OpCode::SET_ACL
-            | OpCode::MULTI
-            | OpCode::CHECK
-            | OpCode::RECONFIG
-            | OpCode::CREATE_SESSION
-            | OpCode::CLOSE_SESSION => Self::Update,
-            _ => Self::Read,
-        }
+        if op.class().is_update() { Self::Update } else { Self::Read }
     }
 }
 
-/// Number of histograms: one per client operation, and a last one for unknown opcodes.
-const PLACES: usize = 42;
-const UNKNOWN: usize = PLACES - 1;
-
-/// The index of an operation's histogram.
-const fn place(op: OpCode) -> usize {
-    match op.0 {
-        number @ 0..=22 => number as usize,
-        number @ 100..=107 => number as usize - 77,
-        -10 => 31,
-        -11 => 32,
-        number @ 500..=507 => number as usize - 467,
-        _ => UNKNOWN,
-    }
-}
-
-/// The operation for a histogram index; `None` for [`UNKNOWN`].
-const fn at_place(place: usize) -> Option<OpCode> {
-    match place {
-        0..=22 => Some(OpCode(place as i32)),
-        23..=30 => Some(OpCode(place as i32 + 77)),
-        31 => Some(OpCode::CREATE_SESSION),
-        32 => Some(OpCode::CLOSE_SESSION),
-        33..=40 => Some(OpCode(place as i32 + 467)),
-        _ => None,
-    }
-}
+/// Number of histograms: one per operation, and a last one for unknown opcodes.
+const PLACES: usize = OpCode::ALL.len() + 1;
 
 /// Latencies by operation, from one shard or merged from several.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +32,7 @@ pub struct Operations(Table<PLACES>);
 impl Operations {
     /// Records `count` requests, each with the latency `took`.
     pub fn record_n(&mut self, op: OpCode, took: Duration, count: u64) {
-        self.0.record_n(place(op), took, count);
+        self.0.record_n(op.index(), took, count);
     }
 
     /// Adds the values of `other`.
@@ -87,17 +47,19 @@ impl Operations {
 
     /// Iterates over the operation types that have occurred. Yields Apache's name for each type, and its histogram.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &Histogram)> {
-        self.0.filled().map(|(place, histogram)| {
-            let name = at_place(place).and_then(OpCode::name).unwrap_or("unknown");
-            (name, histogram)
-        })
+        self.by_op().map(|(op, histogram)| (op.and_then(OpCode::name).unwrap_or("unknown"), histogram))
+    }
+
+    /// Like [`Self::iter`]. The operation is `None` for all unknown opcodes together.
+    pub fn by_op(&self) -> impl Iterator<Item = (Option<OpCode>, &Histogram)> {
+        self.0.filled().map(|(place, histogram)| (OpCode::ALL.get(place).copied(), histogram))
     }
 
     /// The merged histogram of all operations of one kind.
     pub fn of_kind(&self, kind: Kind) -> Histogram {
         let mut merged = Histogram::default();
-        for (place, histogram) in self.0.filled() {
-            if at_place(place).map_or(Kind::Read, Kind::of) == kind {
+        for (op, histogram) in self.by_op() {
+            if op.map_or(Kind::Read, Kind::of) == kind {
                 merged.merge(histogram);
             }
         }
@@ -120,7 +82,7 @@ mod tests {
 
     #[test]
     fn every_client_operation_is_recorded_under_its_name() {
-        for op in (-20..200).map(OpCode).filter(|op| *op != OpCode::ERROR) {
+        for op in (-20..600).map(OpCode) {
             let mut operations = Operations::default();
             operations.record_n(op, US(1), 1);
             let names: Vec<_> = operations.iter().map(|(name, _)| name).collect();

@@ -19,7 +19,7 @@ use crate::tree::{Change, Tree, Version};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
 use crate::wire::jute::Reader;
-use crate::wire::op::OpCode;
+use crate::wire::op::{Class, OpCode};
 use crate::wire::txn::Txn;
 
 /// Session settings of an ensemble member.
@@ -175,27 +175,23 @@ impl Pipeline {
         sink: &mut Sink<'_>,
     ) -> Done {
         let answered = sink.reply.len();
-        let done = match request.op {
-            OpCode::CREATE_SESSION => self.create_session_for(now, mono, request, sink),
+        let done = match request.op.class() {
+            Class::CreateSession => self.create_session_for(now, mono, request, sink),
             // Like Apache, create a `closeSession` transaction even for an unknown session, because the learner waits
             // for that transaction.
-            OpCode::CLOSE_SESSION => self.close(now, request.session, request.xid.0, sink),
-            op if op.logged_as() == OpCode::MULTI => self.multi(now, request, sink),
-            OpCode::CREATE
-            | OpCode::CREATE2
-            | OpCode::CREATE_CONTAINER
-            | OpCode::CREATE_TTL
-            | OpCode::DELETE
-            | OpCode::SET_DATA
-            | OpCode::SET_ACL => self.single(now, request, true, sink),
-            OpCode::RECONFIG => self.reconfig(now, request, true, sink),
+            Class::CloseSession => self.close(now, request.session, request.xid.0, sink),
+            Class::Multi | Class::KeeperWrite => self.multi(now, request, sink),
+            Class::Write => self.single(now, request, true, sink),
+            Class::Reconfig => self.reconfig(now, request, true, sink),
             // Clients may not send these operations. An Apache learner forwards them anyway, and waits for a result.
-            OpCode::CHECK | OpCode::DELETE_CONTAINER => {
+            Class::Internal => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
                 self.commit_error(header, ErrorCode::UNIMPLEMENTED, sink)
             }
-            OpCode::ERROR if request.xid == Xid::MOVE => self.record_move(now, request.session, sink),
-            _ => self.unlogged(ErrorCode::OK),
+            Class::Unknown if (request.op, request.xid) == (OpCode::ERROR, Xid::MOVE) => {
+                self.record_move(now, request.session, sink)
+            }
+            Class::Sync | Class::Unknown | shard_classes!() => self.unlogged(ErrorCode::OK),
         };
         sink.reply.truncate(answered);
         Done { close: false, ..done }

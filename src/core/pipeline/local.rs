@@ -17,7 +17,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::jute::Reader;
 use crate::wire::keeper::KeeperWrite;
 use crate::wire::multi::{MultiOp, decode_as_multi};
-use crate::wire::op::OpCode;
+use crate::wire::op::{Class, OpCode};
 use crate::wire::request::CreateRequest;
 use crate::wire::response::put_header_reply;
 use crate::wire::txn::Txn;
@@ -261,26 +261,19 @@ impl Pipeline {
     /// transaction.
     pub fn route(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Route {
         let forward = |upgrade_ms, refused| Route::Forward { upgrade_ms, refused };
-        match request.op {
-            op if matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || self.is_keeper_write(op) => {
+        match self.class_of(request.op) {
+            Class::Write | Class::Multi | Class::KeeperWrite => {
                 match self.upgrade_for(request.session, request.op, request.body) {
                     Upgrade::NotNeeded => forward(None, None),
                     Upgrade::Needed => forward(Some(self.begin_upgrade(request.session).0), None),
                     Upgrade::Refused(err) => forward(None, Some(err)),
                 }
             }
-            OpCode::CREATE_CONTAINER
-            | OpCode::CREATE_TTL
-            | OpCode::DELETE
-            | OpCode::SET_DATA
-            | OpCode::SET_ACL
-            | OpCode::RECONFIG
-            | OpCode::SYNC => forward(None, None),
-            OpCode::CLOSE_SESSION if self.is_local(request.session) => {
-                Route::Answered(self.close_local(request, reply))
+            Class::CloseSession if self.is_local(request.session) => Route::Answered(self.close_local(request, reply)),
+            Class::Reconfig | Class::Sync | Class::CloseSession => forward(None, None),
+            Class::CreateSession | Class::Internal | Class::Unknown | shard_classes!() => {
+                Route::Answered(self.reject_unknown_op(request.xid, reply))
             }
-            OpCode::CLOSE_SESSION => forward(None, None),
-            _ => Route::Answered(self.reject_unknown_op(request.xid, reply)),
         }
     }
 
@@ -367,21 +360,10 @@ impl Pipeline {
     /// session. In read-only mode, all new sessions are [local](Self::create_local_session), regardless of the
     /// configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
-        match request.op.logged_as() {
-            OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),
-            OpCode::SYNC
-            | OpCode::CREATE
-            | OpCode::CREATE2
-            | OpCode::CREATE_TTL
-            | OpCode::CREATE_CONTAINER
-            | OpCode::DELETE
-            | OpCode::DELETE_CONTAINER
-            | OpCode::SET_DATA
-            | OpCode::SET_ACL
-            | OpCode::RECONFIG
-            | OpCode::MULTI
-            | OpCode::CREATE_SESSION
-            | OpCode::CLOSE_SESSION => {
+        match request.op.class() {
+            Class::CloseSession if self.is_local(request.session) => self.close_local(request, reply),
+            // Apache's list of the operations that it refuses lacks `check`.
+            class if class == Class::Sync || class.is_update() && request.op != OpCode::CHECK => {
                 put_header_reply(reply, request.xid, self.zxid, ErrorCode::NOT_READ_ONLY);
                 self.unlogged(ErrorCode::NOT_READ_ONLY)
             }

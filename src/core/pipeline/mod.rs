@@ -31,6 +31,13 @@
 //! | `reconfig` | membership changes |
 //! | [`acl`] [`auth`] `path` [`quota`] `container` | ACLs, identities, parent paths, quotas, container cleanup |
 
+/// The pattern for the classes of operations that a shard answers itself.
+macro_rules! shard_classes {
+    () => {
+        Class::Read | Class::LongRead | Class::KeeperRead | Class::Ping | Class::SetWatches | Class::Login
+    };
+}
+
 pub mod acl;
 pub mod auth;
 mod bound;
@@ -78,7 +85,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
 use crate::wire::multi::decode_as_multi;
-use crate::wire::op::OpCode;
+use crate::wire::op::{Class, OpCode};
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest, decode_path};
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::stat::Stat;
@@ -372,30 +379,25 @@ impl Pipeline {
             // The session has ended, so reply with an error. Apache would close the connection without a reply.
             return self.refuse(request.xid, ErrorCode::SESSION_EXPIRED, sink);
         }
-        match request.op {
-            OpCode::CREATE
-            | OpCode::CREATE2
-            | OpCode::CREATE_CONTAINER
-            | OpCode::CREATE_TTL
-            | OpCode::DELETE
-            | OpCode::SET_DATA
-            | OpCode::SET_ACL => self.single(now, request, false, sink),
-            OpCode::RECONFIG => self.reconfig(now, request, false, sink),
-            OpCode::MULTI => self.multi(now, request, sink),
-            op if self.is_keeper_write(op) => self.multi(now, request, sink),
-            OpCode::SYNC => self.sync(request, sink),
-            OpCode::CLOSE_SESSION => {
+        match self.class_of(request.op) {
+            Class::Write => self.single(now, request, false, sink),
+            Class::Reconfig => self.reconfig(now, request, false, sink),
+            Class::Multi | Class::KeeperWrite => self.multi(now, request, sink),
+            Class::Sync => self.sync(request, sink),
+            Class::CloseSession => {
                 let done = self.close(now, request.session, request.xid.0, sink);
                 put_header_reply(sink.reply, request.xid, done.zxid, done.err);
                 Done { close: true, ..done }
             }
-            _ => self.reject_unknown_op(request.xid, sink.reply),
+            Class::CreateSession | Class::Internal | Class::Unknown | shard_classes!() => {
+                self.reject_unknown_op(request.xid, sink.reply)
+            }
         }
     }
 
-    /// Whether `op` is a Keeper write, and this server knows those.
-    const fn is_keeper_write(&self, op: OpCode) -> bool {
-        op.is_keeper_write() && self.options.keeper_extensions
+    /// The class of a client's request. Keeper's writes are unknown to a server without the extensions.
+    const fn class_of(&self, op: OpCode) -> Class {
+        if op.is_keeper_write() && !self.options.keeper_extensions { Class::Unknown } else { op.class() }
     }
 
     /// Answers an unknown operation with UNIMPLEMENTED, and tells the caller to close the connection.

@@ -70,39 +70,9 @@ impl Requester<'_> {
 
 /// Whether this operation is a read, which [`answer`] handles. Two other operations, `auth` and `sasl`, are handled by
 /// the connection. All remaining operations go to [`Pipeline::process`](super::Pipeline::process).
+#[inline]
 pub const fn is_read(op: OpCode) -> bool {
-    matches!(
-        op,
-        OpCode::PING
-            | OpCode::EXISTS
-            | OpCode::GET_DATA
-            | OpCode::GET_ACL
-            | OpCode::GET_CHILDREN
-            | OpCode::GET_CHILDREN2
-            | OpCode::GET_ALL_CHILDREN_NUMBER
-            | OpCode::GET_EPHEMERALS
-            | OpCode::MULTI_READ
-            | OpCode::SET_WATCHES
-            | OpCode::SET_WATCHES2
-            | OpCode::ADD_WATCH
-            | OpCode::CHECK_WATCHES
-            | OpCode::REMOVE_WATCHES
-            | OpCode::WHO_AM_I
-    ) || op.is_keeper_read()
-}
-
-/// Whether `op` is a potentially slow read. Its cost grows with the size of the tree or of the request, even if its
-/// reply is short. One such read can take as long as thousands of ordinary reads. A caller that answers requests in a
-/// loop must therefore check the elapsed time after each one.
-pub const fn is_long(op: OpCode) -> bool {
-    matches!(
-        op,
-        OpCode::GET_ALL_CHILDREN_NUMBER
-            | OpCode::GET_EPHEMERALS
-            | OpCode::MULTI_READ
-            | OpCode::SET_WATCHES
-            | OpCode::SET_WATCHES2
-    ) || op.is_keeper_read()
+    op.class().is_read()
 }
 
 /// The watches that a request may set.

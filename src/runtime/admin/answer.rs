@@ -239,7 +239,7 @@ fn connection_line(out: &mut String, connection: &ConnectionStatus, full: bool) 
             format_args!(
                 ",sid={},lop={},est={},to={}",
                 session.id,
-                session.last_op.map_or("NA", operation_name),
+                session.last_op.map_or("NA", OpCode::abbreviation),
                 connection.accepted.0,
                 session.timeout_ms
             ),
@@ -262,42 +262,6 @@ fn connection_line(out: &mut String, connection: &ConnectionStatus, full: bool) 
         );
     }
     out.push_str(")\n");
-}
-
-/// The name of a connection's last operation (`lop`), as `FinalRequestProcessor` gives it.
-pub(super) fn operation_name(op: OpCode) -> &'static str {
-    match op {
-        OpCode::PING => "PING",
-        OpCode::CREATE_SESSION => "SESS",
-        OpCode::CLOSE_SESSION => "CLOS",
-        OpCode::MULTI => "MULT",
-        OpCode::MULTI_READ => "MLTR",
-        OpCode::CREATE
-        | OpCode::CREATE2
-        | OpCode::CREATE_TTL
-        | OpCode::CREATE_CONTAINER
-        | OpCode::CREATE_IF_NOT_EXISTS => "CREA",
-        OpCode::DELETE | OpCode::DELETE_CONTAINER | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => "DELE",
-        OpCode::SET_DATA => "SETD",
-        OpCode::RECONFIG => "RECO",
-        OpCode::SET_ACL => "SETA",
-        OpCode::SYNC => "SYNC",
-        OpCode::CHECK | OpCode::CHECK_NOT_EXISTS | OpCode::CHECK_STAT => "CHEC",
-        OpCode::EXISTS => "EXIS",
-        OpCode::GET_DATA => "GETD",
-        OpCode::SET_WATCHES => "SETW",
-        OpCode::SET_WATCHES2 => "STW2",
-        OpCode::ADD_WATCH => "ADDW",
-        OpCode::GET_ACL => "GETA",
-        OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 => "GETC",
-        OpCode::GET_ALL_CHILDREN_NUMBER => "GETACN",
-        OpCode::CHECK_WATCHES => "CHKW",
-        OpCode::REMOVE_WATCHES => "REMW",
-        OpCode::WHO_AM_I => "HOMI",
-        OpCode::GET_EPHEMERALS => "GETE",
-        _ if op.is_keeper_read() => "GETC",
-        _ => "NA",
-    }
 }
 
 fn dump(out: &mut String, status: &Status) {

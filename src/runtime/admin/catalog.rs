@@ -1,8 +1,10 @@
 //! Apache's metrics with their names, kinds and values. `mntr` and `/metrics` both print this list.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use zoo_core::latency::{Distribution, Histogram, Namespaces};
+use zoo_core::latency::{Distribution, Histogram, Namespaces, Operations};
+use zoo_core::wire::op::OpCode;
 
 use super::absent;
 use super::keyed::{Keyed, QuotaSums};
@@ -141,6 +143,7 @@ pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
         Metric::counter("commit_count", leading.map_or(0, |ensemble| ensemble.commits)),
     ];
     metrics.extend(of_metrics(&status.monitor.metrics));
+    metrics.extend(of_operations(&status.monitor.operations));
     metrics.extend(of_keys(&status.monitor.keyed));
     let summary = |name, value| Metric::single(name, Kind::Summary, value);
     metrics.extend(absent::COUNTERS.iter().map(|name| Metric::counter(name, 0)));
@@ -162,6 +165,18 @@ fn of_metrics(metrics: &Metrics) -> impl Iterator<Item = Metric<'_>> {
         Some(Metric::single(latency.name(), Kind::Summary, Value::Latency(metrics.latency(latency)?)))
     });
     counters.chain(measures).chain(latencies)
+}
+
+/// Apache 3.10's `op_count_*`. Several operations share one counter.
+fn of_operations(operations: &Operations) -> impl Iterator<Item = Metric<'static>> {
+    let mut counts: BTreeMap<_, _> = OpCode::ALL.iter().filter_map(|op| Some((op.counter()?, 0))).collect();
+    for (op, latencies) in operations.by_op() {
+        if let Some(count) = op.and_then(|op| counts.get_mut(op.counter()?)) {
+            *count += latencies.tally().count;
+        }
+    }
+    counts.insert("op_count_total", counts.values().sum());
+    counts.into_iter().map(|(name, count)| Metric::counter(name, count))
 }
 
 fn of_keys(keyed: &Keyed) -> [Metric<'_>; 6] {

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::quorum::{HostPort, Member, Membership};
 use zoo_core::time::WallTime;
+use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::TxnDigest;
 
-use super::answer::{answer, average_ms, by_path, operation_name};
+use super::answer::{answer, average_ms, by_path};
 use super::four_letter::FourLetterCommand;
 use super::java;
 use super::json::{Fields, Json};
@@ -64,7 +65,7 @@ fn connection_session(connection: &ConnectionStatus) -> Fields {
     let latency = session.map(|session| session.latency).unwrap_or_default();
     fields![
         "session_id" => session.map_or(0, |session| session.id.0),
-        "last_operation" => session.and_then(|session| session.last_op).map_or("NA", operation_name),
+        "last_operation" => session.and_then(|session| session.last_op).map_or("NA", OpCode::abbreviation),
         "established" => connection.accepted.0,
         "session_timeout" => session.map_or(0, |session| session.timeout_ms),
         "last_cxid" => session.and_then(|session| session.last_cxid).unwrap_or(-1),

@@ -11,7 +11,7 @@ use super::logging::print_error;
 
 pub(super) fn run(command: DashboardCommand) -> ExitCode {
     let text = match command {
-        DashboardCommand::Grafana => format!("{:#}\n", dashboard::grafana()),
+        DashboardCommand::Grafana => dashboard::grafana(),
         DashboardCommand::Alerts => dashboard::ALERTS.to_owned(),
     };
     match io::stdout().write_all(text.as_bytes()) {

@@ -165,19 +165,16 @@ impl Shard {
                     panic!("a response arrived for a connection whose first request is not a write");
                 };
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
-                self.turn.bytes += frame.len();
-                self.stats.answered(frame.len());
-                connection.stats.answered(op, xid, self.version.zxid(), now);
-                self.turn.answered(id.slot, op, received, now);
+                let is_ready_next = connection.queue.is_ready_next();
+                self.finish_response(id.slot, RequestHeader { xid, op }, self.version.zxid(), frame.len(), received, now);
                 if matches!(reply.kind, ReplyKind::Last(_)) {
                     self.close_after_output(id.slot);
                 } else {
-                    if connection.queue.is_ready_next() {
+                    if is_ready_next {
                         unblocked.push(id);
                     }
                     self.on_request_answered(id.slot);
                 }
-                self.count_sent(id.slot);
             }
         }
     }
@@ -195,9 +192,9 @@ impl Shard {
                 }
                 self.answer_queued_read(id.slot, RequestHeader { xid, op }, &body, received, now);
             }
-            Some(Queued::Response(frame)) => {
+            Some(Queued::Response { header, frame, received }) => {
                 connection.output.tail.extend_from_slice(&frame);
-                self.count_sent(id.slot);
+                self.finish_response(id.slot, header, self.version.zxid(), frame.len(), received, now);
             }
             _ => unreachable!("the first request cannot be a write here"),
         }

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use crate::shard::limits::memory::MemoryUsage;
 use crate::time::Instant;
-use crate::wire::header::Xid;
+use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::op::OpCode;
 
 /// Reading from a connection pauses at this many pending requests.
@@ -47,7 +47,7 @@ pub(crate) enum Queued {
     /// A read that waits for the connection's earlier writes.
     Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
     /// A finished response that waits for earlier requests.
-    Response(Box<[u8]>),
+    Response { header: RequestHeader, frame: Box<[u8]>, received: Instant },
 }
 
 impl Queued {
@@ -55,7 +55,7 @@ impl Queued {
         match self {
             Self::Write { len, .. } => *len,
             Self::Read { body, .. } => body.len(),
-            Self::Response(frame) => frame.len(),
+            Self::Response { frame, .. } => frame.len(),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::ids::Zxid;
 use crate::random::Random;
 use crate::time::Instant;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::Xid;
+use crate::wire::header::RequestHeader;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_header_reply;
 
@@ -22,21 +22,19 @@ impl Connection {
     /// Whether the next request has waited longer than `limit`, and may be rejected for that.
     #[cold]
     pub(crate) fn is_throttled(&self, op: OpCode, now: Instant, limit: Duration) -> bool {
-        // Client libraries send these on their own and never repeat them. A rejected `setWatches` would lose watches.
-        let is_exempt = matches!(op, OpCode::PING | OpCode::CLOSE_SESSION | OpCode::SET_WATCHES | OpCode::SET_WATCHES2);
-        !is_exempt && now.since(self.arrived.max(self.excused_until)) > limit
+        !op.class().is_upkeep() && now.since(self.arrived.max(self.excused_until)) > limit
     }
 }
 
 impl Shard {
     /// Responds with `THROTTLEDOP`, after the connection's earlier requests.
     #[cold]
-    pub(crate) fn answer_throttled(&mut self, slot: u32, xid: Xid) {
+    pub(crate) fn answer_throttled(&mut self, slot: u32, header: RequestHeader) {
         self.stats.metrics.add(Counter::ThrottledOps, 1);
         // Clients ignore this zxid. The current one could be older than that of the response before it.
         let mut frame = Vec::new();
-        put_header_reply(&mut frame, xid, Zxid::ZERO, ErrorCode::THROTTLED_OP);
-        self.respond_in_order(slot, frame);
+        put_header_reply(&mut frame, header.xid, Zxid::ZERO, ErrorCode::THROTTLED_OP);
+        self.respond_in_order(slot, header, frame);
     }
 
     /// Closes each connection that has a session with a probability of `percent`, and returns their number. The

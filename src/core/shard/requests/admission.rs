@@ -8,7 +8,7 @@ use crate::time::Instant;
 use crate::tree::View;
 use crate::wire::jute::Reader;
 use crate::wire::keeper::Filter;
-use crate::wire::op::OpCode;
+use crate::wire::op::{Class, OpCode};
 use crate::wire::request::PathWatchRequest;
 
 /// A response counts as large if it has at least this many bytes of znode data or names.
@@ -38,7 +38,7 @@ impl Shard {
         if is_first && read::is_read(op) {
             return if defers_large && is_large(&self.version, op, body) { Err(Wait::Slice) } else { Ok(()) };
         }
-        let is_login = matches!(op, OpCode::AUTH | OpCode::SASL);
+        let is_login = op.class() == Class::Login;
         let is_small = |cost| is_first && cost < self.options.small_multi_bytes();
         // When a write completes, all reads that were queued after it run in one go. So no large read may be queued.
         if connection.queue.is_full() || is_large(&self.version, op, body) {
@@ -57,7 +57,7 @@ impl Shard {
 /// Whether the request is a read that may take long, or have a large response.
 fn is_large(view: &View, op: OpCode, body: &[u8]) -> bool {
     if !matches!(op, OpCode::GET_DATA | OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 | OpCode::FILTERED_LIST) {
-        return read::is_long(op);
+        return op.class().is_long();
     }
     let mut reader = Reader::new(body);
     let Ok(request) = PathWatchRequest::decode(&mut reader) else { return false };
@@ -78,6 +78,6 @@ fn is_large(view: &View, op: OpCode, body: &[u8]) -> bool {
 #[inline]
 pub(super) fn cost_of_read(op: OpCode, len: usize) -> Cost {
     // Each name takes at least its length field.
-    let is_long = len >= LARGE_CHILDREN * size_of::<i32>() || read::is_long(op);
+    let is_long = len >= LARGE_CHILDREN * size_of::<i32>() || op.class().is_long();
     if is_long { Cost::Long } else { Cost::Short }
 }

@@ -6,16 +6,15 @@ use super::admission::cost_of_read;
 use super::long_read::Body;
 use super::{Cost, requester};
 use crate::ids::Zxid;
-use crate::metrics::ResponseBytes;
 use crate::pipeline::{auth, multi_cost, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
 use crate::shard::connection::{Phase, Queued, Wait};
-use crate::shard::{Connection, Shard};
+use crate::shard::{Connection, LENGTH_FIELD_LEN, Shard};
 use crate::time::Instant;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::Reader;
-use crate::wire::op::OpCode;
+use crate::wire::op::{Class, OpCode};
 use crate::wire::response::put_header_reply;
 
 /// The log shows this many characters of a client's path.
@@ -32,9 +31,10 @@ impl Shard {
             (_, Ok(header)) => {
                 let body = reader.rest();
                 self.admit(slot, header.op, body, defers_large)?;
-                return match header.op {
-                    OpCode::AUTH | OpCode::SASL => self.log_in(slot, header.xid, body),
-                    _ => self.execute(slot, header, body),
+                return if header.op.class() == Class::Login {
+                    self.log_in(slot, header, body)
+                } else {
+                    self.execute(slot, header, body)
                 };
             }
             (_, Err(_)) => {
@@ -52,23 +52,19 @@ impl Shard {
         connection.stats.received += 1;
         self.stats.packets_received += 1;
         if !auth::is_admitted(&connection.identities, &self.options.enforced_schemes) {
-            self.reject_unauthenticated(slot, xid);
+            self.reject_unauthenticated(slot, header);
         } else if self
             .options
             .throttled_op_wait
             .is_some_and(|limit| connection.is_throttled(op, self.clock.now(), limit))
         {
-            self.answer_throttled(slot, xid);
+            self.answer_throttled(slot, header);
         } else if !read::is_read(op) {
             self.write(slot, header, body, received);
         } else if !connection.queue.is_empty() {
             connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), received });
         } else if op == OpCode::PING {
-            put_header_reply(&mut connection.output.tail, Xid::PING, self.version.zxid(), ErrorCode::OK);
-            ResponseBytes::record(&mut self.stats.response_bytes, ReplyHeader::LEN as u64);
-            connection.stats.answered(op, Xid::PING, self.version.zxid(), received);
-            self.turn.answered(slot, op, received, received);
-            self.count_sent(slot);
+            self.respond_at_once(slot, RequestHeader { xid: Xid::PING, op }, self.version.zxid(), ErrorCode::OK);
         } else {
             let answered = self.answer_read(slot, header, body, self.options.read_bytes_at_once, received, received);
             return answered.or_else(|unfinished| self.begin_long_read_or_wait(slot, header, body.len(), unfinished));
@@ -117,7 +113,7 @@ impl Shard {
         if let Some(refusal) = outcome.refusal {
             self.log_refusal(slot, header.op, body, refusal);
         }
-        self.count_read(slot, header, self.version.zxid(), len, received, now);
+        self.finish_response(slot, header, self.version.zxid(), len, received, now);
         Ok(cost_of_read(header.op, len))
     }
 
@@ -132,24 +128,6 @@ impl Shard {
         );
     }
 
-    /// Counts a read's response of `len` bytes, and schedules a flush.
-    #[inline]
-    pub(super) fn count_read(
-        &mut self,
-        slot: u32,
-        header: RequestHeader,
-        zxid: Zxid,
-        len: usize,
-        received: Instant,
-        now: Instant,
-    ) {
-        self.turn.bytes += len;
-        self.stats.answered(len);
-        self.connections[slot].stats.answered(header.op, header.xid, zxid, now);
-        self.turn.answered(slot, header.op, received, now);
-        self.count_sent(slot);
-    }
-
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = &mut self.connections[slot];
@@ -157,15 +135,7 @@ impl Shard {
             // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, only `closeSession` is
             // ever queued. Respond only if the queue is empty, because a write after `closeSession` gets no response.
             if connection.queue.is_empty() {
-                put_header_reply(
-                    &mut connection.output.tail,
-                    header.xid,
-                    self.version.zxid(),
-                    ErrorCode::NOT_READ_ONLY,
-                );
-                connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
-                self.turn.answered(slot, header.op, now, now);
-                self.count_sent(slot);
+                self.respond_at_once(slot, header, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
             }
             return;
         }
@@ -187,14 +157,23 @@ impl Shard {
         }));
     }
 
+    /// Sends a response without a body. It overtakes the connection's unanswered requests.
+    pub(super) fn respond_at_once(&mut self, slot: u32, header: RequestHeader, zxid: Zxid, err: ErrorCode) {
+        let Connection { output, arrived, .. } = &mut self.connections[slot];
+        put_header_reply(&mut output.tail, header.xid, zxid, err);
+        let received = *arrived;
+        self.finish_response(slot, header, zxid, LENGTH_FIELD_LEN + ReplyHeader::LEN, received, received);
+    }
+
     /// Sends a finished response after those to the connection's earlier requests.
-    pub(crate) fn respond_in_order(&mut self, slot: u32, frame: Vec<u8>) {
+    pub(crate) fn respond_in_order(&mut self, slot: u32, header: RequestHeader, frame: Vec<u8>) {
         let connection = &mut self.connections[slot];
+        let received = connection.arrived;
         if connection.queue.is_empty() {
             connection.output.tail.extend_from_slice(&frame);
-            self.count_sent(slot);
+            self.finish_response(slot, header, self.version.zxid(), frame.len(), received, received);
         } else {
-            connection.queue.push(Queued::Response(frame.into()));
+            connection.queue.push(Queued::Response { header, frame: frame.into(), received });
         }
     }
 }

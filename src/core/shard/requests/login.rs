@@ -12,11 +12,10 @@ use crate::replica::message::ConnectionId;
 use crate::shard::connection::{Phase, TooMany, Wait};
 use crate::shard::{Login, Shard};
 use crate::wire::error_code::ErrorCode;
-use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
+use crate::wire::header::{ReplyHeader, RequestHeader};
 use crate::wire::jute::{Put, Reader, put_frame};
 use crate::wire::op::OpCode;
 use crate::wire::request::AuthRequest;
-use crate::wire::response::put_header_reply;
 
 /// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
 /// name, so it can be very long.
@@ -40,21 +39,21 @@ impl Shard {
 
     /// Answers a login, and then sends the missed events that the client may now see.
     #[cold]
-    pub(super) fn log_in(&mut self, slot: u32, xid: Xid, body: &[u8]) -> Result<Cost, Wait> {
+    pub(super) fn log_in(&mut self, slot: u32, header: RequestHeader, body: &[u8]) -> Result<Cost, Wait> {
         let connection = &mut self.connections[slot];
         let login = connection.login.take().ok_or(Wait::Login)?;
         connection.stats.received += 1;
         self.stats.packets_received += 1;
         match *login {
-            Login::Credentials => self.authenticate(slot, xid, body),
-            Login::Challenge(token) => self.answer_sasl(slot, xid, ErrorCode::OK, token),
+            Login::Credentials => self.authenticate(slot, header, body),
+            Login::Challenge(token) => self.answer_sasl(slot, header, ErrorCode::OK, token),
             Login::Proved { id, token } => {
                 match connection.identities.add(auth::sasl_identities(&id, &self.options.auth)) {
-                    Ok(()) => self.answer_sasl(slot, xid, ErrorCode::OK, token),
-                    Err(TooMany { .. }) => self.answer_sasl(slot, xid, ErrorCode::AUTH_FAILED, None),
+                    Ok(()) => self.answer_sasl(slot, header, ErrorCode::OK, token),
+                    Err(TooMany { .. }) => self.answer_sasl(slot, header, ErrorCode::AUTH_FAILED, None),
                 }
             }
-            Login::Failed(reason) => self.fail_sasl(slot, xid, &reason),
+            Login::Failed(reason) => self.fail_sasl(slot, header, &reason),
         }
         let connection = &mut self.connections[slot];
         if matches!(connection.phase, Phase::Open) {
@@ -69,7 +68,7 @@ impl Shard {
 
     /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with
     /// an error and closes the connection.
-    fn authenticate(&mut self, slot: u32, xid: Xid, body: &[u8]) {
+    fn authenticate(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
         let connection = &mut self.connections[slot];
         let Ok(request) = AuthRequest::decode(&mut Reader::new(body)) else {
             return self.hang_up(slot);
@@ -115,8 +114,7 @@ impl Shard {
                         ErrorCode::AUTH_FAILED
                     }
                 };
-                put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, err);
-                self.count_sent(slot);
+                self.respond_at_once(slot, header, Zxid::ZERO, err);
             }
             Err(auth::AuthFailed) => {
                 self.stats.auth_failed += 1;
@@ -125,14 +123,13 @@ impl Shard {
                     target: "client",
                     peer = %connection.peer, scheme, "authentication failed, closing connection"
                 );
-                put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, ErrorCode::AUTH_FAILED);
-                self.count_sent(slot);
+                self.respond_at_once(slot, header, Zxid::ZERO, ErrorCode::AUTH_FAILED);
                 self.close_after_output(slot);
             }
         }
     }
 
-    fn fail_sasl(&mut self, slot: u32, xid: Xid, reason: &str) {
+    fn fail_sasl(&mut self, slot: u32, header: RequestHeader, reason: &str) {
         let err = match (self.options.enforced_schemes.contains("sasl"), self.options.sasl_failed_allowed) {
             (true, _) => ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH,
             (false, true) => ErrorCode::OK,
@@ -143,33 +140,32 @@ impl Shard {
             peer = %self.connections[slot].peer, %reason, connection_kept = err == ErrorCode::OK,
             "SASL authentication failed"
         );
-        self.answer_sasl(slot, xid, err, None);
+        self.answer_sasl(slot, header, err, None);
     }
 
     /// Responds like Apache's `ZooKeeperServer.processSasl`, but only after the session's earlier requests.
-    fn answer_sasl(&mut self, slot: u32, xid: Xid, err: ErrorCode, token: Option<Vec<u8>>) {
+    fn answer_sasl(&mut self, slot: u32, header: RequestHeader, err: ErrorCode, token: Option<Vec<u8>>) {
         let mut frame = Vec::new();
         put_frame(&mut frame, |out| {
-            ReplyHeader { xid, zxid: Zxid::ZERO, err }.encode(out);
+            ReplyHeader { xid: header.xid, zxid: Zxid::ZERO, err }.encode(out);
             out.put_buffer(token.as_deref());
         });
-        self.respond_in_order(slot, frame);
+        self.respond_in_order(slot, header, frame);
         if err != ErrorCode::OK {
             self.connections[slot].phase = Phase::Draining;
         }
     }
 
     #[cold]
-    pub(super) fn reject_unauthenticated(&mut self, slot: u32, xid: Xid) {
-        let connection = &mut self.connections[slot];
+    pub(super) fn reject_unauthenticated(&mut self, slot: u32, header: RequestHeader) {
+        let connection = &self.connections[slot];
         tracing::warn!(
             target: "client",
             peer = %connection.peer,
             "client has not authenticated as required (enforce.auth.schemes or sessionRequireClientSASLAuth), closing \
              connection"
         );
-        put_header_reply(&mut connection.output.tail, xid, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
-        self.count_sent(slot);
+        self.respond_at_once(slot, header, Zxid::ZERO, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
         self.close_after_output(slot);
     }
 }

@@ -191,7 +191,7 @@ impl Shard {
         if let Some(refusal) = outcome.refusal {
             self.log_refusal(slot, read.header.op, read.body.bytes(self.connections[slot].input.rest()), refusal);
         }
-        self.count_read(slot, read.header, zxid, frame.len(), read.received, self.clock.now());
+        self.finish_response(slot, read.header, zxid, frame.len(), read.received, self.clock.now());
         let connection = &mut self.connections[slot];
         let place = read.effect.map_or_else(|| connection.output.reserve(), |(_, place)| place);
         connection.output.fill(place, frame);

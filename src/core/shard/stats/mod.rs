@@ -11,8 +11,8 @@ use crate::ids::Zxid;
 use crate::latency::{Operations, Stages, Tally};
 use crate::metrics::{Counter, Metrics, ResponseBytes};
 use crate::time::Instant;
-use crate::wire::header::Xid;
-use crate::wire::op::OpCode;
+use crate::wire::header::RequestHeader;
+use crate::wire::op::{Class, OpCode};
 
 /// A shard's metrics since startup or the last `srst`.
 #[derive(Clone, Debug, Default)]
@@ -33,15 +33,6 @@ pub struct ShardStats {
     pub auth_failed: u64,
     /// The sizes of responses; `None` before the first.
     pub response_bytes: Option<ResponseBytes>,
-}
-
-impl ShardStats {
-    /// Records the size of a response in the statistics. The frame's length field is not counted.
-    pub(crate) fn answered(&mut self, frame_len: usize) {
-        let len = frame_len.saturating_sub(LENGTH_FIELD_LEN) as u64;
-        ResponseBytes::record(&mut self.response_bytes, len);
-        self.metrics.add(Counter::ResponseBytes, len);
-    }
 }
 
 /// The counters that `cons` reports. They start at zero when the connection opens, and `crst` resets them.
@@ -65,14 +56,33 @@ pub struct ConnectionStats {
     pub last_answer: Instant,
 }
 
-impl ConnectionStats {
-    /// Notes a response. Its latency is recorded later, when the response is written to the socket.
-    pub(crate) fn answered(&mut self, op: OpCode, xid: Xid, zxid: Zxid, now: Instant) {
-        (self.last_op, self.last_xid, self.last_zxid, self.last_answer) = (Some(op), xid.0, zxid, now);
-    }
-}
-
 impl Shard {
+    /// Counts a response of `len` bytes that is in the connection's output, and schedules a flush. Every request of a
+    /// session ends here. Its latency is recorded later, when the response is written to the socket.
+    #[inline]
+    pub(crate) fn finish_response(
+        &mut self,
+        slot: u32,
+        RequestHeader { xid, op }: RequestHeader,
+        zxid: Zxid,
+        len: usize,
+        received: Instant,
+        now: Instant,
+    ) {
+        self.turn.bytes += len;
+        self.count_sent(slot);
+        // As in Apache, a login counts only as a packet, and a ping adds no `response_bytes`.
+        if op.class() == Class::Login {
+            return;
+        }
+        let len = len.saturating_sub(LENGTH_FIELD_LEN) as u64;
+        ResponseBytes::record(&mut self.stats.response_bytes, len);
+        self.stats.metrics.add(Counter::ResponseBytes, if op == OpCode::PING { 0 } else { len });
+        let own = &mut self.connections[slot].stats;
+        (own.last_op, own.last_xid, own.last_zxid, own.last_answer) = (Some(op), xid.0, zxid, now);
+        self.turn.answered(slot, op, received, now);
+    }
+
     /// Resets the counters of every connection (`crst`).
     pub fn reset_connection_stats(&mut self) {
         self.connections.values_mut().for_each(|connection| connection.stats = ConnectionStats::default());

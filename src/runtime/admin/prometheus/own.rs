@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use zoo_core::ids::ServerId;
-use zoo_core::latency::{Histogram, Stage};
+use zoo_core::latency::Stage;
 use zoo_core::time::WallTime;
 
 use super::family::{Family, Kind, Series, Value, counter, gauge};
@@ -152,18 +152,14 @@ fn of_identity(data: &ScrapeData) -> [Family; 3] {
 }
 
 fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
-    // Merge the latencies by name, because several unassigned opcodes share the name `unknown`.
-    let mut operations = BTreeMap::<_, Histogram>::new();
-    for (name, latencies) in monitor.operations.iter() {
-        operations.entry(name).and_modify(|known| known.merge(latencies)).or_insert_with(|| latencies.clone());
-    }
+    let operations: BTreeMap<_, _> = monitor.operations.iter().collect();
     let stages = Stage::ALL.iter().filter_map(|&stage| Some((stage.name(), monitor.stages.get(stage)?)));
     let histogram = |name, help| Family::new(Kind::Histogram, name, help);
     [
         counter("zoo_requests_total", "Client requests that this server answered.")
             .by("operation", operations.iter().map(|(name, latencies)| (name, latencies.tally().count))),
         histogram("zoo_request_duration_seconds", "Time from reading a request to writing its response.")
-            .by("operation", &operations),
+            .by("operation", operations),
         histogram("zoo_stage_duration_seconds", "Time in each stage of a request.").by("stage", stages),
     ]
 }

@@ -7,7 +7,7 @@ use zoo_core::wire::header::ReplyHeader;
 use zoo_core::wire::jute::{DecodeError, Reader};
 use zoo_core::wire::keeper::KeeperWrite;
 use zoo_core::wire::multi::{MultiHeader, MultiOp, decode_multi};
-use zoo_core::wire::op::OpCode;
+use zoo_core::wire::op::{Audited, OpCode};
 use zoo_core::wire::request::{CreateRequest, SetAclRequest};
 use zoo_core::wire::stat::Stat;
 use zoo_core::wire::watch_event::EventType;
@@ -20,30 +20,24 @@ pub(super) type Operations = SmallVec<[Operation; 1]>;
 /// Decodes the operations to audit from a request. Returns `None` if such requests are not audited.
 pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
     let reader = &mut Reader::new(body);
-    let operation = match op {
-        OpCode::CREATE
-        | OpCode::CREATE2
-        | OpCode::CREATE_CONTAINER
-        | OpCode::CREATE_TTL
-        | OpCode::CREATE_IF_NOT_EXISTS => {
+    let operation = match op.audited() {
+        Audited::Create => {
             let request = CreateRequest::decode(op, reader).ok();
             let mode = request.as_ref().and_then(CreateRequest::mode);
             Operation::Create { path: request.map(|request| request.path.into()), mode }
         }
-        OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => {
-            Operation::Delete(reader.path().ok().map(Box::from))
-        }
-        OpCode::SET_DATA => Operation::SetData(reader.path().ok().map(Box::from)),
-        OpCode::SET_ACL => {
+        Audited::Delete => Operation::Delete(reader.path().ok().map(Box::from)),
+        Audited::SetData => Operation::SetData(reader.path().ok().map(Box::from)),
+        Audited::SetAcl => {
             let request = SetAclRequest::decode(reader).ok();
             Operation::SetAcl(request.map(|request| (request.path.into(), request.acl.into_owned())))
         }
-        OpCode::RECONFIG => Operation::Reconfig,
-        OpCode::MULTI => match decode_multi(reader) {
+        Audited::Reconfig => Operation::Reconfig,
+        Audited::Multi => match decode_multi(reader) {
             Ok(parts) => return Some(parts.into_iter().filter_map(part_of_multi).collect()),
             Err(_) => Operation::Multi,
         },
-        _ => return None,
+        Audited::No => return None,
     };
     Some(smallvec![operation])
 }
