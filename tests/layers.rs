@@ -31,11 +31,12 @@ const LAYERS: &[(&str, u8)] = &[
     ("shard", 5),
     ("client", 5),
     ("datadir", 5),
-    ("server", 6),
-    ("http", 7),
-    ("store", 7),
-    ("config", 8),
-    ("cli", 9),
+    ("monitor", 6),
+    ("server", 7),
+    ("http", 8),
+    ("store", 8),
+    ("config", 9),
+    ("cli", 10),
 ];
 
 /// Each entry holds a name and the only modules that may use it. These restrictions let the simulator replay the state
@@ -56,7 +57,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("std::env", &["rt", "cli", "config"]),
     ("Instant::now", &["rt", "client", "cli"]),
     ("SystemTime", &["rt", "client", "cli"]),
-    ("HashMap::new", &["rt", "server", "cli"]),
+    ("HashMap::new", &["rt", "monitor", "server", "cli"]),
     ("HashSet::new", &["rt", "server", "cli"]),
     ("RandomState", &["rt"]),
     ("rand::", &["rt"]),

@@ -9,7 +9,7 @@ use std::fmt;
 ///
 /// Zxids compare as signed numbers, as in ZooKeeper. This gives the right order, because epochs stay far below 2^31 and
 /// so never set the sign bit. `Zxid::ZERO` means "no transaction yet".
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct Zxid(pub i64);
 
@@ -172,7 +172,7 @@ impl fmt::Display for SessionId {
 }
 
 /// A server's number in its ensemble (`myid`).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct ServerId(pub i64);
 

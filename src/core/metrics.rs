@@ -4,100 +4,125 @@
 //! response needs them. Latencies are recorded in microseconds and reported in milliseconds, as in Apache.
 //! Per-operation and per-stage latencies are in [`crate::latency`].
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use crate::latency::Tally;
-use crate::latency::{Distribution, Histogram, Milestone};
+use crate::latency::{Distribution, Histogram};
 use crate::names;
 
-names! {
-    /// Counters, which only increase until `srst` resets them.
-    Counter {
-        /// Bytes of requests read.
-        BytesReceived = "bytes_received_count",
-        /// Response bytes, without pings and without the length field of each frame.
-        ResponseBytes = "response_bytes",
-        /// Bytes of watch events, without the length field of each frame.
-        WatchBytes = "watch_bytes",
-        /// Connections that asked for a session.
-        ConnectionRequests = "connection_request_count",
-        /// Connections refused because of a limit.
-        ConnectionsRejected = "connection_rejected",
-        /// Connections that clients ended without closing their session.
-        ConnectionsDropped = "connection_drop_count",
-        /// Handshakes that presented an existing session.
-        ConnectionsRevalidated = "connection_revalidate_count",
-        /// Connections closed because they did not request a session in time.
-        SessionlessConnectionsExpired = "sessionless_connections_expired",
-        /// Sessions that expired.
-        StaleSessionsExpired = "stale_sessions_expired",
-        /// Requests longer than `jute.maxbuffer`.
-        LargeRequestsRejected = "large_requests_rejected",
-        /// Requests that waited longer than `throttled_op_wait_time`.
-        ThrottledOps = "throttled_ops",
-        /// Client requests that were answered.
-        Prepared = "prep_processor_request_queued",
-        /// Transactions that were committed under the present leader.
-        Commits = "request_commit_queued",
-        /// TLS handshakes in progress.
-        TlsHandshakes = "outstanding_tls_handshake",
-        /// Transactions sent to the log.
-        SyncProcessorQueued = "sync_processor_request_queued",
-        /// The number of log syncs that took longer than `fsync.warningthresholdms`.
-        SlowSyncs = "fsync_threshold_exceed_count",
-        /// Needed data files that another program deleted, replaced or overwrote.
-        LostFiles = "lost_data_files_count",
-        /// Transactions whose recorded digest differed from the digest of this server's tree.
-        DigestMismatches = "digest_mismatches_count",
-        /// Records written to the audit log since the server started.
-        AuditWritten = "audit_written_count",
-        /// The number of audit records that were dropped since the server started.
-        AuditDropped = "audit_dropped_count",
-        /// Connections closed because too many TLS handshakes were in progress.
-        TlsHandshakesExceeded = "tls_handshake_exceeded",
-        /// Failed TLS handshakes.
-        UnsuccessfulHandshakes = "unsuccessful_handshake",
-        /// The number of failures that caused the server to shut down.
-        UnrecoverableErrors = "unrecoverable_error_count",
-        /// The number of responses that were dropped because their connection was already closed or closing.
-        StaleReplies = "stale_replies",
-        /// TLS connections closed because the server was not serving.
-        ClosedNotServing = "cnxn_closed_without_zk_server_running",
-        /// The number of znode changes made by the transactions that this server created.
-        ChangesQueued = "outstanding_changes_queued",
-        /// How many of the changes counted by `ChangesQueued` are no longer waiting to be committed.
-        ChangesRemoved = "outstanding_changes_removed",
-        /// How many times the leader synchronized a learner by sending it the missing records.
-        DiffSyncs = "diff_count",
-        /// Learners that the leader synchronized by sending a snapshot.
-        SnapSyncs = "snap_count",
-        /// How many times the leader slowed down writes, so that a joining voter could catch up.
-        WriteSlowdowns = "write_slowdown_count",
-        /// Sessions that learners revalidated with the leader for reconnecting clients.
-        Revalidations = "revalidate_count",
-        /// Transactions that the leader proposed.
-        Proposals = "proposal_count",
-        /// Transactions that a learner received.
-        ProposalsReceived = "learner_proposal_received_count",
-        /// The number of transactions for which a learner has received a commit.
-        CommitsReceived = "learner_commit_received_count",
-        /// `addauth ensemble` requests that gave this ensemble's name (`EnsembleAuthenticationProvider`).
-        EnsembleNamed = "ensemble_auth_success",
-        /// `addauth ensemble` requests that gave the name of a different ensemble.
-        OtherEnsembleNamed = "ensemble_auth_fail",
-        /// `addauth ensemble` requests whose name was not checked, because it was empty or the server accepts any name.
-        EnsembleNotCompared = "ensemble_auth_skip",
-        /// Plain connections to an admin port that also accepts TLS.
-        InsecureAdmin = "insecure_admin_count",
-        /// `snapshot` commands that failed.
-        SnapshotErrors = "snapshot_error_count",
-        /// `snapshot` commands that came too soon after the previous one.
-        SnapshotsRateLimited = "snapshot_rate_limited_count",
-        /// `restore` commands that failed.
-        RestoreErrors = "restore_error_count",
-        /// `restore` commands that came too soon after the previous one.
-        RestoresRateLimited = "restore_rate_limited_count",
-    }
+macro_rules! counters {
+    ($($(#[$doc:meta])* $counter:ident = $name:literal $(, own: $own:literal, $help:literal)?;)*) => {
+        names! {
+            /// Counters, which only increase until `srst` resets them. `mntr` omits one whose name is empty.
+            Counter { $($(#[$doc])* $(#[doc = $help])? $counter = $name,)* }
+        }
+
+        impl Counter {
+            /// The name and the help text in `/metrics`, if Apache's Prometheus output lacks this counter.
+            pub const fn own(self) -> Option<(&'static str, &'static str)> {
+                match self {
+                    $($(Self::$counter => Some(($own, $help)),)?)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+counters! {
+    /// Bytes of requests read.
+    BytesReceived = "bytes_received_count";
+    /// Response bytes, without pings and without the length field of each frame.
+    ResponseBytes = "response_bytes";
+    /// Bytes of watch events, without the length field of each frame.
+    WatchBytes = "watch_bytes";
+    /// Connections that asked for a session.
+    ConnectionRequests = "connection_request_count";
+    /// Connections refused because of a limit.
+    ConnectionsRejected = "connection_rejected";
+    /// Connections that clients ended without closing their session.
+    ConnectionsDropped = "connection_drop_count";
+    /// Handshakes that presented an existing session.
+    ConnectionsRevalidated = "connection_revalidate_count";
+    /// Connections closed because they did not request a session in time.
+    SessionlessConnectionsExpired = "sessionless_connections_expired";
+    /// Sessions that expired.
+    StaleSessionsExpired = "stale_sessions_expired";
+    /// Requests longer than `jute.maxbuffer`.
+    LargeRequestsRejected = "large_requests_rejected";
+    /// Requests that waited longer than `throttled_op_wait_time`.
+    ThrottledOps = "throttled_ops";
+    /// Client requests that were answered.
+    Prepared = "prep_processor_request_queued";
+    /// Transactions that this member has seen committed.
+    Commits = "request_commit_queued";
+    /// TLS handshakes in progress.
+    TlsHandshakes = "outstanding_tls_handshake";
+    /// Transactions sent to the log.
+    SyncProcessorQueued = "sync_processor_request_queued";
+    SlowSyncs = "fsync_threshold_exceed_count", own: "zoo_slow_syncs_total",
+        "Disk stalls longer than fsync.warningthresholdms.";
+    LostFiles = "lost_data_files_count", own: "zoo_lost_data_files_total",
+        "Needed data files that another program removed or changed.";
+    /// Transactions whose recorded digest differed from the digest of this server's tree.
+    DigestMismatches = "digest_mismatches_count";
+    AuditWritten = "audit_written_count", own: "zoo_audit_written_total",
+        "Records written to the audit log.";
+    AuditDropped = "audit_dropped_count", own: "zoo_audit_dropped_total",
+        "Records that the audit log dropped.";
+    /// Connections closed because too many TLS handshakes were in progress.
+    TlsHandshakesExceeded = "tls_handshake_exceeded";
+    /// Failed TLS handshakes.
+    UnsuccessfulHandshakes = "unsuccessful_handshake";
+    /// The number of failures that caused the server to shut down.
+    UnrecoverableErrors = "unrecoverable_error_count";
+    /// The number of responses that were dropped because their connection was already closed or closing.
+    StaleReplies = "stale_replies";
+    /// TLS connections closed because the server was not serving.
+    ClosedNotServing = "cnxn_closed_without_zk_server_running";
+    /// The number of znode changes made by the transactions that this server created.
+    ChangesQueued = "outstanding_changes_queued";
+    /// How many of the changes counted by `ChangesQueued` are no longer waiting to be committed.
+    ChangesRemoved = "outstanding_changes_removed";
+    /// How many times the leader synchronized a learner by sending it the missing records.
+    DiffSyncs = "diff_count";
+    /// Learners that the leader synchronized by sending a snapshot.
+    SnapSyncs = "snap_count";
+    WriteSlowdowns = "write_slowdown_count", own: "zoo_write_slowdowns_total",
+        "Times that the leader slowed writes for a joining voter.";
+    /// Sessions that learners revalidated with the leader for reconnecting clients.
+    Revalidations = "revalidate_count";
+    /// Transactions that the leader proposed.
+    Proposals = "proposal_count";
+    /// Transactions that a learner received.
+    ProposalsReceived = "learner_proposal_received_count";
+    /// The number of transactions for which a learner has received a commit.
+    CommitsReceived = "learner_commit_received_count";
+    /// `addauth ensemble` requests that gave this ensemble's name (`EnsembleAuthenticationProvider`).
+    EnsembleNamed = "ensemble_auth_success";
+    /// `addauth ensemble` requests that gave the name of a different ensemble.
+    OtherEnsembleNamed = "ensemble_auth_fail";
+    /// `addauth ensemble` requests whose name was not checked, because it was empty or the server accepts any name.
+    EnsembleNotCompared = "ensemble_auth_skip";
+    /// Plain connections to an admin port that also accepts TLS.
+    InsecureAdmin = "insecure_admin_count";
+    /// `snapshot` commands that failed.
+    SnapshotErrors = "snapshot_error_count";
+    /// `snapshot` commands that came too soon after the previous one.
+    SnapshotsRateLimited = "snapshot_rate_limited_count";
+    /// `restore` commands that failed.
+    RestoreErrors = "restore_error_count";
+    /// `restore` commands that came too soon after the previous one.
+    RestoresRateLimited = "restore_rate_limited_count";
+    /// Transactions that this server has committed as the leader, without reconfigurations.
+    LeaderCommits = "commit_count";
+    /// TTL znodes that were created.
+    TtlCreated = "ttl_node_created_count";
+    /// TTL znodes that were deleted or have expired.
+    TtlDeleted = "ttl_node_deleted_count";
+    Transactions = "", own: "zoo_transactions_total", "Transactions that this server created or applied.";
+    Snapshots = "", own: "zoo_snapshots_total", "Snapshots that this server wrote.";
 }
 
 names! {
@@ -189,19 +214,16 @@ names! {
         Read = "readlatency",
         /// The time from the arrival of a write request until its response.
         Update = "updatelatency",
-        /// The time from a transaction's creation until a follower has received its proposal ([`Milestone::Proposed`]).
-        Proposed = Milestone::Proposed.name(),
-        /// The time from a transaction's creation until this leader or follower has written it to its log
-        /// ([`Milestone::Acknowledged`]).
-        Acknowledged = Milestone::Acknowledged.name(),
-        /// The time from a transaction's creation until the leader knows that a quorum has acknowledged it
-        /// ([`Milestone::Committed`]).
-        Committed = Milestone::Committed.name(),
-        /// The time from a transaction's creation until a learner is told that it is committed
-        /// ([`Milestone::CommitHeard`]).
-        CommitHeard = Milestone::CommitHeard.name(),
-        /// See [`Milestone::Applied`].
-        Applied = Milestone::Applied.name(),
+        /// The time from a transaction's creation until a follower has received its proposal.
+        Proposed = "proposal_latency",
+        /// The time from a transaction's creation until this leader or follower has written it to its log.
+        Acknowledged = "proposal_ack_creation_latency",
+        /// The time from a transaction's creation until the leader knows that a quorum has acknowledged it.
+        Committed = "quorum_ack_latency",
+        /// The time from a transaction's creation until a learner is told that it is committed.
+        CommitHeard = "commit_propagation_latency",
+        /// The time from a transaction's creation until it is published to readers.
+        Applied = "propagation_latency",
         /// The time that a request spends in the stage `queue`. This stage starts when the request is passed to the
         /// replica. It ends when the request's batch is sent to the log and the followers.
         PrepQueue = "prep_processor_queue_time_ms",
@@ -230,19 +252,6 @@ names! {
         /// visible. This is an approximation: the server records the duration of the replica's whole loop iteration in
         /// which the write is committed.
         ServerWriteCommitted = "server_write_committed_time_ms",
-    }
-}
-
-impl Latency {
-    /// Returns the metric for the time from a transaction's creation until it reaches `milestone`.
-    pub const fn of(milestone: Milestone) -> Self {
-        match milestone {
-            Milestone::Proposed => Self::Proposed,
-            Milestone::Acknowledged => Self::Acknowledged,
-            Milestone::Committed => Self::Committed,
-            Milestone::CommitHeard => Self::CommitHeard,
-            Milestone::Applied => Self::Applied,
-        }
     }
 }
 
@@ -351,6 +360,30 @@ impl Metrics {
     /// The histogram of `latency`, in microseconds. `None` if no histogram has been created for it yet.
     pub fn latency(&self, latency: Latency) -> Option<&Histogram> {
         self.latencies[latency as usize].as_ref()
+    }
+}
+
+/// The counters of the threads that have no [`Metrics`] of their own, because they count only rare events.
+#[derive(Debug)]
+pub struct SharedCounters([AtomicU64; Counter::ALL.len()]);
+
+impl Default for SharedCounters {
+    fn default() -> Self {
+        Self([const { AtomicU64::new(0) }; _])
+    }
+}
+
+impl SharedCounters {
+    /// Adds to a counter.
+    pub fn add(&self, counter: Counter, count: u64) {
+        self.0[counter as usize].fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Moves all counts into `metrics`.
+    pub fn drain_into(&self, metrics: &mut Metrics) {
+        for (&counter, count) in Counter::ALL.iter().zip(&self.0) {
+            metrics.add(counter, count.swap(0, Ordering::Relaxed));
+        }
     }
 }
 

@@ -41,7 +41,7 @@ impl Sub<Duration> for Instant {
 }
 
 /// Milliseconds since the Unix epoch, as in ZooKeeper's timestamps.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, serde::Serialize, serde::Deserialize)]
 #[repr(transparent)]
 pub struct WallTime(pub i64);
 

@@ -5,6 +5,7 @@
 pub mod admin;
 pub mod client;
 pub mod datadir;
+pub mod monitor;
 pub mod rt;
 pub mod server;
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Makes disks hang in a write or in a sync, and tests the production code that counts slow disk operations
-//! (`zoo_runtime::server::disk_monitor`). The calls mirror `src/runtime/server/log_thread.rs` and
+//! (`zoo_runtime::monitor::disk_monitor`). The calls mirror `src/runtime/server/log_thread.rs` and
 //! `src/runtime/server/replica_loop`. The checks are:
 //!
 //! - a slow append to the log is counted by the time it completes, whether its write or its sync was slow;
@@ -15,7 +15,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::core::LogCore;
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
-use zoo_runtime::server::disk_monitor::{DiskActivity, HangDetector, SlowOperations};
+use zoo_runtime::monitor::disk_monitor::{DiskActivity, HangDetector, SlowOperations};
 
 use crate::random::Random;
 

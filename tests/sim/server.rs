@@ -168,8 +168,8 @@ impl Server {
 
     /// How many times the running process has slowed down its commits for a joining voter.
     pub fn slowdowns(&self) -> u64 {
-        let report = self.process.as_ref().and_then(|process| process.replica.condition().ensemble);
-        report.map_or(0, |report| report.syncs.slowdowns)
+        let counter = zoo_core::metrics::Counter::WriteSlowdowns;
+        self.process.as_ref().and_then(|process| process.replica.metrics().counter(counter)).unwrap_or(0)
     }
 }
 

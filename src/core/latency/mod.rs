@@ -38,7 +38,7 @@
 //! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
 //!   connection closed, the leader stepped down) are not counted either.
 //!
-//! **Milestones** ([`Milestones`]) measure the time from a transaction's creation until it reaches a later step, such
+//! Further latencies in `metrics` measure the time from a transaction's creation until it reaches a later step, such
 //! as its commit. Apache ZooKeeper has the same metrics, so they are reported under Apache's names, in milliseconds.
 //! The transaction may have been created on another server. The measured time then includes the clock skew between the
 //! two servers, as in Apache ZooKeeper.
@@ -62,4 +62,4 @@ pub use distribution::Distribution;
 pub use histogram::{Histogram, LATENCY_US_MAX, Tally};
 pub use namespaces::{NAMESPACES_MAX, Namespaces};
 pub use operations::{Kind, Operations};
-pub use stages::{Milestone, Milestones, Stage, Stages};
+pub use stages::{Stage, Stages};

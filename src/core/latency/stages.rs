@@ -1,5 +1,4 @@
-//! Latency histograms for the processing steps of a request (*stages*) and of a transaction (*milestones*). The
-//! `latency` module documentation defines these steps.
+//! Latency histograms for the processing steps of a request. The `latency` module documentation defines these steps.
 
 use std::time::Duration;
 
@@ -7,40 +6,7 @@ use super::histogram::Histogram;
 use super::table::Table;
 use crate::names;
 
-macro_rules! named {
-    ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }
-     $(#[$table_meta:meta])* $table:ident) => {
-        names! { $(#[$meta])* $kind { $($(#[$doc])* $variant = $name,)* } }
-
-        $(#[$table_meta])*
-        #[derive(Clone, Debug, Default)]
-        pub struct $table(Table<{ $kind::ALL.len() }>);
-
-        impl $table {
-            /// Records `count` samples that each have the latency `took`.
-            pub fn record_n(&mut self, which: $kind, took: Duration, count: u64) {
-                self.0.record_n(which as usize, took, count);
-            }
-
-            /// Adds the values of `other`.
-            pub fn merge(&mut self, other: &Self) {
-                self.0.merge(&other.0);
-            }
-
-            /// Forgets all values.
-            pub fn reset(&mut self) {
-                self.0.reset();
-            }
-
-            /// Returns the histogram for the measurement `which`, or `None` if nothing was ever recorded.
-            pub fn get(&self, which: $kind) -> Option<&Histogram> {
-                self.0.get(which as usize)
-            }
-        }
-    };
-}
-
-named! {
+names! {
     /// A stage in the processing of a request.
     Stage {
         /// From the socket read until the request is parsed and dispatched.
@@ -60,27 +26,32 @@ named! {
         /// The time from finishing a response until it is written to the socket.
         Answer = "answer",
     }
-    /// Latencies by stage, from one thread or merged from several.
-    Stages
 }
 
-named! {
-    /// A step in the processing of a transaction. Its latency is measured from the transaction's creation. The metric
-    /// names are those of Apache ZooKeeper.
-    Milestone {
-        /// A follower has received the proposal.
-        Proposed = "proposal_latency",
-        /// This leader or follower has written the transaction to its log.
-        Acknowledged = "proposal_ack_creation_latency",
-        /// The leader knows that a quorum has acknowledged the transaction.
-        Committed = "quorum_ack_latency",
-        /// A follower or an observer has learned that the transaction is committed.
-        CommitHeard = "commit_propagation_latency",
-        /// The transaction is being published to readers.
-        Applied = "propagation_latency",
+/// Latencies by stage, from one thread or merged from several.
+#[derive(Clone, Debug, Default)]
+pub struct Stages(Table<{ Stage::ALL.len() }>);
+
+impl Stages {
+    /// Records `count` samples that each have the latency `took`.
+    pub fn record_n(&mut self, stage: Stage, took: Duration, count: u64) {
+        self.0.record_n(stage as usize, took, count);
     }
-    /// Latencies by milestone, as measured on one server.
-    Milestones
+
+    /// Adds the values of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        self.0.merge(&other.0);
+    }
+
+    /// Forgets all values.
+    pub fn reset(&mut self) {
+        self.0.reset();
+    }
+
+    /// Returns the histogram of `stage`, or `None` if nothing was ever recorded.
+    pub fn get(&self, stage: Stage) -> Option<&Histogram> {
+        self.0.get(stage as usize)
+    }
 }
 
 #[cfg(test)]

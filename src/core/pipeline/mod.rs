@@ -355,6 +355,11 @@ impl Pipeline {
         &self.quota_errors
     }
 
+    /// See [`Tree::take_ttl_counts`].
+    pub fn take_ttl_counts(&mut self) -> (u64, u64) {
+        self.tree.take_ttl_counts()
+    }
+
     /// Resets [`Self::quota_errors`].
     pub fn reset_quota_errors(&mut self) {
         self.quota_errors = Namespaces::default();

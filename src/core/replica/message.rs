@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::{Distribution, Milestones, Namespaces, Stages};
+use crate::latency::{Namespaces, Stages};
+use crate::metrics::Metrics;
 use crate::time::{Instant, WallTime};
 use crate::tree::Version;
 use crate::wire::acl::Identities;
@@ -183,9 +184,10 @@ pub enum ToShard {
 }
 
 /// The server's role, which determines which clients it serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ServingState {
     /// Not part of an ensemble. Serves clients.
+    #[default]
     Standalone,
     /// The server has no leader. It refuses new connections.
     Looking,
@@ -199,6 +201,34 @@ pub enum ServingState {
     Observing,
 }
 
+impl ServingState {
+    /// All roles.
+    pub const ALL: [Self; 6] =
+        [Self::Looking, Self::Standalone, Self::Leading, Self::Following, Self::Observing, Self::ReadOnly];
+
+    /// The name for operators, as `srvr` prints it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Standalone => "standalone",
+            Self::Looking => "looking",
+            Self::ReadOnly => "read-only",
+            Self::Leading => "leader",
+            Self::Following => "follower",
+            Self::Observing => "observer",
+        }
+    }
+
+    /// The role with this [name](Self::name).
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.name() == name)
+    }
+
+    /// Whether this is a member without a leader.
+    pub const fn is_leaderless(self) -> bool {
+        matches!(self, Self::Looking | Self::ReadOnly)
+    }
+}
+
 /// The replica's statistics, for four-letter commands.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaReport {
@@ -206,35 +236,17 @@ pub struct ReplicaReport {
     pub sessions: Vec<SessionReport>,
     /// Number of sessions.
     pub session_count: u64,
-    /// The number of sessions that have expired since the server started.
-    pub expired_count: u64,
-    /// The number of writes that are applied but not yet durable.
-    pub outstanding: u64,
     /// Sizes of the last, smallest and largest transaction in bytes. All are zero until this server creates a
     /// transaction, which only a standalone server or a leader does.
     pub proposal_size: [u64; 3],
-    /// Transactions since the server started.
-    pub txn_count: u64,
-    /// The number of batches written to the log since the server started.
-    pub batch_count: u64,
-    /// Snapshots written since the server started.
-    pub snapshot_count: u64,
+    /// Counters, summaries and latencies since the server started or since the last `srst`.
+    pub metrics: Metrics,
     /// How long requests waited for their batch, and how long batches waited for a quorum. Covers the time since the
     /// server started or since the last `srst`.
     pub stages: Stages,
-    /// How long transactions took to reach each milestone, such as their commit. Covers the time since the server
-    /// started or since the last `srst`.
-    pub milestones: Milestones,
-    /// Statistics of queue lengths since the server started or since the last `srst` command.
-    pub queues: QueueReport,
     /// The number of requests that were rejected for exceeding a hard quota. Covers the time since the server started
     /// or since the last `srst`.
     pub quota_errors: Namespaces<u64>,
-    /// The number of sessions that have ended since the server started. A session that had no owner (no connection)
-    /// when it ended is not counted.
-    pub ended_count: u64,
-    /// The number of reconfigurations that this server has committed in its latest term as leader.
-    pub reconfigurations: u64,
     /// How far the log and the snapshots reach.
     pub log: LogReport,
     /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
@@ -282,32 +294,15 @@ impl Condition {
     }
 }
 
-/// Statistics on the replica's batches, forwarded requests and learner synchronizations.
-#[derive(Clone, Debug, Default)]
-pub struct QueueReport {
-    /// The number of transactions per batch, for the batches that this server created.
-    pub batched: Distribution,
-    /// The number of znode changes in the batches that this server created.
-    pub changes: u64,
-    /// How many znode changes in this server's batches are not committed yet.
-    pub changes_in_flight: u64,
-    /// On a learner: the number of client requests that it forwarded to the leader in each turn.
-    pub forwarded: Distribution,
-    /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
-    pub diffs: Distribution,
-    /// The number of SNAP synchronizations in progress, sampled like `diffs`.
-    pub snapshots: Distribution,
-}
-
 /// Running totals of the replica's work. The replica has no clock and cannot time itself. So the caller compares the
 /// totals before and after an event loop turn, to find out what took the time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkDone {
-    /// Transactions since the server started ([`ReplicaReport::txn_count`]).
+    /// Transactions that were created or applied. `srst` resets this number and `commits`.
     pub transactions: u64,
-    /// The number of sessions that have ended, as in [`ReplicaReport::ended_count`].
+    /// The number of sessions that have ended while they had a connection.
     pub ended_sessions: u64,
-    /// The number of transactions committed under the current leader ([`EnsembleReport::commits`]).
+    /// The number of transactions that this member has seen committed.
     pub commits: u64,
 }
 
@@ -338,8 +333,6 @@ pub struct EnsembleReport {
     pub pending_syncs: u64,
     /// The number of transactions after which this server's digest differed from the leader's.
     pub digest_mismatches: u64,
-    /// The synchronizations and session revalidations that this server has performed for learners since it started.
-    pub syncs: SyncCounts,
     /// How far this member's history is trusted, and what it waits for.
     pub history: HistoryReport,
 }
@@ -362,19 +355,6 @@ pub struct HistoryReport {
     pub has_damaged_files: bool,
     /// Whether the member is empty although its archive is not, and has seen no server with data.
     pub awaits_data: bool,
-}
-
-/// Counts what this server, as leader, has done for its learners.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SyncCounts {
-    /// The number of learner synchronizations that used DIFF or TRUNC.
-    pub diffs: u64,
-    /// The number of synchronizations that sent a snapshot (SNAP).
-    pub snapshots: u64,
-    /// Requests from learners to check whether a session is still valid.
-    pub revalidations: u64,
-    /// How many times the leader slowed down writes, so that a joining voter could catch up.
-    pub slowdowns: u64,
 }
 
 /// A learner as its leader sees it.

@@ -12,6 +12,7 @@ use super::queries;
 use super::standalone::Standalone;
 use super::transfer::{Transfer, TransferRefused};
 use crate::ids::{HistoryId, Zxid};
+use crate::metrics::Metrics;
 use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
 use crate::storage::core::Report;
@@ -313,7 +314,12 @@ impl Replica {
 
     /// Running totals of the replica's work. They are cheap enough to read in every turn.
     pub fn work_done(&self) -> WorkDone {
-        self.common.meter().work_done(self.member().map_or(0, Member::commits))
+        self.common.meter().work_done()
+    }
+
+    /// The replica's counters and summaries.
+    pub const fn metrics(&self) -> &Metrics {
+        self.common.meter().metrics()
     }
 
     pub(super) fn member(&self) -> Option<&Member> {

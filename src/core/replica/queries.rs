@@ -2,6 +2,7 @@
 
 use super::common::Common;
 use super::message::{LogReport, QueryKind, ReplicaReport, SessionReport};
+use crate::metrics::Counter;
 
 /// Resets the replica's measurements (`srst`).
 pub(super) fn reset(common: &mut Common) {
@@ -13,8 +14,8 @@ pub(super) fn reset(common: &mut Common) {
 pub(super) fn report(common: &Common, kind: QueryKind) -> ReplicaReport {
     let (pipeline, now) = (common.pipeline(), common.now().instant);
     let mut report = common.meter().report();
-    report.outstanding = common.queue().sub_batch_count() + common.open().records();
-    report.queues.changes_in_flight = common.queue().uncommitted_changes();
+    let queued = report.metrics.counter(Counter::ChangesQueued).unwrap_or(0);
+    report.metrics.add(Counter::ChangesRemoved, queued.saturating_sub(common.queue().uncommitted_changes()));
     report.quota_errors = pipeline.quota_errors().clone();
     report.log = LogReport {
         last: common.log_end(),

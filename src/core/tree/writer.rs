@@ -137,6 +137,8 @@ pub struct Tree {
     /// or `reclaim`. Subtracting this value from the current count gives the number of nodes that the current batch has
     /// retired.
     retired_before: usize,
+    /// The TTL znodes that were created, and those that were deleted, since the last `take_ttl_counts`.
+    ttl_counts: (u64, u64),
 }
 
 /// The resulting stat, if any, or the reason why the transaction failed.
@@ -197,6 +199,7 @@ impl Tree {
             history: History::default(),
             subtrees: Subtrees::default(),
             retired_before: 0,
+            ttl_counts: (0, 0),
         }
     }
 
@@ -213,6 +216,11 @@ impl Tree {
     /// The paths of all containers.
     pub fn containers(&self) -> impl Iterator<Item = &SharedStr> {
         self.head.containers()
+    }
+
+    /// The numbers of TTL znodes that were created and deleted since the last call.
+    pub fn take_ttl_counts(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.ttl_counts)
     }
 
     /// The paths of all znodes with a TTL.
@@ -526,6 +534,7 @@ impl Tree {
         let (kind, owner) = (znode.kind(), znode.stat.ephemeral_owner);
         if kind != OwnerKind::Persistent {
             let path = path.clone();
+            self.ttl_counts.0 += u64::from(kind == OwnerKind::Ttl);
             self.list_by_owner(kind, owner, path);
         }
         self.head.nodes.insert(&mut self.heap, znode)
@@ -565,7 +574,7 @@ impl Tree {
         match znode.kind() {
             OwnerKind::Persistent => {}
             OwnerKind::Container => drop(head.containers.remove(&mut self.heap, path)),
-            OwnerKind::Ttl => drop(head.ttls.remove(&mut self.heap, path)),
+            OwnerKind::Ttl => self.ttl_counts.1 += u64::from(head.ttls.remove(&mut self.heap, path)),
             OwnerKind::Ephemeral => {
                 let session = SessionId(znode.stat.ephemeral_owner);
                 // If the session is closing, `take_ephemerals` may already have removed its entry from `owners`.

@@ -3,7 +3,8 @@
 use crate::ids::{Epoch, Zxid};
 
 /// A member's trust state. Later variants are worse, so the maximum of two states is the safe one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Trust {
     /// The member has every record that it has acknowledged.
     #[default]

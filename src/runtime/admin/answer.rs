@@ -10,6 +10,7 @@ use std::fmt::{Display, Write};
 
 use zoo_core::ids::SessionId;
 use zoo_core::latency::{Histogram, Stage};
+use zoo_core::replica::message::ServingState;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
@@ -18,7 +19,7 @@ use super::command::NOT_SERVING;
 use super::four_letter::FourLetterCommand;
 use super::health::Health;
 use super::metrics::Tally;
-use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
+use super::status::{ConnectionStatus, EnsembleStatus, Status};
 use super::version::full_version;
 use super::{java, keeper};
 
@@ -132,7 +133,7 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
                 put(out, format_args!("{:x}: {}\n", zxid.0, digest.cast_signed()));
             }
         }
-        FourLetterCommand::Isro => out.push_str(if status.server.mode == Mode::ReadOnly { "ro" } else { "rw" }),
+        FourLetterCommand::Isro => out.push_str(if status.server.mode == ServingState::ReadOnly { "ro" } else { "rw" }),
         FourLetterCommand::Mntr => mntr(out, status),
         FourLetterCommand::Ruok => out.push_str("imok"),
         FourLetterCommand::Srst => out.push_str("Server stats reset.\n"),
@@ -338,7 +339,7 @@ fn envi(out: &mut String, status: &Status) {
 fn srvr(out: &mut String, status: &Status, with_clients: bool) {
     let server = &status.server;
     line(out, "Zookeeper version: ", full_version());
-    if server.mode == Mode::ReadOnly {
+    if server.mode == ServingState::ReadOnly {
         out.push_str("READ-ONLY mode; serving only read-only clients\n");
     }
     if with_clients {
@@ -394,10 +395,15 @@ fn mntr(out: &mut String, status: &Status) {
 
 /// Prints the ensemble metrics that appear in `mntr` but not in `/metrics`. The metrics that appear in both outputs
 /// come from `catalog`.
-fn mntr_ensemble(print: &mut impl FnMut(&str, &dyn Display), mode: &Mode, ensemble: &EnsembleStatus) {
-    if let Some(doing) = mode.peer_state() {
-        print("peer_state", &doing);
-    }
+fn mntr_ensemble(print: &mut impl FnMut(&str, &dyn Display), mode: &ServingState, ensemble: &EnsembleStatus) {
+    // As `QuorumPeer.getDetailedPeerState` gives it.
+    let doing = match mode {
+        ServingState::Leading => "leading - broadcast",
+        ServingState::Following => "following - broadcast",
+        ServingState::Observing => "observing - broadcast",
+        ServingState::ReadOnly | ServingState::Looking | ServingState::Standalone => "looking",
+    };
+    print("peer_state", &doing);
     if let Some(master) = ensemble.observer_master {
         print("observer_master_id", &master);
     }

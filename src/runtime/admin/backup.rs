@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
 use zoo_core::time::WallTime;
@@ -10,22 +11,27 @@ use zoo_core::time::WallTime;
 use super::age;
 use super::java::iso_time;
 use super::srvr::shortened;
+use super::wire;
 
 /// The state of the archive, as one server knows it. Every server that has a store configured reports it, whether or
 /// not it is the one that writes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// The time since the archive was last known to hold every committed transaction. The loss of all servers would
     /// lose the writes of this time. Before the first contact with the store, it is the time since startup.
+    #[serde(rename = "lag_ms", with = "wire::millis")]
     pub lag: Duration,
     /// The lag above which the backup counts as late.
+    #[serde(rename = "lag_max_ms", with = "wire::millis")]
     pub lag_max: Duration,
     /// The newest transaction in the archive.
     pub archived_zxid: Option<Zxid>,
     /// The newest span of time without a gap or damage that can be restored. `None` while the archive has no snapshot,
     /// or cannot be checked.
+    #[serde(flatten)]
     pub restorable: Option<Span>,
     /// The time since the archive's newest snapshot was taken.
+    #[serde(rename = "snapshot_age_s", default, with = "wire::optional_seconds")]
     pub snapshot_age: Option<Duration>,
     /// The size of the log segments that this server keeps only because they are not archived yet.
     pub held_bytes: u64,
@@ -34,18 +40,22 @@ pub struct BackupStatus {
     /// The gaps in the archive's newest timeline.
     pub gaps: u64,
     /// Why the last attempt failed, as a clause without secrets. `None` if it succeeded. Anyone can read this text.
+    #[serde(default, deserialize_with = "wire::optional_text")]
     pub error: Option<String>,
     /// Whether that error is more than a passing one. That includes a store that has failed ever since startup, because
     /// a restart resets the lag and must not hide an outage.
+    #[serde(rename = "failing", default, with = "wire::digit")]
     pub is_failing: bool,
 }
 
 /// A span of time. It includes both ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// The start.
+    #[serde(rename = "restorable_from_ms")]
     pub from: WallTime,
     /// The end.
+    #[serde(rename = "restorable_to_ms")]
     pub to: WallTime,
 }
 
@@ -62,37 +72,10 @@ impl BackupStatus {
         self.lag > self.lag_max || self.is_failing
     }
 
+    /// The status as a JSON object, which has the same keys in every state.
     pub(super) fn to_json(&self) -> Value {
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        json!({
-            "lag_ms": millis(self.lag),
-            "lag_max_ms": millis(self.lag_max),
-            "archived_zxid": self.archived_zxid.map(|zxid| zxid.0),
-            "restorable_from_ms": self.restorable.map(|span| span.from.0),
-            "restorable_to_ms": self.restorable.map(|span| span.to.0),
-            "snapshot_age_s": self.snapshot_age.map(|age| age.as_secs()),
-            "held_bytes": self.held_bytes,
-            "failures": self.failures,
-            "gaps": self.gaps,
-            "error": self.error.as_deref().map(shortened),
-            "failing": u8::from(self.is_failing),
-        })
-    }
-
-    pub(super) fn from_json(object: &Value) -> Option<Self> {
-        let (count, time) = (|key| object[key].as_u64(), |key| object[key].as_i64().map(WallTime));
-        Some(Self {
-            lag: Duration::from_millis(count("lag_ms")?),
-            lag_max: Duration::from_millis(count("lag_max_ms")?),
-            archived_zxid: object["archived_zxid"].as_i64().map(Zxid),
-            restorable: time("restorable_from_ms").zip(time("restorable_to_ms")).map(|(from, to)| Span { from, to }),
-            snapshot_age: count("snapshot_age_s").map(Duration::from_secs),
-            held_bytes: count("held_bytes")?,
-            failures: count("failures")?,
-            gaps: count("gaps")?,
-            error: object["error"].as_str().map(shortened),
-            is_failing: count("failing") == Some(1),
-        })
+        let shown = Self { error: self.error.as_deref().map(shortened), ..self.clone() };
+        wire::merged(json!({ "restorable_from_ms": null, "restorable_to_ms": null }), &shown)
     }
 }
 

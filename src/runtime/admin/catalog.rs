@@ -136,12 +136,7 @@ fn of_leader<'a>(leader: &LeaderStatus) -> [Metric<'a>; 9] {
 /// The metrics that are always reported, whatever the server's role (Apache's `ServerMetrics`).
 pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
     let ensemble = status.ensemble.as_ref();
-    // Only the leader decides commits, so `commit_count` is zero on all other servers.
-    let leading = ensemble.filter(|ensemble| ensemble.leader.is_some());
-    let mut metrics = vec![
-        Metric::counter("looking_count", ensemble.map_or(0, |ensemble| ensemble.elections)),
-        Metric::counter("commit_count", leading.map_or(0, |ensemble| ensemble.commits)),
-    ];
+    let mut metrics = vec![Metric::counter("looking_count", ensemble.map_or(0, |ensemble| ensemble.elections))];
     metrics.extend(of_metrics(&status.monitor.metrics));
     metrics.extend(of_operations(&status.monitor.operations));
     metrics.extend(of_keys(&status.monitor.keyed));
@@ -153,7 +148,7 @@ pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
 }
 
 fn of_metrics(metrics: &Metrics) -> impl Iterator<Item = Metric<'_>> {
-    let counters = Counter::ALL.iter().filter_map(|&counter| {
+    let counters = Counter::ALL.iter().filter(|counter| !counter.name().is_empty()).filter_map(|&counter| {
         let kind = if counter == Counter::TlsHandshakes { Kind::Gauge } else { Kind::Counter };
         Some(Metric::single(counter.name(), kind, Value::Integer(metrics.counter(counter)?.into())))
     });
@@ -168,7 +163,7 @@ fn of_metrics(metrics: &Metrics) -> impl Iterator<Item = Metric<'_>> {
 }
 
 /// Apache 3.10's `op_count_*`. Several operations share one counter.
-fn of_operations(operations: &Operations) -> impl Iterator<Item = Metric<'static>> {
+fn of_operations(operations: &Operations) -> impl Iterator<Item = Metric<'_>> {
     let mut counts: BTreeMap<_, _> = OpCode::ALL.iter().filter_map(|op| Some((op.counter()?, 0))).collect();
     for (op, latencies) in operations.by_op() {
         if let Some(count) = op.and_then(|op| counts.get_mut(op.counter()?)) {

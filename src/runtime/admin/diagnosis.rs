@@ -1,40 +1,46 @@
-//! A member's trust state and the reason why it waits, as JSON and as lines of `mntr`. `server::diagnosis` has the texts.
+//! A member's trust state and the reason why it waits, as JSON and as lines of `mntr`. `monitor::diagnosis` has the texts.
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::MEMBERS_MAX;
 use zoo_core::wire::trust::Trust;
 
 use super::srvr::{field, shortened};
+use super::wire;
 
 /// How far a member's history is trusted, and what the member waits for.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {
     /// The member's trust state.
     pub trust: Trust,
     /// The voters whose votes are missing or do not count.
     pub waits_for: Vec<ServerId>,
     /// `None` if the member has a leader and is up to date.
+    #[serde(flatten)]
     pub explanation: Option<Explanation>,
 }
 
 /// Why a member does not serve.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// What ends the wait.
     pub wait: Wait,
     /// A clause in lower case.
+    #[serde(deserialize_with = "wire::text")]
     pub reason: String,
     /// What to do, in whole sentences.
+    #[serde(deserialize_with = "wire::text")]
     pub remedy: String,
 }
 
 /// What a member that does not serve waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Wait {
     /// Only for votes or for a synchronization. The wait ends by itself when enough voters run.
     Election,
     /// The operator may have to decide which data is right.
+    #[serde(other)]
     Decision,
 }
 
@@ -48,24 +54,6 @@ impl Wait {
 }
 
 impl Diagnosis {
-    /// Sets the keys `trust`, `waits_for` and `wait` of a JSON object. If there is an explanation, also sets `reason`
-    /// and `remedy`.
-    pub(super) fn add_to_json(diagnosis: Option<&Self>, object: &mut Value) {
-        let explanation = diagnosis.and_then(|diagnosis| diagnosis.explanation.as_ref());
-        object["trust"] = json!(diagnosis.map(|diagnosis| diagnosis.trust.name()));
-        object["waits_for"] = diagnosis.iter().flat_map(|diagnosis| &diagnosis.waits_for).map(|id| id.0).collect();
-        object["wait"] = json!(explanation.map(|explanation| explanation.wait.name()));
-        if let Some(explanation) = explanation {
-            (object["reason"], object["remedy"]) = (json!(explanation.reason), json!(explanation.remedy));
-        }
-    }
-
-    /// The reverse of [`Self::add_to_json`].
-    pub(super) fn from_json(object: &Value) -> Option<Self> {
-        let waits_for = object["waits_for"].as_array().into_iter().flatten().filter_map(Value::as_i64);
-        Self::parse(object["trust"].as_str()?, waits_for, ["wait", "reason", "remedy"].map(|key| object[key].as_str()))
-    }
-
     /// The lines for `mntr`.
     pub(super) fn to_mntr(&self) -> String {
         let mut text = format!("zk_trust_state\t{}\n", self.trust.name());

@@ -1,6 +1,6 @@
 //! The health of one server: its state, its warnings and the level that follows from both.
 //!
-//! The server judges itself once, in `server::health_monitor`. The probes, `srvr`, `mntr`, the metrics and systemd's
+//! The server judges itself once, in `monitor::health_monitor`. The probes, `srvr`, `mntr`, the metrics and systemd's
 //! status line only format that judgment, and the alert rules read it from the metrics. [`super::verdict`] combines the
 //! judgments of several servers.
 
@@ -10,56 +10,31 @@ mod state;
 mod tests;
 mod warning;
 
+use serde::{Deserialize, Serialize};
 use zoo_core::ids::{ServerId, Zxid};
+use zoo_core::replica::message::ServingState;
 
 pub use self::state::{Level, State};
 pub use self::warning::{LAG_MAX, Space, Warning};
 use super::backup::BackupStatus;
 use super::diagnosis::{Diagnosis, Explanation};
 use super::scrub::ScrubStatus;
-
-/// A server's role, named as in the output of `srvr`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// Not part of an ensemble.
-    Standalone,
-    /// The leader.
-    Leader,
-    /// A follower.
-    Follower,
-    /// An observer.
-    Observer,
-}
-
-impl Role {
-    /// The role with this [name](Self::name).
-    pub fn parse(name: &str) -> Option<Self> {
-        [Self::Standalone, Self::Leader, Self::Follower, Self::Observer].into_iter().find(|role| role.name() == name)
-    }
-
-    /// The name of the role, in lower case.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Standalone => "standalone",
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Observer => "observer",
-        }
-    }
-}
+use super::wire;
 
 /// The health of one server. A field is `None` if it is unknown or does not apply.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// The server's state, which shows whether it serves clients.
     pub state: State,
     /// The server's role. `None` until the server has synchronized.
-    pub role: Option<Role>,
+    #[serde(default, with = "wire::role")]
+    pub role: Option<ServingState>,
     /// The server's id in the ensemble.
     pub id: Option<ServerId>,
     /// The id of the server's leader.
     pub leader: Option<ServerId>,
     /// The last transaction that the server's clients can see.
+    #[serde(default, with = "wire::hex_zxid")]
     pub zxid: Option<Zxid>,
     /// The number of voters in the server's configuration.
     pub voters: Option<u64>,
@@ -68,16 +43,20 @@ pub struct Health {
     /// Open client connections.
     pub connections: Option<u64>,
     /// The I/O backend: `io_uring` or `epoll`.
+    #[serde(default, deserialize_with = "wire::optional_text")]
     pub io: Option<String>,
     /// The file system of the log or of the snapshots, whichever is closer to being full.
     pub disk: Option<Space>,
     /// The state of the archive, if the server has one.
+    #[serde(skip_serializing)]
     pub backup: Option<BackupStatus>,
     /// The state of the scrub, unless it is turned off.
     pub scrub: Option<ScrubStatus>,
     /// Problems that need an operator, whether or not the server is ready.
+    #[serde(rename = "warning_names", default, deserialize_with = "Warning::deserialize_all")]
     pub warnings: Vec<Warning>,
     /// On a member: its trust state, and why it waits.
+    #[serde(flatten)]
     pub diagnosis: Option<Diagnosis>,
 }
 

@@ -1,10 +1,8 @@
 //! The responses to ClickHouse Keeper's four-letter commands. A zxid stands for Raft's log index, and an epoch for its
 //! term.
 
-use zoo_core::replica::message::LogReport;
+use zoo_core::replica::message::{LogReport, ServingState};
 use zoo_core::wire::keeper::{API_VERSION, Features};
-
-use super::status::Mode;
 
 pub(super) fn apiv(features: Features) -> &'static str {
     if features == Features::NONE { "0" } else { API_VERSION }
@@ -16,8 +14,8 @@ pub(super) fn ftfl(features: Features) -> String {
 }
 
 /// The snapshot is complete when `last_snapshot_idx` of `lgif` has reached the returned number.
-pub(super) fn csnp(log: LogReport, mode: Mode) -> String {
-    if log.is_snapshot_running || mode == Mode::ReadOnly {
+pub(super) fn csnp(log: LogReport, mode: ServingState) -> String {
+    if log.is_snapshot_running || mode.is_leaderless() {
         "Failed to schedule snapshot creation task.".to_owned()
     } else {
         log.committed.0.to_string()

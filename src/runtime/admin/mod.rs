@@ -36,6 +36,7 @@ pub mod srvr;
 pub mod status;
 pub mod verdict;
 pub mod version;
+pub mod wire;
 
 pub use answer::{answer, answer_not_allowed, answer_not_serving, answer_too_large, needs};
 pub use four_letter::{FourLetterCommand, Whitelist};

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::quorum::{HostPort, Member, Membership};
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::WallTime;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::TxnDigest;
@@ -16,7 +17,7 @@ use super::four_letter::FourLetterCommand;
 use super::java;
 use super::json::{Fields, Json};
 use super::metrics::Counter;
-use super::status::{ConnectionStatus, Mode, ObserverStatus, Status};
+use super::status::{ConnectionStatus, ObserverStatus, Status};
 use super::version::full_version;
 use crate::fields;
 
@@ -117,7 +118,7 @@ pub fn hash(status: &Status) -> Fields {
 
 /// The response to the admin command `is_read_only`.
 pub fn is_read_only(status: &Status) -> Fields {
-    fields!["read_only" => status.server.mode == Mode::ReadOnly]
+    fields!["read_only" => status.server.mode == ServingState::ReadOnly]
 }
 
 /// Builds the response to the `last_snapshot` command from the zxid and the time of the newest snapshot.
@@ -131,7 +132,7 @@ pub fn leader(status: &Status) -> Option<Fields> {
     let id = status.ensemble.as_ref()?.leader_id?;
     let host = |membership: Membership| Some(membership.members.get(&id)?.addresses.first()?.quorum.java_host());
     Some(fields![
-        "is_leader" => status.server.mode == Mode::Leader,
+        "is_leader" => status.server.mode == ServingState::Leading,
         "leader_id" => id.0,
         "leader_ip" => membership(status).and_then(host).unwrap_or_default(),
     ])
@@ -195,7 +196,7 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
     ];
     let mut all = fields![
         "version" => full_version(),
-        "read_only" => server.mode == Mode::ReadOnly,
+        "read_only" => server.mode == ServingState::ReadOnly,
         "server_stats" => stats,
         "client_response" => responses,
     ];
@@ -228,7 +229,7 @@ pub fn voting_view(status: &Status, listen: Option<&HostPort>) -> Fields {
         ];
         (member.id.0, fields)
     };
-    let membership = membership(status).filter(|_| status.server.mode != Mode::ReadOnly);
+    let membership = membership(status).filter(|_| status.server.mode != ServingState::ReadOnly);
     fields!["current_config" => Json::object(membership.iter().flat_map(Membership::participants).map(describe))]
 }
 
@@ -255,7 +256,7 @@ pub fn watches_by_path(status: &Status) -> Fields {
 /// The fields of the `zabstate` command. `listen` is this server's client address in zoo.cfg.
 pub fn zab_state(status: &Status, listen: Option<&HostPort>) -> Fields {
     let (server, id) = (&status.server, ServerId(status.about.conf.server_id));
-    if matches!(server.mode, Mode::Standalone | Mode::ReadOnly) {
+    if server.mode == ServingState::Standalone || server.mode.is_leaderless() {
         return fields!["voting" => false, "zabstate" => ""];
     }
     // `own` is `None` on a removed server, which keeps following but is no longer in the configuration.
@@ -263,7 +264,7 @@ pub fn zab_state(status: &Status, listen: Option<&HostPort>) -> Fields {
     let (quorum, election) = own.as_ref().map(peer_addresses).unwrap_or_default();
     fields![
         "myid" => id.0,
-        "is_leader" => server.mode == Mode::Leader,
+        "is_leader" => server.mode == ServingState::Leading,
         "quorum_address" => multiple_addresses(&quorum),
         "election_address" => multiple_addresses(&election),
         "client_address" => own.as_ref().map(|own| client_address(own, listen)).unwrap_or_default(),

@@ -3,21 +3,24 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
-use super::age;
+use super::{age, wire};
 
 /// A pass is overdue after two intervals plus this time. The addition gives a pass time to run if the interval is short.
 const PASS_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// The state of one server's scrub. A server whose scrub is turned off reports none.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
     /// The time since the last complete pass ended. `None` if no pass is known.
+    #[serde(rename = "age_s", default, with = "wire::optional_seconds")]
     pub age: Option<Duration>,
     /// The time for which a pass has been awaited: `age`, or else the time since startup.
+    #[serde(rename = "waited_s", with = "wire::seconds")]
     pub waited: Duration,
     /// The configured time between two passes.
+    #[serde(rename = "interval_s", with = "wire::seconds")]
     pub interval: Duration,
     /// The damaged files that were repaired since startup.
     pub repairs: u64,
@@ -36,27 +39,6 @@ impl ScrubStatus {
     /// Whether a pass is overdue.
     pub fn is_late(self) -> bool {
         self.waited > self.interval.saturating_mul(2).saturating_add(PASS_TIME_MAX)
-    }
-
-    pub(super) fn to_json(self) -> Value {
-        json!({
-            "age_s": self.age.map(|age| age.as_secs()),
-            "waited_s": self.waited.as_secs(),
-            "interval_s": self.interval.as_secs(),
-            "repairs": self.repairs,
-            "unrepaired": self.unrepaired,
-        })
-    }
-
-    pub(super) fn from_json(object: &Value) -> Option<Self> {
-        let seconds = |key| object[key].as_u64().map(Duration::from_secs);
-        Some(Self {
-            age: seconds("age_s"),
-            waited: seconds("waited_s")?,
-            interval: seconds("interval_s")?,
-            repairs: object["repairs"].as_u64()?,
-            unrepaired: object["unrepaired"].as_u64()?,
-        })
     }
 }
 

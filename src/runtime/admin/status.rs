@@ -9,7 +9,7 @@ use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::latency::{Operations, Stages};
 pub use zoo_core::metrics::ResponseBytes;
 use zoo_core::replica::TransferRefused;
-use zoo_core::replica::message::LogReport;
+use zoo_core::replica::message::{LogReport, ServingState};
 use zoo_core::time::WallTime;
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::keeper::Features;
@@ -84,51 +84,11 @@ pub const DIGEST_INTERVAL: i64 = 128;
 /// The initial trace mask (`ZooTrace`'s default).
 pub const TRACE_MASK_DEFAULT: i64 = 306;
 
-/// The server's current role.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
-    /// Not part of an ensemble.
-    #[default]
-    Standalone,
-    /// Leads the ensemble.
-    Leader,
-    /// Follows the leader and votes.
-    Follower,
-    /// Follows the leader without voting.
-    Observer,
-    /// Has lost contact with a quorum and serves only reads.
-    ReadOnly,
-}
-
-impl Mode {
-    /// The mode's name, as `srvr` and `mntr` print it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Standalone => "standalone",
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Observer => "observer",
-            Self::ReadOnly => "read-only",
-        }
-    }
-
-    /// The `peer_state` that `mntr` reports for a serving ensemble member (`QuorumPeer.getDetailedPeerState`).
-    pub(super) const fn peer_state(self) -> Option<&'static str> {
-        match self {
-            Self::Standalone => None,
-            Self::Leader => Some("leading - broadcast"),
-            Self::Follower => Some("following - broadcast"),
-            Self::Observer => Some("observing - broadcast"),
-            Self::ReadOnly => Some("looking"),
-        }
-    }
-}
-
 /// The status and statistics of the whole server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerStatus {
     /// The current role.
-    pub mode: Mode,
+    pub mode: ServingState,
     /// The client port that is actually bound.
     pub client_port: u16,
     /// Latency of all requests (both reads and writes), in microseconds.
@@ -198,8 +158,6 @@ pub struct EnsembleStatus {
     pub observer_master: Option<i64>,
     /// Elections begun since the server started.
     pub elections: u64,
-    /// The number of transactions committed under the current leader, not counting reconfigurations.
-    pub commits: u64,
     /// The sessions known to a learner, with their timeouts in milliseconds.
     pub global_sessions: BTreeMap<SessionId, i32>,
     /// The status that only a leader has. `None` on other servers.

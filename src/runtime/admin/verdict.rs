@@ -11,11 +11,12 @@ mod server;
 mod tests;
 
 use zoo_core::quorum::{Membership, Quorums};
+use zoo_core::replica::message::ServingState;
 
 use self::problems::Problem;
 use self::server::names;
 pub use self::server::{Finding, Port, Server};
-use super::health::{Level, Role};
+use super::health::Level;
 
 /// A summary of the ensemble's health, with advice for each problem.
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl Ensemble<'_> {
     }
 
     fn leader(&self) -> Option<&Server> {
-        self.working().find(|server| server.role() == Some(Role::Leader))
+        self.working().find(|server| server.role() == Some(ServingState::Leading))
     }
 
     fn voters(&self) -> Option<u64> {
@@ -82,7 +83,7 @@ impl Ensemble<'_> {
     }
 
     fn is_standalone(&self) -> bool {
-        self.membership.is_none() && self.working().all(|server| server.role() == Some(Role::Standalone))
+        self.membership.is_none() && self.working().all(|server| server.role() == Some(ServingState::Standalone))
     }
 
     fn verdict(&self, level: Level, title: &'static str, problems: Vec<Problem>, detail: &str) -> Verdict {
@@ -108,8 +109,10 @@ impl Ensemble<'_> {
     }
 
     fn all_serving(&self) -> String {
-        let asked =
-            self.working().filter(|server| matches!(server.role(), Some(Role::Leader | Role::Follower))).count();
+        let asked = self
+            .working()
+            .filter(|server| matches!(server.role(), Some(ServingState::Leading | ServingState::Following)))
+            .count();
         match (self.membership.map(|_| self.servers.len()), self.voters()) {
             _ if self.is_standalone() => "the server serves clients".to_owned(),
             (Some(1), _) => "the only server is in service".to_owned(),

@@ -13,6 +13,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures_lite::future::or;
+use zoo_core::metrics::Counter;
 use zoo_core::quorum::HostPort;
 
 use crate::rt::clock;
@@ -253,7 +254,7 @@ async fn run(
                 target: "client",
                 %address, max = limits.total, "too many connections (maxCnxns), closing connection"
             );
-            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;
         }
         if accepted.files_open_min() > limits.files_with_clients() {
@@ -266,7 +267,7 @@ async fn run(
                     "too many open files, rejecting new clients; raise the limit (ulimit -n, or LimitNOFILE of systemd)"
                 );
             }
-            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;
         }
         if !shared.per_address.try_add(address, port_kind, limits.per_address) {
@@ -274,7 +275,7 @@ async fn run(
                 target: "client",
                 %address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection"
             );
-            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;
         }
         let shard = shared.least_loaded();
@@ -375,7 +376,9 @@ mod tests {
                     let end = timeout(LIMIT, client.read(&mut Vec::new())).await.expect("in time");
                     assert!(matches!(end, Ok(0) | Err(_)), "the connection is rejected");
                 }
-                assert_eq!(rig.port_manager.shared.rejected.load(Ordering::Relaxed), u64::from(!is_accepted));
+                let mut metrics = zoo_core::metrics::Metrics::default();
+                rig.port_manager.shared.counters.drain_into(&mut metrics);
+                assert_eq!(metrics.counter(Counter::ConnectionsRejected), Some(u64::from(!is_accepted)));
             }
         });
         let left = |files| files - Limits { per_address: 0, total: 0, files }.files_with_clients();

@@ -9,7 +9,7 @@ use zoo_core::storage::apache::export::write_restorable_snapshot;
 use zoo_core::time::WallTime;
 use zoo_core::tree::Version;
 
-use super::shard::Inspection;
+use crate::monitor::Inspection;
 use crate::rt::files::{self, NewFile};
 
 const PREFIX: &str = "snapshot.";

@@ -12,12 +12,13 @@ use tokio::sync::oneshot;
 pub use self::console::ClientPort;
 
 use super::guesses::Guesses;
-use super::listings::TooLarge;
-use super::shard::{SharedState, StatusReports, ToShardInbox};
+use super::shard::{SharedState, ToShardInbox};
 use crate::admin::FourLetterCommand;
 use crate::admin::backup::BackupStatus;
 use crate::admin::health::{Health, State};
 use crate::admin::metrics::Metrics;
+use crate::monitor::StatusReports;
+use crate::monitor::listings::TooLarge;
 use crate::rt::clock;
 use crate::rt::inbox::{Sender, TrySendError};
 

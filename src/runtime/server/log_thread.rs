@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
+use zoo_core::metrics::Counter;
 use zoo_core::quorum::Configurations;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::core::{Command, FileEvent, LogCore, Report, ScrubEvent};
@@ -21,10 +22,10 @@ use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, process};
 
 use super::archiver::Exchange;
-use super::disk_monitor::{DiskActivity, SlowOperations};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
-use super::space_monitor::SpaceMonitor;
+use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
+use crate::monitor::space_monitor::SpaceMonitor;
 
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_BATCH_MAX: usize = 64;
@@ -219,6 +220,9 @@ impl Reporter<'_> {
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,
+                Report::Files(FileEvent::Lost { ref files }) => {
+                    self.activity.counters.add(Counter::LostFiles, files.len() as u64);
+                }
                 Report::Scrub(ref event) => {
                     self.count_scrub_event(event);
                     continue;

@@ -9,7 +9,7 @@ use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 use zoo_core::tree::Tree;
 
-use super::shard::{Query, ShardPart};
+use crate::monitor::query::{Query, ShardPart};
 
 /// A message to the replica.
 pub(super) enum ToReplicaInbox {

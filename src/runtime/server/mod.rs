@@ -13,18 +13,12 @@
 //! | [`guesses`] | limits how fast passwords can be guessed |
 //! | `messages` | the messages to the replica and the log thread |
 //! | `replica_loop/` | the executor that runs the replica |
-//! | `meters/` | metrics of the write path, on the replica's executor |
 //! | `peers/` | the other servers of the ensemble, on the replica's executor |
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | [`archiver`] | the thread that copies committed transactions and snapshots into the archive |
-//! | [`disk_monitor`] | warnings about a slow or hanging disk |
-//! | `space_monitor` | measures the free disk space |
-//! | `health_monitor` | judges the server's health, from what its threads publish |
-//! | `diagnosis` | why a member waits, and the remedy |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
-//! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
@@ -33,17 +27,12 @@ pub mod archiver;
 pub mod audit;
 pub mod backup;
 pub mod client_names;
-mod diagnosis;
-pub mod disk_monitor;
 pub mod embedded;
 pub mod guesses;
-mod health_monitor;
 pub mod inspector;
 mod learner_stream;
-pub mod listings;
 mod log_thread;
 mod messages;
-mod meters;
 pub mod node;
 pub mod options;
 pub mod peer_sasl;
@@ -53,10 +42,8 @@ mod per_address;
 pub mod principals;
 mod replica_loop;
 mod shard;
-mod space_monitor;
 mod spool;
 #[cfg(test)]
 mod tests;
 
 pub use peers::PeerView;
-pub use shard::{Inspection, ListQuery, ListResult, ServerSummary, StatusReports};

@@ -35,16 +35,17 @@ use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
 use super::archiver::{ArchiverThread, Exchange};
-use super::disk_monitor::{DiskActivity, SlowOperations};
-use super::health_monitor::HealthMonitor;
 use super::inspector::Inspector;
 use super::log_thread::{self, Ended, Reporter};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
-use super::replica_loop::{self, EnsembleWiring, Recovery, Wiring};
+use super::replica_loop::{self, EnsembleWiring, Wiring};
 use super::shard::{self, PortKind, SharedState, ToShardInbox};
-use super::space_monitor::SpaceMonitor;
+use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
+use crate::monitor::health_monitor::{HealthMonitor, Setup};
+use crate::monitor::meters::Recovery;
+use crate::monitor::space_monitor::SpaceMonitor;
 
 /// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
 /// batch.
@@ -458,8 +459,9 @@ impl Server {
         let archiver = Exchange::new(&options, &replica);
         let (inbox, activity) = (inboxes.log, disk_activity.clone());
         let log_parts = LogParts { folder, core, config_store, inbox, activity, archiver: archiver.clone() };
+        let setup = Setup { id: options.server_id, shards: options.cores.shards.len(), io: options.io, init_limit };
         let health_monitor =
-            HealthMonitor::new(&options, init_limit, replica.condition(), disk_activity.clone(), clock::now());
+            HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
         let memory = Memory::find().with_folders([&options.log_folder, &options.snapshot_folder]);
         shared.listings.fit_into(memory.usage());
@@ -467,7 +469,7 @@ impl Server {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
             is_direct,
-            shared: Arc::new(SharedState { health_monitor, ..shared }),
+            shared: Arc::new(SharedState { health_monitor, counters: disk_activity.counters.clone(), ..shared }),
             to_replica: senders.replica.clone(),
             to_shards: senders.shards.as_slice().into(),
             has_failed: senders.has_failed.clone(),

@@ -14,13 +14,13 @@ use zoo_core::shard;
 use zoo_core::storage::startup::Role;
 use zoo_core::storage::timeline::Limits;
 use zoo_core::storage::{self, recovery};
-use zoo_core::time::Instant;
 use zoo_core::tree;
 
 use super::audit;
 use super::peer_tls::PeerTls;
 use crate::admin;
 use crate::datadir::{DataDir, Layout, Rules};
+pub use crate::monitor::ServerInfo;
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
 use crate::rt::{clock, process, ring};
@@ -392,19 +392,4 @@ pub enum ClientNames {
     Address,
     /// That address or its PTR name (`ssl.allowReverseDnsLookup`).
     AddressOrName,
-}
-
-/// Information for four-letter commands that is fixed at startup.
-#[derive(Clone, Debug)]
-pub struct ServerInfo {
-    /// The values that the `conf` and `envi` commands print.
-    pub about: admin::status::About,
-    /// The port that was actually bound.
-    pub client_port: u16,
-    /// Where snapshots are kept.
-    pub data_folder: PathBuf,
-    /// Where the log is kept.
-    pub log_folder: PathBuf,
-    /// When the server was started.
-    pub started: Instant,
 }

@@ -8,9 +8,9 @@ use tokio::sync::Mutex as Queue;
 use tokio::time::{sleep, timeout};
 use zoo_runtime::admin::metrics::{Counter, Measure, Metrics};
 use zoo_runtime::admin::{self, FourLetterCommand};
+use zoo_runtime::monitor::{Inspection, StatusReports};
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
-use zoo_runtime::server::{Inspection, StatusReports};
 
 use super::budget::Budget;
 use super::commands::state::State as CommandState;

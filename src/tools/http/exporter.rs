@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
+use zoo_core::replica::message::{EnsembleReport, LearnerReport};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::Status;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::metrics::{Counter, Latency, Measure, Metrics};
 use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progress, ScrapeData, Voting, Window};
+use zoo_runtime::monitor::Inspection;
 use zoo_runtime::rt::memory::{self, Memory};
 use zoo_runtime::rt::{clock, limits, process};
-use zoo_runtime::server::Inspection;
 use zoo_runtime::tls::Acceptor;
 
 /// The state that lasts from one scrape to the next.
@@ -48,13 +48,7 @@ impl Exporter {
         let Inspection { mut status, serving_state, is_serving, replica, .. } = inspection;
         status.monitor.undo_resets();
         let replica = replica.unwrap_or_default();
-        let progress = Progress {
-            role: (serving_state != ServingState::Looking).then_some(status.server.mode),
-            is_serving,
-            transactions: replica.txn_count,
-            snapshots: replica.snapshot_count,
-            voting: replica.ensemble.as_ref().map(voting),
-        };
+        let progress = Progress { role: serving_state, is_serving, voting: replica.ensemble.as_ref().map(voting) };
         let conf = &status.about.conf;
         let disks = [disk("data", &conf.data_dir), disk("log", &conf.data_log_dir)];
         self.encode(&status, Some(progress), disks.into_iter().flatten().collect(), format)

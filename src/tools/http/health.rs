@@ -4,7 +4,8 @@
 use hyper::header::CACHE_CONTROL;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
-use zoo_runtime::admin::health::{Health, Role, State};
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::health::{Health, State};
 
 use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
@@ -32,7 +33,7 @@ pub(super) fn ready(context: &Context, request: &Request) -> Response {
 /// The readiness probe in the format of ClickHouse Keeper.
 pub(super) fn keeper_ready(context: &Context, request: &Request) -> Response {
     respond(context, request, State::is_ready, |health| {
-        let details = json!({ "role": health.role.map(Role::name), "hasLeader": health.role.is_some() });
+        let details = json!({ "role": health.role.map(ServingState::name), "hasLeader": health.role.is_some() });
         json!({ "status": if health.state.is_ready() { "ok" } else { "fail" }, "details": details })
     })
 }

@@ -2,6 +2,7 @@
 
 use super::state::Common;
 use crate::ids::{SessionId, Zxid};
+use crate::metrics::Counter;
 use crate::pipeline::{Created, Reopened};
 use crate::replica::batch::ReplyKind;
 use crate::replica::message::{Connect, ConnectionId, ToShard};
@@ -110,7 +111,7 @@ pub(crate) fn expire_local_sessions(common: &mut Common) {
     let now = common.now().instant;
     for (session, owner) in common.pipeline_mut().expire_local(now) {
         tracing::info!(target: "client", %session, "local session expired");
-        common.meter_mut().count_expired_session();
+        common.count(Counter::StaleSessionsExpired, 1);
         close_ended(common, owner, None);
     }
 }

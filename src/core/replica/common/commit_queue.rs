@@ -174,10 +174,6 @@ impl CommitQueue {
         self.batches.clear();
     }
 
-    pub(crate) fn sub_batch_count(&self) -> u64 {
-        self.batches.iter().map(|batch| batch.sub_batches.len() as u64).sum()
-    }
-
     /// The number of znode changes in the queued batches that are not committed yet.
     pub(crate) fn uncommitted_changes(&self) -> u64 {
         let uncommitted = self.batches.iter().filter(|batch| !batch.is_committed());

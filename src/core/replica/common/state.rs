@@ -13,6 +13,7 @@ use super::schedule::Schedule;
 use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
 use crate::ids::Zxid;
+use crate::metrics::Counter;
 use crate::pipeline::{Pipeline, Sink};
 use crate::replica::batch::{Published, ReplyKind, SubBatch};
 use crate::replica::event::{Action, Now, Options};
@@ -145,6 +146,11 @@ impl Common {
         &self.meter
     }
 
+    /// Adds to one of the replica's counters.
+    pub(crate) fn count(&mut self, counter: Counter, count: u64) {
+        self.meter.metrics_mut().add(counter, count);
+    }
+
     pub(crate) const fn meter_mut(&mut self) -> &mut Meter {
         &mut self.meter
     }
@@ -266,6 +272,9 @@ impl Common {
         let newest = version.zxid();
         let (batch, log) = self.open.seal(version);
         self.meter.record_submitted(self.now.instant, &batch);
+        let (created, deleted) = self.pipeline.take_ttl_counts();
+        self.count(Counter::TtlCreated, created);
+        self.count(Counter::TtlDeleted, deleted);
         if let Some(log) = log {
             self.append(log, batch.records());
         }
@@ -295,7 +304,6 @@ impl Common {
     /// Hands records to the log. The caller must first check that the log has space for them.
     pub(crate) fn append(&mut self, batch: Batch, records: u64) {
         self.snapshots.count_logged(records, batch.cost());
-        self.meter.count_batch();
         self.space.consume(batch.cost());
         self.log_end = batch.last();
         self.emit(Action::Log(Command::Append(batch)));
@@ -412,7 +420,7 @@ impl Common {
             self.snapshots.note_written(done.zxid, done.len);
         }
         self.snapshots.finish();
-        self.meter.count_snapshot();
+        self.count(Counter::Snapshots, 1);
     }
 }
 

@@ -463,10 +463,6 @@ impl Member {
         self.disk.epochs().lineage.origin()
     }
 
-    pub(crate) const fn commits(&self) -> u64 {
-        self.stats.commits()
-    }
-
     pub(crate) fn report(&self, common: &Common) -> EnsembleReport {
         let voters = self.configurations.active().participants().count() as u64;
         let history = HistoryReport {

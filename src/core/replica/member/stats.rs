@@ -1,8 +1,7 @@
-//! A member's counters for monitoring.
+//! The figures of a member that outlast its roles, and that `srst` does not reset.
 
 use crate::ids::Epoch;
-use crate::replica::common::SyncKind;
-use crate::replica::message::{EnsembleReport, HistoryReport, ServingState, SyncCounts};
+use crate::replica::message::{EnsembleReport, HistoryReport, ServingState};
 
 /// The statistics in [`EnsembleReport`] that are kept when the member changes its role.
 #[derive(Default)]
@@ -14,7 +13,6 @@ pub(crate) struct Stats {
     commits: u64,
     /// The number of client connections, as last reported by the host.
     connections: u32,
-    syncs: SyncCounts,
 }
 
 impl Stats {
@@ -47,25 +45,6 @@ impl Stats {
         self.commits += 1;
     }
 
-    pub(super) const fn commits(&self) -> u64 {
-        self.commits
-    }
-
-    pub(super) const fn count_sync(&mut self, kind: SyncKind) {
-        match kind {
-            SyncKind::Diff => self.syncs.diffs += 1,
-            SyncKind::Snapshot => self.syncs.snapshots += 1,
-        }
-    }
-
-    pub(super) const fn count_revalidation(&mut self) {
-        self.syncs.revalidations += 1;
-    }
-
-    pub(super) const fn count_slowdown(&mut self) {
-        self.syncs.slowdowns += 1;
-    }
-
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
     pub(super) const fn report(
         &self,
@@ -87,7 +66,6 @@ impl Stats {
             learners: Vec::new(),
             pending_syncs: 0,
             digest_mismatches,
-            syncs: self.syncs,
             history,
         }
     }

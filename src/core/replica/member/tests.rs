@@ -13,7 +13,8 @@ use super::following::{BACKLOG_SLOW_BYTES, LONG_READ_PAUSE, SLOW_READ_PAUSE, STE
 use super::role::Role;
 use super::{EnsembleOptions, Member};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::{Milestone, Stage};
+use crate::latency::Stage;
+use crate::metrics::Latency;
 use crate::pipeline::{self, Pipeline};
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
@@ -538,10 +539,12 @@ fn three_servers_elect_a_leader_and_replicate_writes_sent_to_any_server() {
     let quorum: Vec<_> = (1..=3).map(|id| count(id, Stage::Quorum)).collect();
     assert_eq!(quorum, [2, 2, 6], "followers measure their own clients' writes, the leader all writes");
     let reached = |id: i64, milestone| {
-        world.servers[&id].report(QueryKind::Stats).milestones.get(milestone).map_or(0, |values| values.tally().count)
+        world.servers[&id].report(QueryKind::Stats).metrics.latency(milestone).map_or(0, |values| values.tally().count)
     };
     for id in 1..=3 {
-        let to_shards = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
+        let all =
+            [Latency::Proposed, Latency::Acknowledged, Latency::Committed, Latency::CommitHeard, Latency::Applied];
+        let to_shards = all.map(|milestone| reached(id, milestone));
         // Each number counts the transactions that reached one milestone. The milestones are, in order: proposal
         // received, written to the log, acknowledged by a quorum, commit received, and applied. Server 3 is the leader.
         assert_eq!(to_shards, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");

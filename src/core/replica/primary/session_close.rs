@@ -15,6 +15,7 @@
 use super::close_queue::CloseRequester;
 use super::{Primary, has_space_for_session, transact_unanswered};
 use crate::ids::SessionId;
+use crate::metrics::Counter;
 use crate::pipeline::{Done, Pipeline, Sink};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{Common, clients};
@@ -115,7 +116,7 @@ fn close_next_step(primary: &mut impl Primary, common: &mut Common, session: Ses
     let (is_there, has_begun) = (sessions.timeout_ms(session).is_some(), sessions.is_partly_closed(session));
     if is_there && !has_begun && !primary.close_queue().is_requested(session) {
         tracing::info!(target: "client", %session, "session expired");
-        common.meter_mut().count_expired_session();
+        common.count(Counter::StaleSessionsExpired, 1);
     }
     let client = primary.close_queue().client(session);
     if is_there && common.pipeline().needs_stepwise_close(session) && can_close_stepwise(primary, common) {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::latency::{Histogram, Milestone, Stage};
+use crate::latency::{Histogram, Stage};
+use crate::metrics::Latency;
 use crate::pipeline::{self, Pipeline};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::SESSION_RESERVE_BYTES;
@@ -201,13 +202,13 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     // Each tuple holds the count, the sum and the maximum, with times in seconds. The count is 3: the two writes, and
     // the creation of the session, which had zero latency.
     assert_eq!(tally(report.stages.get(Stage::Queue)), (3, 5, 5));
-    assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
-    assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
+    assert_eq!(tally(report.metrics.latency(Latency::Applied)), (3, 5 + 6, 6));
+    assert!(report.stages.get(Stage::Quorum).is_none() && report.metrics.latency(Latency::Committed).is_none());
 
     replica.query(at(19), QueryKind::ResetStats);
     let report = replica.report(QueryKind::Stats);
     assert_eq!(tally(report.stages.get(Stage::Queue)), (0, 0, 0));
-    assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));
+    assert_eq!(tally(report.metrics.latency(Latency::Applied)), (0, 0, 0));
 }
 
 /// A fake log that tracks its space in bytes. `admit_through` is the space granted to the replica, and `given` is the

@@ -166,7 +166,14 @@ impl Shard {
                 };
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
                 let is_ready_next = connection.queue.is_ready_next();
-                self.finish_response(id.slot, RequestHeader { xid, op }, self.version.zxid(), frame.len(), received, now);
+                self.finish_response(
+                    id.slot,
+                    RequestHeader { xid, op },
+                    self.version.zxid(),
+                    frame.len(),
+                    received,
+                    now,
+                );
                 if matches!(reply.kind, ReplyKind::Last(_)) {
                     self.close_after_output(id.slot);
                 } else {

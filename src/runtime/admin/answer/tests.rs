@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::latency::{Kind, Operations, Stages};
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::WallTime;
 
 use super::super::four_letter::ALL_COMMANDS;
@@ -97,7 +98,7 @@ fn status() -> Status {
         log: Default::default(),
         io_backend: None,
         server: ServerStatus {
-            mode: Mode::Standalone,
+            mode: ServingState::Standalone,
             client_port: 28731,
             latency: tally(&[0, 10_900, 1_000]),
             packets_received: 20,
@@ -199,7 +200,7 @@ fn srvr_and_stat() {
                    /127.0.0.1:56814[1](queued=0,recved=7,sent=6)\n\n";
     assert_eq!(answer(FourLetterCommand::Stat, &status()), format!("{head}{clients}{tail}"));
     let mut status = status();
-    status.server.mode = Mode::ReadOnly;
+    status.server.mode = ServingState::ReadOnly;
     assert!(
         answer(FourLetterCommand::Srvr, &status).contains("\nREAD-ONLY mode; serving only read-only clients\nLatency")
     );
@@ -339,7 +340,7 @@ fn mntr_has_all_of_apaches_names() {
 fn members_of_an_ensemble() {
     let membership = "server.1=127.0.0.1:24671:24681:participant\nserver.4=127.0.0.1:24674:24684:observer\nversion=0";
     let mut leader = status();
-    leader.server.mode = Mode::Leader;
+    leader.server.mode = ServingState::Leading;
     leader.about.conf.server_id = 2;
     leader.about.conf.member = Some(MemberStatus {
         init_limit: 10,
@@ -384,7 +385,7 @@ fn members_of_an_ensemble() {
     assert!(answer(FourLetterCommand::Dump, &leader).contains("Session Sets (1)/(1):"));
 
     let mut follower = status();
-    follower.server.mode = Mode::Observer;
+    follower.server.mode = ServingState::Observing;
     let global_sessions = BTreeMap::from([(SESSION, 30_000)]);
     follower.ensemble = Some(EnsembleStatus { observer_master: Some(2), global_sessions, ..Default::default() });
     assert!(answer(FourLetterCommand::Srvr, &follower).ends_with("Mode: observer\nNode count: 7\n"));

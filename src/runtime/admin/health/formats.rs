@@ -2,14 +2,14 @@
 //!
 //! The text that is read comes from another machine. So every field is optional or bounded.
 
-use serde_json::{Value, json};
-use zoo_core::ids::ServerId;
+use serde_json::{Value, from_value, json};
+use zoo_core::replica::message::ServingState;
 
-use super::{Health, Role, Space, State, Warning};
+use super::{Health, State, Warning};
 use crate::admin::backup::BackupStatus;
 use crate::admin::diagnosis::Diagnosis;
-use crate::admin::scrub::ScrubStatus;
-use crate::admin::srvr::{NOT_SERVING, Srvr, field, parse_zxid, shortened};
+use crate::admin::srvr::{NOT_SERVING, Srvr, field};
+use crate::admin::wire;
 
 /// The label of the line that `srvr` and `stat` add while the server has a fault.
 const SRVR_FAULT: &str = "Health: ";
@@ -17,51 +17,19 @@ const SRVR_FAULT: &str = "Health: ";
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.
     pub fn to_json(&self) -> Value {
-        let mut object = json!({
+        let derived = json!({
             "level": self.level().name(),
             "live": self.state.is_live(),
             "ready": self.state.is_ready(),
-            "state": self.state.name(),
             "reason": self.reason(),
             "remedy": self.remedy(),
-            "role": self.role.map(Role::name),
-            "id": self.id.map(|id| id.0),
-            "leader": self.leader.map(|id| id.0),
-            "zxid": self.zxid.map(|zxid| zxid.to_string()),
-            "voters": self.voters,
-            "synced_voters": self.synced_voters,
-            "connections": self.connections,
-            "io": self.io,
-            "disk": self.disk.map(|disk| json!({ "free": disk.free, "total": disk.total })),
-            "backup": self.backup.as_ref().map(BackupStatus::to_json),
-            "scrub": self.scrub.map(ScrubStatus::to_json),
             "warnings": self.warnings.iter().map(|warning| warning.reason()).collect::<Value>(),
-            "warning_names": self.warnings.iter().map(|warning| warning.name()).collect::<Value>(),
+            "backup": self.backup.as_ref().map(BackupStatus::to_json),
+            "trust": null,
+            "waits_for": [],
+            "wait": null,
         });
-        Diagnosis::add_to_json(self.shown_diagnosis().as_ref(), &mut object);
-        object
-    }
-
-    /// The reverse of [`Health::to_json`]. Returns `None` if the object has no state.
-    pub fn from_json(object: &Value) -> Option<Self> {
-        let warnings = object["warning_names"].as_array().into_iter().flatten();
-        let disk = object["disk"]["free"].as_u64().zip(object["disk"]["total"].as_u64());
-        Some(Self {
-            state: parse_state(object["state"].as_str()?),
-            role: object["role"].as_str().and_then(Role::parse),
-            id: object["id"].as_i64().map(ServerId),
-            leader: object["leader"].as_i64().map(ServerId),
-            zxid: object["zxid"].as_str().and_then(parse_zxid),
-            voters: object["voters"].as_u64(),
-            synced_voters: object["synced_voters"].as_u64(),
-            connections: object["connections"].as_u64(),
-            io: object["io"].as_str().map(shortened),
-            disk: disk.map(|(free, total)| Space { free, total }),
-            backup: BackupStatus::from_json(&object["backup"]),
-            scrub: ScrubStatus::from_json(&object["scrub"]),
-            warnings: Warning::parse_all(warnings.filter_map(Value::as_str)),
-            diagnosis: Diagnosis::from_json(object),
-        })
+        wire::merged(derived, &Self { diagnosis: self.shown_diagnosis(), ..self.clone() })
     }
 
     /// The lines for `mntr`.
@@ -73,18 +41,18 @@ impl Health {
         }
         text.extend(self.shown_diagnosis().as_ref().map(Diagnosis::to_mntr));
         text.extend(self.backup.as_ref().map(|backup| lines_of("zk_backup_", &backup.to_json())));
-        text.extend(self.scrub.map(|scrub| lines_of("zk_scrub_", &scrub.to_json())));
+        text.extend(self.scrub.map(|scrub| lines_of("zk_scrub_", &json!(scrub))));
         text
     }
 
     /// Adds what a response to `mntr` says about the health. Apache's response has none of these lines.
     pub fn add_mntr(&mut self, text: &str) {
-        self.state = field(text, "zk_health_state\t").map_or(self.state, parse_state);
+        self.state = field(text, "zk_health_state\t").map_or(self.state, |name| name.to_owned().into());
         self.warnings =
             Warning::parse_all(field(text, "zk_health_warnings\t").unwrap_or_default().split_terminator(','));
         self.diagnosis = Diagnosis::from_mntr(text);
-        self.backup = BackupStatus::from_json(&object_of("zk_backup_", text));
-        self.scrub = ScrubStatus::from_json(&object_of("zk_scrub_", text));
+        self.backup = from_value(object_of("zk_backup_", text)).ok();
+        self.scrub = from_value(object_of("zk_scrub_", text)).ok();
     }
 
     /// The last line of `srvr`, which is the only command that a client port allows by default. Without a fault there is
@@ -101,14 +69,20 @@ impl Health {
         }
         let Srvr { mode, zxid, connections, .. } = Srvr::parse(text)?;
         let health = Self::from_mode(mode)?;
-        Some(Self { state: field(text, SRVR_FAULT).map_or(health.state, parse_state), zxid, connections, ..health })
+        Some(Self {
+            state: field(text, SRVR_FAULT).map_or(health.state, |name| name.to_owned().into()),
+            zxid,
+            connections,
+            ..health
+        })
     }
 
     /// Derives a server's health from the `Mode` line of its `srvr` response.
     pub fn from_mode(mode: &str) -> Option<Self> {
-        match mode {
-            "read-only" => Some(Self::new(State::ReadOnly)),
-            _ => Some(Self { role: Some(Role::parse(mode)?), ..Self::new(State::Serving) }),
+        match ServingState::parse(mode)? {
+            ServingState::Looking => None,
+            ServingState::ReadOnly => Some(Self::new(State::ReadOnly)),
+            role => Some(Self { role: Some(role), ..Self::new(State::Serving) }),
         }
     }
 
@@ -116,11 +90,6 @@ impl Health {
     fn shown_diagnosis(&self) -> Option<Diagnosis> {
         Some(Diagnosis { explanation: self.explanation().cloned(), ..self.diagnosis.clone()? })
     }
-}
-
-/// A state of a later release must not look healthy.
-fn parse_state(name: &str) -> State {
-    State::parse(name).unwrap_or(State::NotServing)
 }
 
 /// Prints a flat JSON object as lines of `mntr`. So the probes and `mntr` always have the same figures.

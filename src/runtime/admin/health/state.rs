@@ -1,5 +1,7 @@
 //! The states of a server, and how severe each one is.
 
+use serde::{Deserialize, Serialize};
+
 /// How well a server or an ensemble does its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
@@ -23,7 +25,8 @@ impl Level {
 }
 
 /// Whether a server serves clients, or why it does not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "&'static str")]
 pub enum State {
     /// The server is importing or recovering its data.
     Starting,
@@ -161,6 +164,19 @@ impl State {
     /// Whether the server accepts writes: from its clients or, with `leaderServes=no`, from its followers.
     pub const fn accepts_writes(self) -> bool {
         matches!(self, Self::Serving | Self::LeaderOnly)
+    }
+}
+
+/// A state of a later release must not look healthy.
+impl From<String> for State {
+    fn from(name: String) -> Self {
+        Self::parse(&name).unwrap_or(Self::NotServing)
+    }
+}
+
+impl From<State> for &'static str {
+    fn from(state: State) -> Self {
+        state.name()
     }
 }
 

@@ -1,12 +1,17 @@
 use std::time::Duration;
 
 use serde_json::json;
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::WallTime;
 use zoo_core::wire::trust::Trust;
 
 use super::*;
 use crate::admin::backup::Span;
 use crate::admin::diagnosis::Wait;
+
+fn parsed(object: &serde_json::Value) -> Option<Health> {
+    Health::deserialize(object).ok()
+}
 
 fn complete(state: State) -> Health {
     let seconds = Duration::from_secs;
@@ -24,7 +29,7 @@ fn complete(state: State) -> Health {
     };
     Health {
         state,
-        role: Some(Role::Leader),
+        role: Some(ServingState::Leading),
         id: Some(ServerId(1)),
         leader: Some(ServerId(2)),
         zxid: Some(Zxid(0x3_0000_001f)),
@@ -49,9 +54,9 @@ fn complete(state: State) -> Health {
 #[test]
 fn json_keeps_every_state_and_field() {
     for health in State::ALL.into_iter().flat_map(|state| [complete(state), Health::new(state)]) {
-        assert_eq!(Health::from_json(&health.to_json()), Some(health));
+        assert_eq!(parsed(&health.to_json()), Some(health));
     }
-    assert_eq!(Health::from_json(&json!(["serving"])), None);
+    assert_eq!(parsed(&json!(["serving"])), None);
 }
 
 #[test]
@@ -78,7 +83,7 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
     assert_eq!((waiting.reason(), waiting.remedy()), ("it is odd", Some("Mend it.")));
     let mut read = Health::new(State::NotServing);
     read.add_mntr(&waiting.to_mntr());
-    assert_eq!([Some(read), Health::from_json(&waiting.to_json())], [Some(waiting.clone()), Some(waiting.clone())]);
+    assert_eq!([Some(read), parsed(&waiting.to_json())], [Some(waiting.clone()), Some(waiting.clone())]);
 
     let stuck = Health { state: State::Stuck, ..waiting };
     assert_eq!((stuck.reason(), stuck.remedy()), (State::Stuck.reason(), State::Stuck.remedy()));
@@ -93,7 +98,7 @@ fn srvr_shows_a_fault_and_nothing_else() {
         let read = Health::from_srvr(&format!("Mode: leader\n{}", line.unwrap_or_default())).unwrap();
         assert_eq!(
             (read.state, read.role),
-            (if state.is_fault() { state } else { State::Serving }, Some(Role::Leader))
+            (if state.is_fault() { state } else { State::Serving }, Some(ServingState::Leading))
         );
     }
 }
@@ -112,7 +117,7 @@ fn a_server_that_cannot_accept_writes_is_red_whatever_its_warnings() {
 
 #[test]
 fn names_of_a_later_release_do_not_look_healthy() {
-    let read = |object| Health::from_json(&object).unwrap();
+    let read = |object| parsed(&object).unwrap();
     assert_eq!(read(json!({ "state": "on_fire" })).level(), Level::Unavailable);
     assert_eq!(read(json!({ "state": "serving", "warning_names": vec!["smoke"; 1000] })).warnings, [Warning::Unknown]);
 }

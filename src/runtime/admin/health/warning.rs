@@ -1,5 +1,7 @@
 //! The problems that need an operator, but do not stop writes yet.
 
+use serde::{Deserialize, Deserializer, Serialize};
+
 use super::state::{FREE_DISK_SPACE, FREE_MEMORY};
 
 /// A member lags if it is more than this many transactions behind the leader. The limit is high because a busy ensemble
@@ -12,7 +14,8 @@ const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 
 /// A problem that makes a server [degraded](super::Level::Degraded).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Warning {
     /// The log cannot grow beyond the space that it has already allocated.
     DiskFull,
@@ -33,6 +36,7 @@ pub enum Warning {
     /// The scrub [is overdue](crate::admin::scrub::ScrubStatus::is_late).
     ScrubLate,
     /// A warning of a later release. No server reports it about itself.
+    #[serde(other)]
     Unknown,
 }
 
@@ -60,6 +64,11 @@ impl Warning {
             }
         }
         all
+    }
+
+    /// Like [`Self::parse_all`], for JSON.
+    pub(super) fn deserialize_all<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Self>, D::Error> {
+        Ok(Self::parse_all(Vec::<String>::deserialize(from)?.iter().map(String::as_str)))
     }
 
     /// The name of this warning. It is stable, so scripts can rely on it.
@@ -122,7 +131,7 @@ impl Warning {
 }
 
 /// The available bytes and the size of a file system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     /// The bytes that an unprivileged user can still write.
     pub free: u64,

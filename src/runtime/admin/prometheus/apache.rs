@@ -1,25 +1,26 @@
 //! Apache's metrics as its `PrometheusMetricsProvider` exposes them.
 
 use zoo_core::latency::Distribution;
+use zoo_core::replica::message::ServingState;
 
 use super::family::{Family, Kind, Series, Summary, Value};
 use super::own;
 use super::window::Checkpoint;
 use crate::admin::catalog::{self, MS, Metric};
-use crate::admin::status::{Mode, Status};
+use crate::admin::status::Status;
 
 const BASIC_QUANTILES: &[f64] = &[0.5];
 const ADVANCED_QUANTILES: &[f64] = &[0.5, 0.9, 0.99];
 
 /// Returns the metric families that Apache exposes for a server in `role`. The quantiles cover the values that were
 /// recorded after `start`.
-pub(super) fn families(status: &Status, role: Option<Mode>, start: &Checkpoint) -> Vec<Family> {
+pub(super) fn families(status: &Status, role: Option<ServingState>, start: &Checkpoint) -> Vec<Family> {
     let mut metrics = catalog::of_process(status);
     metrics.retain(|metric| !own::renames(metric.name));
     if role.is_some() {
         metrics.extend(catalog::of_role(status));
     }
-    if role == Some(Mode::Follower) {
+    if role == Some(ServingState::Following) {
         // Apache's `/metrics` has this gauge on every follower, although its `mntr` has it only on observer masters.
         metrics.push(Metric::gauge("synced_observers", 0));
     }

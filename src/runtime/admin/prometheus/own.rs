@@ -6,27 +6,18 @@ use std::time::Duration;
 
 use zoo_core::ids::ServerId;
 use zoo_core::latency::Stage;
+use zoo_core::replica::message::ServingState;
 use zoo_core::time::WallTime;
 
 use super::family::{Family, Kind, Series, Value, counter, gauge};
 use crate::admin::metrics::{Counter, Metrics};
-use crate::admin::status::{Mode, MonitorStatus, Status};
+use crate::admin::status::{MonitorStatus, Status};
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
 /// Maximum number of learners that get their own Prometheus time series. Each series is labeled with the learner's
 /// server id. A server outside the configuration can connect with any id. Without this limit, it could create any
 /// number of series.
 const LEARNERS_MAX: usize = 64;
-
-/// The counters that appear in `mntr` but not in Apache's Prometheus output. Each entry holds the counter, its `zoo_*`
-/// name and its help text.
-const COUNTERS: &[(Counter, &str, &str)] = &[
-    (Counter::SlowSyncs, "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
-    (Counter::LostFiles, "zoo_lost_data_files_total", "Needed data files that another program removed or changed."),
-    (Counter::WriteSlowdowns, "zoo_write_slowdowns_total", "Times that the leader slowed writes for a joining voter."),
-    (Counter::AuditWritten, "zoo_audit_written_total", "Records written to the audit log."),
-    (Counter::AuditDropped, "zoo_audit_dropped_total", "Records that the audit log dropped."),
-];
 
 /// The data that a Prometheus scrape needs in addition to [`Status`].
 #[derive(Clone, Debug, Default)]
@@ -47,14 +38,10 @@ pub struct ScrapeData {
 /// The role and counters of a server that has completed its startup.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// The server's role, or `None` during an election.
-    pub role: Option<Mode>,
+    /// The server's role.
+    pub role: ServingState,
     /// Whether the server accepts clients.
     pub is_serving: bool,
-    /// Transactions since startup.
-    pub transactions: u64,
-    /// The number of snapshots since startup.
-    pub snapshots: u64,
     /// The server's state as an ensemble member, or `None` for a standalone server.
     pub voting: Option<Voting>,
 }
@@ -110,8 +97,8 @@ pub struct Disk {
 
 impl ScrapeData {
     /// The server's role, or `None` during startup and elections.
-    pub(super) fn role(&self) -> Option<Mode> {
-        self.progress.as_ref()?.role
+    pub(super) fn role(&self) -> Option<ServingState> {
+        Some(self.progress.as_ref()?.role).filter(|role| *role != ServingState::Looking)
     }
 }
 
@@ -128,7 +115,7 @@ pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
         gauge("zoo_io_backend_info", "Always 1. The label names the I/O backend.").by("backend", [(backend, true)])
     }));
     if let Some(progress) = &data.progress {
-        families.extend(of_progress(status, progress));
+        families.extend(of_progress(status));
         families.extend(progress.voting.iter().flat_map(of_member));
     }
     if let Some(process) = &data.process {
@@ -140,9 +127,8 @@ pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
 fn of_identity(data: &ScrapeData) -> [Family; 3] {
     let labels = vec![("version", VERSION.to_owned()), ("zookeeper_version", ZOOKEEPER_VERSION.to_owned())];
     let build = gauge("zoo_build_info", "Always 1. The labels give this version and the compatible ZooKeeper version.");
-    let role = data.progress.as_ref().map_or("starting", |progress| progress.role.map_or("looking", Mode::name));
-    let modes = [Mode::Standalone, Mode::Leader, Mode::Follower, Mode::Observer, Mode::ReadOnly];
-    let roles = ["starting", "looking"].into_iter().chain(modes.map(Mode::name));
+    let role = data.progress.as_ref().map_or("starting", |progress| progress.role.name());
+    let roles = ["starting"].into_iter().chain(ServingState::ALL.map(ServingState::name));
     [
         Family { series: vec![Series { labels, value: Value::Number(1.0) }], ..build },
         gauge("zoo_role", "1 for the present role, 0 for the others.").by("role", roles.map(|it| (it, it == role))),
@@ -166,11 +152,14 @@ fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
 
 /// Whether `/metrics` reports the `mntr` metric `name` under a `zoo_*` name instead of its original name.
 pub(super) fn renames(name: &str) -> bool {
-    COUNTERS.iter().any(|(source, ..)| source.name() == name)
+    Counter::ALL.iter().any(|source| source.own().is_some() && source.name() == name)
 }
 
 fn of_counters(metrics: &Metrics) -> impl Iterator<Item = Family> {
-    COUNTERS.iter().filter_map(|&(source, name, help)| Some(counter(name, help).with(metrics.counter(source)?)))
+    Counter::ALL.iter().filter_map(|&source| {
+        let (name, help) = source.own()?;
+        Some(counter(name, help).with(metrics.counter(source)?))
+    })
 }
 
 fn of_resources(data: &ScrapeData) -> impl Iterator<Item = Family> {
@@ -184,13 +173,10 @@ fn of_resources(data: &ScrapeData) -> impl Iterator<Item = Family> {
     disks.into_iter().chain(data.memory_limit.map(|bytes| memory.with(bytes)))
 }
 
-fn of_progress(status: &Status, progress: &Progress) -> [Family; 4] {
+fn of_progress(status: &Status) -> [Family; 2] {
     [
         gauge("zoo_server_id", "The server's myid.").with(status.about.conf.server_id as f64),
         gauge("zoo_zxid", "The last applied transaction: epoch * 2^32 + counter.").with(status.server.zxid.0 as f64),
-        counter("zoo_transactions_total", "Transactions that this server created or applied.")
-            .with(progress.transactions),
-        counter("zoo_snapshots_total", "Snapshots that this server wrote.").with(progress.snapshots),
     ]
 }
 

@@ -1,11 +1,12 @@
 //! Decides whether clients cannot write at all, and explains why.
 
 use zoo_core::quorum::{Membership, Quorums};
+use zoo_core::replica::message::ServingState;
 
 use super::problems::needing_operator;
 use super::server::{Server, names};
 use super::{Ensemble, Verdict};
-use crate::admin::health::{Level, Role, State};
+use crate::admin::health::{Level, State};
 
 impl Ensemble<'_> {
     /// The verdict if no client can write.
@@ -29,17 +30,17 @@ impl Ensemble<'_> {
         let Some(health) = server.health() else { return false };
         let follows_it = |other: &Server| {
             let leader = other.health().and_then(|health| health.leader);
-            matches!(other.role(), Some(Role::Follower | Role::Observer))
+            matches!(other.role(), Some(ServingState::Following | ServingState::Observing))
                 && leader.zip(health.id).is_none_or(|(leader, id)| leader == id)
         };
         // A leader whose lease has expired has no working follower. So the working members have elected another one.
         let is_faulty = health.state.is_fault() && health.state != State::LeaseExpired;
-        health.role == Some(Role::Leader) && is_faulty && self.working().all(follows_it)
+        health.role == Some(ServingState::Leading) && is_faulty && self.working().all(follows_it)
     }
 
     fn without_writes(&self) -> Verdict {
         let mut servers: Vec<_> = self.servers.iter().collect();
-        servers.sort_by_key(|server| server.role() != Some(Role::Leader));
+        servers.sort_by_key(|server| server.role() != Some(ServingState::Leading));
         let problems = servers.into_iter().filter_map(needing_operator).collect();
         self.verdict(Level::Unavailable, "No writes", problems, "Writes wait or fail.")
     }

@@ -1,9 +1,11 @@
 //! Finds the problems of each server, and those of the ensemble as a whole.
 
+use zoo_core::replica::message::ServingState;
+
 use super::server::{Finding, Port, Server, names};
 use super::{Ensemble, sentence};
 use crate::admin::diagnosis::Wait;
-use crate::admin::health::{Health, Level, Role, State, Warning};
+use crate::admin::health::{Health, Level, State, Warning};
 
 pub(super) struct Problem {
     /// A clause in lower case.
@@ -64,19 +66,19 @@ impl Ensemble<'_> {
             let (client, admin) = (count(Port::Client), count(Port::Admin));
             (if self.membership.is_some() { client + admin } else { client.max(admin) }) > 1
         };
-        let standalone = with_role(Role::Standalone).count();
+        let standalone = with_role(ServingState::Standalone).count();
         if self.membership.is_some() && standalone > 0 {
-            let names = names(with_role(Role::Standalone), "and");
+            let names = names(with_role(ServingState::Standalone), "and");
             Some(Problem::new(
                 format!("{names} reports that it is standalone"),
                 format!("Check the zoo.cfg of {names}."),
             ))
-        } else if is_repeated(Role::Standalone) || (1..self.working().count()).contains(&standalone) {
+        } else if is_repeated(ServingState::Standalone) || (1..self.working().count()).contains(&standalone) {
             let reason = "these servers are not one ensemble, because at least one is standalone";
             Some(Problem::new(reason, "Check the addresses, and the zoo.cfg of each server."))
         } else {
             let remedy = "If this lasts, check that all servers have the same member list.";
-            is_repeated(Role::Leader).then(|| Problem::new("more than one server claims to lead", remedy))
+            is_repeated(ServingState::Leading).then(|| Problem::new("more than one server claims to lead", remedy))
         }
     }
 }

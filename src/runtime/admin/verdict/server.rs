@@ -1,8 +1,9 @@
 //! What the caller has found out about one server.
 
 use zoo_core::ids::ServerId;
+use zoo_core::replica::message::ServingState;
 
-use crate::admin::health::{Health, LAG_MAX, Level, Role, State};
+use crate::admin::health::{Health, LAG_MAX, Level, State};
 
 /// The kind of port that responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +72,7 @@ impl Server {
         Some(if level == Level::Healthy && self.lags() { Level::Degraded } else { level })
     }
 
-    pub(super) fn role(&self) -> Option<Role> {
+    pub(super) fn role(&self) -> Option<ServingState> {
         self.health()?.role
     }
 

@@ -1,4 +1,5 @@
 use zoo_core::ids::ServerId;
+use zoo_core::replica::message::ServingState;
 use zoo_core::wire::trust::Trust;
 
 use super::*;
@@ -9,11 +10,11 @@ fn reported(health: Health) -> Finding {
     Finding::Reported(Port::Admin, Box::new(health))
 }
 
-fn with(role: Role, state: State) -> Health {
+fn with(role: ServingState, state: State) -> Health {
     Health { role: Some(role), voters: Some(3), ..Health::new(state) }
 }
 
-fn serving(role: Role) -> Finding {
+fn serving(role: ServingState) -> Finding {
     reported(with(role, State::Serving))
 }
 
@@ -49,11 +50,12 @@ fn of_addresses(findings: &[Finding]) -> String {
 
 #[test]
 fn a_verdict_claims_only_what_is_known() {
-    let leader = |synced| reported(Health { synced_voters: Some(synced), ..with(Role::Leader, State::Serving) });
+    let leader =
+        |synced| reported(Health { synced_voters: Some(synced), ..with(ServingState::Leading, State::Serving) });
     assert_eq!(of_addresses(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
     assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
     assert_eq!(
-        of_addresses(&[serving(Role::Follower), serving(Role::Observer)]),
+        of_addresses(&[serving(ServingState::Following), serving(ServingState::Observing)]),
         "healthy: the ensemble has a quorum; only 1 of its 3 voters were asked"
     );
     assert_eq!(of_addresses(&[leader(3), Finding::Unreachable]), "degraded: server 2 is unreachable");
@@ -61,27 +63,27 @@ fn a_verdict_claims_only_what_is_known() {
         of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Finding::Unreachable]),
         "unavailable: none of these servers is in a quorum; the ensemble has 5 voters"
     );
-    let follower = || serving(Role::Follower);
+    let follower = || serving(ServingState::Following);
     assert_eq!(of_members(&[leader(2), follower(), follower()]).level, Level::Degraded);
     assert_eq!(of_members(&[leader(2), follower(), Finding::Down]).headline(), "Server 3 is down.");
 }
 
 #[test]
 fn independent_servers_are_not_healthy() {
-    let (leader, standalone) = (|| serving(Role::Leader), || serving(Role::Standalone));
+    let (leader, standalone) = (|| serving(ServingState::Leading), || serving(ServingState::Standalone));
     assert_eq!(of_addresses(&[leader(), leader()]), "degraded: more than one server claims to lead");
-    for other in [Role::Standalone, Role::Follower] {
+    for other in [ServingState::Standalone, ServingState::Following] {
         assert!(of_addresses(&[standalone(), serving(other)]).starts_with("degraded: these servers are not"));
     }
     assert_eq!(of_members(&[leader(), standalone()]).headline(), "Server 2 reports that it is standalone.");
-    let same_server = Finding::Reported(Port::Client, Box::new(with(Role::Standalone, State::Serving)));
+    let same_server = Finding::Reported(Port::Client, Box::new(with(ServingState::Standalone, State::Serving)));
     assert_eq!(of_addresses(&[standalone(), same_server]), "healthy: the server serves clients");
 }
 
 #[test]
 fn the_verdict_names_the_cause() {
     use Finding::{Down, Unknown};
-    let (leader, follower) = (|| serving(Role::Leader), || serving(Role::Follower));
+    let (leader, follower) = (|| serving(ServingState::Leading), || serving(ServingState::Following));
     let (looking, syncing) = (|| reported(Health::new(State::Electing)), Finding::Inferred(State::Synchronizing));
     let five = |fourth, fifth| vec![leader(), follower(), follower(), fourth, fifth];
     for (findings, level, headline, detail) in [
@@ -105,35 +107,42 @@ fn the_verdict_names_the_cause() {
 
 #[test]
 fn a_fault_stops_the_ensemble_if_all_writes_pass_through_that_server() {
-    let (follower, inferred) = (|| serving(Role::Follower), || Finding::Inferred(State::Serving));
+    let (follower, inferred) = (|| serving(ServingState::Following), || Finding::Inferred(State::Serving));
     for state in State::ALL.into_iter().filter(|state| state.is_fault()) {
         let faulty = |role| reported(Health { id: Some(ServerId(1)), ..with(role, state) });
         let check = |verdict: Verdict, level| {
             assert!(verdict.level == level && verdict.reasons[0].contains(state.reason()), "{verdict:?}");
             assert!(verdict.advice[0].contains(state.remedy().unwrap()), "{verdict:?}");
         };
-        check(Verdict::of(&servers(&[faulty(Role::Standalone)]), None), Level::Unavailable);
-        check(of_members(&[faulty(Role::Leader), inferred(), inferred()]), Level::Unavailable);
-        check(of_members(&[faulty(Role::Follower), serving(Role::Leader), follower()]), Level::Degraded);
+        check(Verdict::of(&servers(&[faulty(ServingState::Standalone)]), None), Level::Unavailable);
+        check(of_members(&[faulty(ServingState::Leading), inferred(), inferred()]), Level::Unavailable);
+        check(
+            of_members(&[faulty(ServingState::Following), serving(ServingState::Leading), follower()]),
+            Level::Degraded,
+        );
 
         let level = if state == State::LeaseExpired { Level::Degraded } else { Level::Unavailable };
-        check(of_members(&[faulty(Role::Leader), follower(), follower()]), level);
-        check(of_members(&[faulty(Role::Leader), serving(Role::Leader), follower()]), Level::Degraded);
-        let of_other = reported(Health { leader: Some(ServerId(3)), ..with(Role::Follower, State::Serving) });
-        check(of_members(&[faulty(Role::Leader), of_other, inferred()]), Level::Degraded);
+        check(of_members(&[faulty(ServingState::Leading), follower(), follower()]), level);
+        check(
+            of_members(&[faulty(ServingState::Leading), serving(ServingState::Leading), follower()]),
+            Level::Degraded,
+        );
+        let of_other = reported(Health { leader: Some(ServerId(3)), ..with(ServingState::Following, State::Serving) });
+        check(of_members(&[faulty(ServingState::Leading), of_other, inferred()]), Level::Degraded);
     }
 }
 
 #[test]
 fn every_warning_degrades_the_ensemble() {
-    let leader = |warning| reported(Health { warnings: vec![warning], ..with(Role::Leader, State::Serving) });
+    let leader = |warning| reported(Health { warnings: vec![warning], ..with(ServingState::Leading, State::Serving) });
     for warning in Warning::ALL {
-        let verdict = of_members(&[leader(warning), serving(Role::Follower), serving(Role::Follower)]);
+        let verdict =
+            of_members(&[leader(warning), serving(ServingState::Following), serving(ServingState::Following)]);
         assert_eq!(verdict.level, Level::Degraded);
         assert_eq!(verdict.reasons, [format!("server 1 reports that {}", warning.reason())]);
         assert_eq!(verdict.advice, [warning.remedy()]);
     }
-    let mut servers = servers(&[leader(Warning::FollowerLagging), serving(Role::Follower)]);
+    let mut servers = servers(&[leader(Warning::FollowerLagging), serving(ServingState::Following)]);
     servers[1].lag = Some(LAG_MAX + 1);
     assert_eq!(Verdict::of(&servers, Some(&membership(2))).reasons, ["server 2 lags behind the leader"]);
 }
@@ -146,9 +155,11 @@ fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
         reported(Health { diagnosis, ..Health::new(State::Electing) })
     };
     let looking = reported(Health::new(State::Electing));
-    for [second, third] in
-        [[serving(Role::Leader), serving(Role::Follower)], [looking, Finding::Down], [Finding::Down, Finding::Down]]
-    {
+    for [second, third] in [
+        [serving(ServingState::Leading), serving(ServingState::Following)],
+        [looking, Finding::Down],
+        [Finding::Down, Finding::Down],
+    ] {
         let text = |wait| {
             let verdict = of_members(&[waiting(wait), second.clone(), third.clone()]);
             format!("{} {}", verdict.headline(), verdict.advice.join(" "))

@@ -9,9 +9,10 @@ use tokio::sync::oneshot;
 use zoo_core::wire::acl::Id;
 
 use super::{Inspector, Unavailable};
+use crate::monitor::{ListQuery, ListResult};
 use crate::rt::inbox::{Sender, TrySendError};
 use crate::rt::listener::Accepted;
-use crate::server::shard::{ListQuery, ListResult, PortKind, ToShardInbox};
+use crate::server::shard::{PortKind, ToShardInbox};
 
 /// An open client port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,8 +45,8 @@ use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
+use crate::monitor::meters::SendQueue;
 pub(super) use events::Signal;
-pub(super) use outbox::SendQueue;
 pub use view::PeerView;
 
 use zoo_core::ids::{ServerId, Zxid};

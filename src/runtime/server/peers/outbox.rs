@@ -15,6 +15,7 @@ use zoo_core::time::Instant;
 
 use super::channel::Channel;
 use super::events::Signal;
+use crate::monitor::meters::SendQueue;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, timeout, yield_now};
 use crate::server::learner_stream::{Piece, Start};
@@ -59,16 +60,6 @@ pub(super) struct Outbox {
     is_shut_down: Cell<bool>,
     ended: Signal,
     on_progress: RefCell<Option<Box<dyn Fn()>>>,
-}
-
-/// The state of an outbox, for metrics.
-pub(in crate::server) struct SendQueue {
-    /// The number of queued entries. All packets queued in one turn count as one entry.
-    pub(in crate::server) len: usize,
-    /// Bytes of all packets ever queued.
-    pub(in crate::server) pushed_bytes: u64,
-    /// How many of the `pushed_bytes` have left the queue.
-    pub(in crate::server) sent_bytes: u64,
 }
 
 /// The queue has exceeded its limit.

@@ -3,7 +3,6 @@
 
 mod output;
 mod queries;
-mod stopwatch;
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
@@ -14,23 +13,22 @@ use std::task::Poll;
 use std::time::Duration;
 
 use self::output::{ClientPorts, Output};
-pub(super) use self::stopwatch::Recovery;
+use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::replica::{Event, Now, Replica, Transfer};
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 
 use self::queries::Queries;
-use self::stopwatch::Stopwatch;
 use super::acceptor::ClientAddresses;
 use super::archiver::Exchange;
 use super::audit::{self, Recorder};
-use super::disk_monitor::{DiskActivity, HangDetector};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
-use super::meters::Meters;
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedState, ToShardInbox};
+use crate::monitor::disk_monitor::{DiskActivity, HangDetector};
+use crate::monitor::meters::{Meters, Recovery, Stopwatch};
 use crate::rt::executor::{RunBudget, timeout, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Listener;
@@ -224,7 +222,7 @@ impl EventLoop {
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
         let done = clock::now();
         if let Some(meters) = &mut self.output.meters {
-            meters.end_turn(&self.replica, peers, self.woken, done);
+            meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
         }
         // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
         // tasks.
@@ -360,7 +358,7 @@ impl EventLoop {
     }
 
     fn count_stall(&mut self, now: Instant) {
-        self.output.stopwatch.count_slow_operation();
+        self.output.shared.counters.add(Counter::SlowSyncs, 1);
         self.disk_activity.note_stall(now);
     }
 

@@ -13,16 +13,17 @@ use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 
 use super::queries::Queries;
-use super::stopwatch::Stopwatch;
+use crate::monitor::meters::{Meters, Stopwatch};
+use crate::monitor::query::{Query, QueryResult, ShardPart};
+use crate::monitor::recorded::recorded;
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
 use crate::server::acceptor::ClientAddresses;
 use crate::server::audit::Recorder;
 use crate::server::messages::LogCommand;
-use crate::server::meters::Meters;
 use crate::server::options::PeerOptions;
 use crate::server::peers::Peers;
-use crate::server::shard::{Query, QueryResult, ShardPart, SharedState, ToShardInbox, recorded};
+use crate::server::shard::{SharedState, ToShardInbox};
 
 /// The receivers of the replica's actions. Send errors are ignored: a send fails only if the receiving thread has
 /// exited, and that exit already stops the server.
@@ -151,7 +152,7 @@ impl Output {
         let Some(shards) = self.queries.add_part(query, part) else { return };
         let mut result =
             Box::new(QueryResult { replica: replica.query(now, query.kind), shards, ..QueryResult::default() });
-        self.stopwatch.add_to(query.kind, &mut result);
+        self.stopwatch.add_to(query.kind, &self.shared.counters, &mut result.replica);
         if let (Some(ensemble), Some(peers)) = (&mut result.replica.ensemble, &self.peers) {
             ensemble.contacts = peers.contacts();
         }
@@ -163,7 +164,7 @@ impl Output {
             }),
             QueryKind::Stats => {
                 self.measure(|meters| meters.add_to(&mut result));
-                self.audit(|audit| result.metrics.merge(&audit.metrics()));
+                self.audit(|audit| result.replica.metrics.merge(&audit.metrics()));
             }
             _ => {}
         }

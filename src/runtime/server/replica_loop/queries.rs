@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::server::shard::{Query, QueryResult, ShardPart, ToShardInbox};
+use crate::monitor::query::{Query, QueryResult, ShardPart};
+use crate::server::shard::ToShardInbox;
 
 /// The maximum number of queries that may wait for answers from the shards. If another query arrives, the oldest one is
 /// dropped. The client that sent the dropped query gets no response, and its connection times out.

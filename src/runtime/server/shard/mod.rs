@@ -6,7 +6,7 @@
 //! | `serve`, `socket` | the task and the socket of each connection |
 //! | `logins` | password delays and the SASL mechanisms |
 //! | `tls/` | handshakes and records |
-//! | `report/` | four-letter commands, and the queries of the HTTP interfaces |
+//! | `report` | four-letter commands, and the queries of the HTTP interfaces |
 //!
 //! The tasks share the state machine without a lock, and never borrow it across an await.
 
@@ -29,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::FutureExt;
 use tokio::sync::oneshot;
-use zoo_core::metrics::{Counter, Metrics};
+use zoo_core::metrics::{Counter, Metrics, SharedCounters};
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{ServingState, ToShard};
@@ -41,6 +41,9 @@ use zoo_core::wire::acl::Id;
 use crate::admin::FourLetterCommand;
 use crate::admin::health::{Health, State as HealthState};
 use crate::admin::status::TRACE_MASK_DEFAULT;
+use crate::monitor::command_waiters::CommandWaiters;
+use crate::monitor::query::{Query, QueryResult};
+use crate::monitor::{ListQuery, ListResult, StatusReports};
 use crate::rt::executor::{sleep, spawn_local, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Accepted;
@@ -49,15 +52,12 @@ use crate::rt::workers::Workers;
 use crate::rt::{clock, process};
 
 use super::guesses::Guesses;
-use super::health_monitor::HealthMonitor;
-use super::listings::Listings;
 use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
 use super::per_address::PerAddress;
 pub(super) use super::per_address::PortKind;
-use report::CommandWaiters;
-pub use report::{Inspection, ListQuery, ListResult, ServerSummary, StatusReports};
-pub(super) use report::{Query, QueryResult, ShardPart, recorded};
+use crate::monitor::health_monitor::HealthMonitor;
+use crate::monitor::listings::Listings;
 use tls::StalledHandshakes;
 
 /// Maximum number of messages that a shard takes from its inbox in one turn.
@@ -101,8 +101,8 @@ pub(super) struct SharedState {
     pub(super) guesses: Arc<Guesses>,
     /// Set by `stmk` and reported by `gtmk`. It has no other effect.
     pub(super) trace_mask: AtomicI64,
-    /// Rejected connections.
-    pub(super) rejected: AtomicU64,
+    /// The counters of the acceptor and the log thread.
+    pub(super) counters: Arc<SharedCounters>,
     /// TLS handshakes in progress.
     pub(super) handshakes: AtomicU64,
     /// Whether the server is shutting down, and therefore accepts no new connections.
@@ -324,7 +324,10 @@ impl Host {
             }
             // The end of the turn fetches the lease.
             ToShardInbox::LeaseRenewed => {}
-            ToShardInbox::ListQuery(query, result, reply) => self.list(shard, query, *result, reply),
+            ToShardInbox::ListQuery(query, result, reply) => {
+                let limits = (self.options.core.sessionless_timeout, self.shared.by_shard.len());
+                result.continue_on(shard, query, limits, reply);
+            }
             ToShardInbox::Text(ticket, text) => self.reply_to_waiters(shard, ticket, text),
             ToShardInbox::Inspect(command, reply) => self.inspect(shard, command, reply),
             ToShardInbox::ShedConnections(percent, reply) => {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Membership;
-use zoo_runtime::admin::health::{Health, Role, State};
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
 use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{self, HostPort};
@@ -79,18 +80,18 @@ impl Server {
         if is_ours {
             health.io = field(&self.send("envi").unwrap_or_default(), "zoo.io=").map(str::to_owned);
         }
-        if health.role.is_some_and(|role| role != Role::Standalone) {
+        if health.role.is_some_and(|role| role != ServingState::Standalone) {
             // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());
         }
-        if is_ours || health.role != Some(Role::Standalone) {
+        if is_ours || health.role != Some(ServingState::Standalone) {
             add_mntr(&mut health, &self.send("mntr").unwrap_or_default());
         }
         Ok((Port::Client, health))
     }
 
     fn ask_admin_port(&self) -> Result<Health, String> {
-        if let Some(health) = Health::from_json(&self.get("/health/ready")?) {
+        if let Ok(health) = serde_json::from_value(self.get("/health/ready")?) {
             return Ok(health);
         }
         // No health report came back, so this may be Apache's admin server, which has no health endpoints. Get the
@@ -98,11 +99,11 @@ impl Server {
         let mut health = parse_server_stats(&self.get("/commands/server_stats")?)
             .ok_or("this HTTP server is not a ZooKeeper admin server")?;
         let command = |name: &str| self.get(&format!("/commands/{name}")).unwrap_or_default();
-        if health.role.is_some_and(|role| role != Role::Standalone) {
+        if health.role.is_some_and(|role| role != ServingState::Standalone) {
             health.id = command("configuration")["server_id"].as_i64().map(ServerId);
             health.voters = command("voting_view")["current_config"].as_object().map(|voters| voters.len() as u64);
         }
-        if health.role == Some(Role::Leader) {
+        if health.role == Some(ServingState::Leading) {
             health.synced_voters = synced_voters(command("monitor")["synced_followers"].as_f64());
         }
         Ok(health)
@@ -140,7 +141,7 @@ fn add_conf(health: &mut Health, text: &str) {
 }
 
 fn add_mntr(health: &mut Health, text: &str) {
-    if health.role == Some(Role::Leader) {
+    if health.role == Some(ServingState::Leading) {
         health.synced_voters = synced_voters(field(text, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
     }
     health.add_mntr(text);
@@ -180,7 +181,7 @@ mod tests {
             "error": null,
         });
         let follower = Health {
-            role: Some(Role::Follower),
+            role: Some(ServingState::Following),
             zxid: Some(Zxid(0x1_0000_001f)),
             connections: Some(2),
             ..Health::new(State::Serving)

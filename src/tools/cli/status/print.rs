@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use zoo_runtime::admin::health::{Health, Role, State};
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::verdict::{Port, Verdict};
 
 use super::ask::Answer;
@@ -79,7 +80,7 @@ fn row(answer: &Answer) -> [String; 9] {
     [
         answer.address.to_string(),
         cell(health.and_then(|health| health.id).map(|id| id.0)),
-        cell(health.and_then(|health| health.role).map(Role::name)),
+        cell(health.and_then(|health| health.role).map(ServingState::name)),
         health.map_or(UNREACHABLE, |health| health.state.name()).to_owned(),
         cell(health.and_then(|health| health.diagnosis.as_ref()).map(|diagnosis| diagnosis.trust.name())),
         cell(health.and_then(|health| health.zxid)),

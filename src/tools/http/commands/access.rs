@@ -8,7 +8,7 @@ use zoo_core::pipeline::{acl, auth};
 use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::command::Command;
-use zoo_runtime::server::Inspection;
+use zoo_runtime::monitor::Inspection;
 use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
-use zoo_runtime::server::Inspection;
+use zoo_runtime::monitor::Inspection;
+use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
-use zoo_runtime::server::listings::TooLarge;
 
 use crate::http::exchange::{JSON, Response, whole};
 

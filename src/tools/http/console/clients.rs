@@ -12,10 +12,10 @@ use zoo_core::tree::View;
 use zoo_core::watch::WatchCounts;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::status::ConnectionStatus;
+use zoo_runtime::monitor::listings::TooLarge;
+use zoo_runtime::monitor::{ListQuery, ListResult};
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::Unavailable;
-use zoo_runtime::server::listings::TooLarge;
-use zoo_runtime::server::{ListQuery, ListResult};
 
 use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};

@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::{Member, Membership};
+use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, Level, State};
 use zoo_runtime::admin::verdict::{Finding, Port, Server};
 
 use super::options::Endpoint;
 use super::peers::{ProbeOutcome, Probed};
 use super::probe::ProbeError;
-use super::report::{Learner, Report, Role};
+use super::report::{Learner, Presence, Report};
 
 /// What this server knows about the ensemble.
 pub(super) struct Evidence<'a> {
@@ -64,18 +65,16 @@ impl MemberState {
         let port = if self.is_self || self.console.is_some() { Port::Admin } else { Port::Client };
         let finding = match (self.report.health.clone(), self.report.role) {
             // `srvr` gives no reason, but the leader has told that the member is synchronizing.
-            (Some(health @ Health { state: State::NotServing, .. }), Role::Syncing) => {
+            (Some(health @ Health { state: State::NotServing, .. }), Presence::Syncing) => {
                 Finding::Reported(port, Health { state: State::Synchronizing, ..health }.into())
             }
             (Some(health), _) => Finding::Reported(port, health.into()),
-            (None, Role::Standalone | Role::Leader | Role::Follower | Role::Observer) => {
-                Finding::Inferred(State::Serving)
-            }
-            (None, Role::Syncing) => Finding::Inferred(State::Synchronizing),
-            (None, Role::Looking | Role::ReadOnly | Role::Disconnected) => Finding::Inferred(State::NotServing),
-            (None, Role::Unresponsive) => Finding::Silent,
-            (None, Role::Down) => Finding::Down,
-            (None, Role::Unknown) => Finding::Unknown,
+            (None, Presence::As(role)) if !role.is_leaderless() => Finding::Inferred(State::Serving),
+            (None, Presence::Syncing) => Finding::Inferred(State::Synchronizing),
+            (None, Presence::As(_) | Presence::Disconnected) => Finding::Inferred(State::NotServing),
+            (None, Presence::Unresponsive) => Finding::Silent,
+            (None, Presence::Down) => Finding::Down,
+            (None, Presence::Unknown) => Finding::Unknown,
         };
         Server {
             name: if self.is_self { "this server".to_owned() } else { format!("server {}", self.id) },
@@ -133,7 +132,7 @@ impl Evidence<'_> {
 
     fn leader_report(&self) -> Option<&Report> {
         let ids = self.leader.into_iter().chain(self.membership.members.keys().copied());
-        ids.filter_map(|id| self.report_of(id)).find(|report| report.role == Role::Leader)
+        ids.filter_map(|id| self.report_of(id)).find(|report| report.role == Presence::As(ServingState::Leading))
     }
 
     fn learners(&self) -> Option<&[Learner]> {
@@ -170,10 +169,10 @@ impl Evidence<'_> {
                 return state;
             }
         };
-        if state.report.role == Role::Looking && learner.is_some() {
-            state.report.role = Role::Syncing;
+        if state.report.role == Presence::As(ServingState::Looking) && learner.is_some() {
+            state.report.role = Presence::Syncing;
         }
-        if matches!(state.report.role, Role::Follower | Role::Observer) {
+        if matches!(state.report.role, Presence::As(ServingState::Following) | Presence::As(ServingState::Observing)) {
             // The lag is `committed` minus the member's zxid. `committed` was read before the member reported its zxid.
             // A write in between can only raise the member's zxid, so it cannot inflate the lag.
             let zxid = state.report.zxid().filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
@@ -192,24 +191,26 @@ impl Evidence<'_> {
             (_, Some(learner)) => (learner.role, "Reported by the leader.".to_owned()),
             _ if self.leader == Some(id) && self.own.role.is_in_service() => {
                 state.is_running = true;
-                (Role::Leader, "This server follows it.".to_owned())
+                (Presence::As(ServingState::Leading), "This server follows it.".to_owned())
             }
             (Some(ProbeOutcome::Missed(ProbeError::Silent, address)), _) => {
                 state.is_running = false;
-                (Role::Unresponsive, format!("{address} accepts connections but does not answer."))
+                (Presence::Unresponsive, format!("{address} accepts connections but does not answer."))
             }
             (Some(ProbeOutcome::Missed(ProbeError::Refused, address)), _) if !has_contact => {
-                (Role::Down, format!("Its election port {address} is closed. The process is probably not running."))
+                (Presence::Down, format!("Its election port {address} is closed. The process is probably not running."))
             }
             (Some(ProbeOutcome::Missed(_, address)), _) if !has_contact => (
-                Role::Down,
+                Presence::Down,
                 format!("Its election port {address} cannot be reached. The host or the network may be down."),
             ),
-            _ if self.learners().is_some() => (Role::Disconnected, "The leader has no connection to it.".to_owned()),
-            _ if state.is_running => {
-                (Role::Unknown, "It is running, but this server cannot ask for its role.".to_owned())
+            _ if self.learners().is_some() => {
+                (Presence::Disconnected, "The leader has no connection to it.".to_owned())
             }
-            _ => (Role::Unknown, "This server cannot ask for its status.".to_owned()),
+            _ if state.is_running => {
+                (Presence::Unknown, "It is running, but this server cannot ask for its role.".to_owned())
+            }
+            _ => (Presence::Unknown, "This server cannot ask for its status.".to_owned()),
         };
     }
 }

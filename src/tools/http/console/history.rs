@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use zoo_core::latency::{Histogram, Kind, Stage};
 use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
-use zoo_runtime::server::ServerSummary;
+use zoo_runtime::monitor::ServerSummary;
 use zoo_runtime::server::inspector::Unavailable;
 
 /// Maximum number of events kept. Beyond it, the oldest event is dropped.

@@ -11,14 +11,14 @@ use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
 use zoo_runtime::admin::health::Level;
 use zoo_runtime::admin::verdict::Verdict;
 use zoo_runtime::admin::version::VERSION;
+use zoo_runtime::monitor::ServerSummary;
 use zoo_runtime::rt::clock;
-use zoo_runtime::server::ServerSummary;
 
 use super::ensemble::{Evidence, MemberState, style};
 use super::history::{Range, Sample};
 use super::peers::{OwnPorts, Target};
 use super::reply::{Failure, Reply, ok};
-use super::report::{Learner, Report, Role};
+use super::report::{Learner, Presence, Report};
 use super::sampler;
 use super::state::lock;
 use crate::http::context::Context;
@@ -67,7 +67,7 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
 
 pub(super) fn verdict(members: &[MemberState], membership: Option<&Membership>) -> Value {
     let verdict = Verdict::of(&members.iter().map(MemberState::to_server).collect::<Vec<_>>(), membership);
-    let is_certain = verdict.level != Level::Healthy || members.iter().all(|it| it.report.role != Role::Unknown);
+    let is_certain = verdict.level != Level::Healthy || members.iter().all(|it| it.report.role != Presence::Unknown);
     json!({
         "level": style(is_certain.then_some(verdict.level)),
         "title": verdict.title,
@@ -133,7 +133,8 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     let summary = &sample.summary;
     let ensemble = summary.ensemble.as_ref().map(|(report, _)| report);
     let report = Report::new(context.inspector()?.health());
-    let leading = ensemble.filter(|it| report.role == Role::Leader && it.serving_state == ServingState::Leading);
+    let leading = ensemble
+        .filter(|it| report.role == Presence::As(ServingState::Leading) && it.serving_state == ServingState::Leading);
     Ok(Report {
         version: Some(format!("zoo-server {VERSION}")),
         znodes: Some(summary.znodes),
@@ -147,9 +148,9 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
 
 fn learner(report: &LearnerReport) -> Learner {
     let role = match (report.is_synced, report.is_observer) {
-        (false, _) => Role::Syncing,
-        (true, false) => Role::Follower,
-        (true, true) => Role::Observer,
+        (false, _) => Presence::Syncing,
+        (true, false) => Presence::As(ServingState::Following),
+        (true, true) => Presence::As(ServingState::Observing),
     };
-    Learner { id: report.server, role, lag: (role == Role::Follower).then_some(report.lag) }
+    Learner { id: report.server, role, lag: (role == Presence::As(ServingState::Following)).then_some(report.lag) }
 }

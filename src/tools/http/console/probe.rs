@@ -42,8 +42,7 @@ pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, ProbeError> {
             // connection.
             let request = format!("GET /console/api/member HTTP/1.0\r\nHost: {address}\r\n\r\n");
             let response = exchange(address, &request).await?;
-            let body = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
-            body.as_ref().and_then(Report::from_json)
+            response.split_once("\r\n\r\n").and_then(|(_, body)| Report::parse(body))
         }
     };
     report.ok_or(ProbeError::Unintelligible)

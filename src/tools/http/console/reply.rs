@@ -3,8 +3,8 @@
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use zoo_core::wire::error_code::ErrorCode;
+use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
-use zoo_runtime::server::listings::TooLarge;
 
 use crate::http::exchange::{JSON, Request, Response, read_body, whole};
 

@@ -3,28 +3,25 @@
 //!
 //! Both formats are input from another machine and cannot be trusted. So every field is optional or bounded.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
-use zoo_core::quorum::MEMBERS_MAX;
-use zoo_runtime::admin::health::{self, Health, State};
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::Srvr;
+use zoo_runtime::admin::wire;
 
 /// Maximum number of characters of a string in a member's report. Longer strings are truncated.
 const TEXT_CHARS_MAX: usize = 80;
 
-/// The state of a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Role {
-    Standalone,
-    Leader,
-    Follower,
-    Observer,
+/// What the console knows about a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "&'static str")]
+pub(super) enum Presence {
+    /// The member has this role.
+    As(ServingState),
     /// Connected to the leader, but not up to date yet.
     Syncing,
-    /// Running without a leader.
-    Looking,
-    /// Like `Looking`, but serving reads.
-    ReadOnly,
     /// Not connected to the leader, for an unknown reason.
     Disconnected,
     /// The member accepts connections but does not answer.
@@ -36,52 +33,47 @@ pub(super) enum Role {
     Unknown,
 }
 
-impl Role {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Standalone => "standalone",
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Observer => "observer",
-            Self::Syncing => "syncing",
-            Self::Looking => "looking",
-            Self::ReadOnly => "read-only",
-            Self::Disconnected => "disconnected",
-            Self::Unresponsive => "unresponsive",
-            Self::Down => "down",
-            Self::Unknown => "unknown",
-        }
-    }
-
+impl Presence {
     /// Whether the member has a leader and is up to date.
     pub(super) const fn is_in_service(self) -> bool {
-        matches!(self, Self::Leader | Self::Follower | Self::Observer)
+        matches!(self, Self::As(ServingState::Leading | ServingState::Following | ServingState::Observing))
     }
 
-    /// The role of a member that has reported this health.
     const fn of(health: &Health) -> Self {
         match (health.role, health.state) {
-            (Some(health::Role::Standalone), _) => Self::Standalone,
-            (Some(health::Role::Leader), _) => Self::Leader,
-            (Some(health::Role::Follower), _) => Self::Follower,
-            (Some(health::Role::Observer), _) => Self::Observer,
+            (Some(role), _) => Self::As(role),
             (None, State::Synchronizing) => Self::Syncing,
-            (None, State::ReadOnly) => Self::ReadOnly,
-            (None, _) => Self::Looking,
+            (None, State::ReadOnly) => Self::As(ServingState::ReadOnly),
+            (None, _) => Self::As(ServingState::Looking),
         }
     }
+}
 
-    /// Parses a role that a leader can report about a learner.
-    fn parse(name: &str) -> Option<Self> {
-        [Self::Follower, Self::Observer, Self::Syncing].into_iter().find(|role| role.name() == name)
+impl From<Presence> for &'static str {
+    fn from(presence: Presence) -> Self {
+        match presence {
+            Presence::As(role) => role.name(),
+            Presence::Syncing => "syncing",
+            Presence::Disconnected => "disconnected",
+            Presence::Unresponsive => "unresponsive",
+            Presence::Down => "down",
+            Presence::Unknown => "unknown",
+        }
+    }
+}
+
+/// Parses what a leader can report about a learner.
+impl From<String> for Presence {
+    fn from(name: String) -> Self {
+        ServingState::parse(&name).map_or(if name == "syncing" { Self::Syncing } else { Self::Unknown }, Self::As)
     }
 }
 
 /// A learner as its leader sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Learner {
     pub(super) id: ServerId,
-    pub(super) role: Role,
+    pub(super) role: Presence,
     /// The number of proposals that the learner has not acknowledged. `None` for an observer, which acknowledges
     /// nothing.
     pub(super) lag: Option<u64>,
@@ -89,11 +81,15 @@ pub(super) struct Learner {
 
 /// The status that a member reports about itself. A report that is parsed from `srvr` output fills only `role`,
 /// `health`, `version` and `znodes`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Report {
-    pub(super) role: Role,
+    #[serde(skip_deserializing)]
+    pub(super) role: Presence,
     /// `None` if the member has reported nothing, and `role` is inferred.
+    #[serde(skip)]
     pub(super) health: Option<Health>,
+    #[serde(default, deserialize_with = "wire::optional_text")]
     pub(super) version: Option<String>,
     pub(super) znodes: Option<u64>,
     pub(super) epoch: Option<u64>,
@@ -105,7 +101,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(health: Health) -> Self {
-        Self { role: Role::of(&health), health: Some(health), ..Self::default() }
+        Self { role: Presence::of(&health), health: Some(health), ..Self::default() }
     }
 
     pub(super) fn id(&self) -> Option<ServerId> {
@@ -118,34 +114,13 @@ impl Report {
 
     /// The body of the health probes, with the console's role and further keys.
     pub(super) fn to_json(&self) -> Value {
-        let learner = |one: &Learner| json!({ "id": one.id.0, "role": one.role.name(), "lag": one.lag });
-        let mut object = self.health.as_ref().map_or_else(|| json!({}), Health::to_json);
-        object["role"] = json!(self.role.name());
-        object["version"] = json!(self.version);
-        object["znodes"] = json!(self.znodes);
-        object["epoch"] = json!(self.epoch);
-        object["elections"] = json!(self.elections);
-        object["uptimeMs"] = json!(self.uptime_ms);
-        object["learners"] = json!(self.learners.as_ref().map(|all| all.iter().map(learner).collect::<Vec<_>>()));
-        object
+        wire::merged(self.health.as_ref().map_or_else(|| json!({}), Health::to_json), self)
     }
 
-    pub(super) fn from_json(value: &Value) -> Option<Self> {
-        let learner = |one: &Value| {
-            let role = Role::parse(one["role"].as_str()?)?;
-            Some(Learner { id: ServerId(one["id"].as_i64()?), role, lag: one["lag"].as_u64() })
-        };
-        Some(Self {
-            version: value["version"].as_str().map(short),
-            znodes: value["znodes"].as_u64(),
-            epoch: value["epoch"].as_u64(),
-            elections: value["elections"].as_u64(),
-            uptime_ms: value["uptimeMs"].as_u64(),
-            learners: value["learners"]
-                .as_array()
-                .map(|all| all.iter().take(MEMBERS_MAX).filter_map(learner).collect()),
-            ..Self::new(Health::from_json(value)?)
-        })
+    /// The reverse of [`Self::to_json`]. Returns `None` if the text is no report.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let health: Health = serde_json::from_str(text).ok()?;
+        Some(Self { role: Presence::of(&health), health: Some(health), ..serde_json::from_str(text).ok()? })
     }
 
     /// Parses the output of `srvr`. Returns `None` for any other text, such as the message that the command is not

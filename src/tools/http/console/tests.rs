@@ -15,9 +15,10 @@ use zoo_core::pipeline::auth;
 use zoo_core::quorum::{HostPort, Membership};
 use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
-use zoo_runtime::admin::health::{self, Health, State, Warning};
+use zoo_runtime::admin::health::{Health, State, Warning};
+use zoo_runtime::monitor::ServerSummary;
+use zoo_runtime::server;
 use zoo_runtime::server::inspector::ClientPort;
-use zoo_runtime::server::{self, ServerSummary};
 
 use super::Endpoint;
 use super::access::admit;
@@ -27,7 +28,7 @@ use super::logins::{IDLE_MAX, LOGINS_MAX, Logins};
 use super::overview::verdict;
 use super::peers::{OwnPorts, ProbeOutcome, Probed, Target};
 use super::probe::ProbeError;
-use super::report::{Report, Role};
+use super::report::{Presence, Report};
 use crate::http::exchange::{Interface, Peer};
 use crate::http::options::ClientRules;
 
@@ -92,10 +93,10 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
 
 #[test]
 fn the_page_has_the_colors_of_the_verdict() {
-    use health::Role::{Follower, Leader};
+    use ServingState::{Following as Follower, Leading as Leader};
     let colors = |own: Health, third: ProbeOutcome| {
         // Take the detour through JSON, as the report of another member does.
-        let (membership, own) = (&ensemble(3), &Report::from_json(&Report::new(own).to_json()).unwrap());
+        let (membership, own) = (&ensemble(3), &Report::parse(&Report::new(own).to_json().to_string()).unwrap());
         let probed = &BTreeMap::from([(ServerId(3), Probed { outcome: third, committed: Zxid::ZERO })]);
         let evidence =
             Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts: &[], probed };
@@ -122,19 +123,23 @@ fn a_member_is_down_only_with_proof() {
     let address = HostPort { host: "zk3".into(), port: 1 };
     let state = |outcome: ProbeOutcome, contacts: &[ServerId]| {
         let probed = BTreeMap::from([(ServerId(3), Probed { outcome, committed: Zxid(0x1_0000_0009) })]);
-        let (membership, own) = (&ensemble(3), &Report { role: Role::Follower, ..Report::default() });
+        let (membership, own) =
+            (&ensemble(3), &Report { role: Presence::As(ServingState::Following), ..Report::default() });
         let evidence =
             Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts, probed: &probed };
         let member = evidence.members().remove(2);
         (member.report.role, member.lag)
     };
     let missed = |miss| ProbeOutcome::Missed(miss, address.clone());
-    assert_eq!(state(ProbeOutcome::Nothing, &[]).0, Role::Unknown);
-    assert_eq!(state(missed(ProbeError::Refused), &[]).0, Role::Down);
-    assert_eq!(state(missed(ProbeError::Refused), &[ServerId(3)]).0, Role::Unknown, "the member reconnected");
-    assert_eq!(state(missed(ProbeError::Silent), &[ServerId(3)]).0, Role::Unresponsive);
+    assert_eq!(state(ProbeOutcome::Nothing, &[]).0, Presence::Unknown);
+    assert_eq!(state(missed(ProbeError::Refused), &[]).0, Presence::Down);
+    assert_eq!(state(missed(ProbeError::Refused), &[ServerId(3)]).0, Presence::Unknown, "the member reconnected");
+    assert_eq!(state(missed(ProbeError::Silent), &[ServerId(3)]).0, Presence::Unresponsive);
     let report = Report::from_srvr("Zookeeper version: 3.8.0-x, built\nZxid: 0x100000004\nMode: follower\n").unwrap();
-    assert_eq!(state(ProbeOutcome::Answered(report.into(), Endpoint::Client(address)), &[]), (Role::Follower, Some(5)));
+    assert_eq!(
+        state(ProbeOutcome::Answered(report.into(), Endpoint::Client(address)), &[]),
+        (Presence::As(ServingState::Following), Some(5))
+    );
     assert_eq!(Report::from_srvr("srvr is not executed because it is not in the whitelist.\n"), None);
 }
 

@@ -14,7 +14,7 @@ use zoo_core::tree::{View, Znode};
 use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_runtime::admin::health::State;
-use zoo_runtime::server::listings::Reservation;
+use zoo_runtime::monitor::listings::Reservation;
 
 use super::access;
 use super::clients::TREE_ONLY;

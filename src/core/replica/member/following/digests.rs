@@ -4,6 +4,7 @@
 //! wrong, so it first sits out, and avoids that leader as a candidate. If the leader is the odd one, the other
 //! followers do the same, and then elect one of their own.
 
+use crate::metrics::Counter;
 use crate::pipeline::DigestMismatch;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::zab::{Learner, LearnerPhase};
@@ -21,6 +22,7 @@ pub(super) enum Digests {
 impl Digests {
     /// Handles the result of the comparison after one record.
     pub(super) fn check(&mut self, zab: &Learner, cx: &mut Context<'_>, mismatch: Option<DigestMismatch>) -> Step {
+        cx.common.count(Counter::DigestMismatches, u64::from(mismatch.is_some()));
         let Some(DigestMismatch { zxid, expected, actual }) = mismatch else {
             // Our leaders are never wrong now and then. Before UPTODATE, digests may not have been compared.
             if *self != Self::Enforced && zab.phase() == LearnerPhase::Following && !zab.has_apache_leader() {

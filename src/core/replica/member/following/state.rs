@@ -17,8 +17,8 @@ use super::masters;
 use super::reconfig::{self, Reconfiguration};
 use super::uplink::Uplink;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::Milestone;
 use crate::lineage::Relation;
+use crate::metrics::{Counter, Latency};
 use crate::pipeline::{DigestMismatch, FollowError};
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
@@ -401,7 +401,7 @@ impl Following {
     pub(crate) fn handle_durable(&mut self, cx: &mut Context<'_>, through: Zxid) {
         let now = cx.common.now();
         while let Some((_, created_at, count)) = self.unacknowledged.pop_front_if(|(last, ..)| *last <= through) {
-            cx.common.meter_mut().record_remote(Milestone::Acknowledged, now.wall, created_at, count);
+            cx.common.meter_mut().record_remote(Latency::Acknowledged, now.wall, created_at, count);
         }
         self.zab.durable(through);
         self.complete_if_durable(cx);
@@ -555,7 +555,8 @@ impl Following {
         }
         let Ok(TxnHeader { time: created_at, .. }) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         let now = common.now().wall;
-        common.meter_mut().record_remote(Milestone::Proposed, now, created_at, 1);
+        common.count(Counter::ProposalsReceived, 1);
+        common.meter_mut().record_remote(Latency::Proposed, now, created_at, 1);
         match self.unacknowledged.back_mut() {
             Some((last, time, count)) if *time == created_at => (*last, *count) = (zxid, *count + 1),
             _ => self.unacknowledged.push_back((zxid, created_at, 1)),

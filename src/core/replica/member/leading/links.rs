@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::ids::{ServerId, Zxid};
+use crate::metrics::Measure;
 use crate::replica::common::{Common, SyncKind};
 use crate::replica::event::{Action, LinkId};
 use crate::replica::member::buffers::take_filled;
@@ -196,6 +197,7 @@ impl Links {
         let before = std::mem::replace(&mut entry.syncing, syncing);
         let Some(kind) = syncing.or(before) else { return };
         let count = self.links.values().filter(|link| link.syncing == Some(kind)).count() as u64;
-        common.meter_mut().record_syncing(kind, count);
+        let measure = if kind == SyncKind::Diff { Measure::InflightDiffs } else { Measure::InflightSnaps };
+        common.meter_mut().metrics_mut().record(measure, count);
     }
 }

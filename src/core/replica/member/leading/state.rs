@@ -13,7 +13,7 @@ use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::latency::Milestone;
+use crate::metrics::{Counter, Latency};
 use crate::pipeline::QuorumView;
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
@@ -29,9 +29,11 @@ use crate::storage::core::Command;
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::{AHEAD_MAX, Version};
+use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
+use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Grant, History, LINKS_MAX, Leader, LeaderAction};
 
 /// The size of a znode in a snapshot, without its path and data.
@@ -276,7 +278,7 @@ impl Leading {
     pub(crate) fn handle_durable(&mut self, common: &mut Common, through: Zxid) {
         let now = common.now().instant;
         while let Some((_, created_at)) = self.unlogged.pop_front_if(|(last, _)| *last <= through) {
-            common.meter_mut().record_local(Milestone::Acknowledged, now, &created_at);
+            common.meter_mut().record_local(Latency::Acknowledged, now, &created_at);
         }
         self.zab.durable(through);
     }
@@ -390,7 +392,7 @@ impl Leading {
     }
 
     fn count_sync(&mut self, cx: &mut Context<'_>, link: LinkId, kind: SyncKind) {
-        cx.stats.count_sync(kind);
+        cx.common.count(if kind == SyncKind::Diff { Counter::DiffSyncs } else { Counter::SnapSyncs }, 1);
         self.links.note_syncing(cx.common, link, Some(kind));
     }
 
@@ -483,7 +485,7 @@ impl Leading {
                 self.close_link(cx.common, link);
             }
             LeaderAction::Throttled { server, bytes_per_second } => {
-                cx.stats.count_slowdown();
+                cx.common.count(Counter::WriteSlowdowns, 1);
                 tracing::warn!(
                     target: "ensemble",
                     server = server.0, bytes_per_second, "slowing down writes so that a joining member can catch up"
@@ -524,6 +526,9 @@ impl Leading {
     /// Commits all records up to `through`, which a quorum has acknowledged.
     fn commit(&mut self, cx: &mut Context<'_>, through: Zxid) {
         while let Some((zxid, record)) = self.proposals.pop_committed(through) {
+            let is_reconfig = TxnHeader::decode(&mut Reader::new(&record)).is_ok_and(|own| own.op == OpCode::RECONFIG);
+            cx.common.count(Counter::LeaderCommits, u64::from(!is_reconfig));
+            cx.common.count(Counter::Commits, 1);
             cx.history.push(zxid, record);
             cx.stats.count_commit();
         }
@@ -540,7 +545,7 @@ impl Leading {
     /// Handles a learner's request to revalidate a session, after the session's client has connected to that learner.
     /// If the request is accepted, the learner becomes the session's owner.
     fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) -> Step {
-        cx.stats.count_revalidation();
+        cx.common.count(Counter::Revalidations, 1);
         let (now, owner) = (cx.now(), Owner::learner(link.0));
         let is_move = cx.common.pipeline().sessions().owner(session) != Some(owner);
         let reopened = cx.common.pipeline_mut().revalidate(now, session, timeout_ms, owner);
@@ -721,6 +726,7 @@ impl Leading {
         if let Some(last) = common.open().last() {
             self.unlogged.push_back((last, common.open().created_at().clone()));
         }
+        common.count(Counter::Proposals, common.open().records());
         common.submit_batch(submit_batch);
         self.proposals.propose(&mut self.zab, common.now().instant);
     }
@@ -758,10 +764,6 @@ impl Leading {
 
     /// Activates a configuration that this leader or its predecessor proposed.
     fn activate(&self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) {
-        // Count only reconfigurations proposed in this term, not one inherited from an earlier leader.
-        if Zxid(membership.version).epoch() == self.zab.epoch() && Zxid(membership.version).counter() > 0 {
-            cx.common.meter_mut().count_reconfiguration();
-        }
         cx.configurations.activate(cx.common, cx.election, membership);
         if self.zab.is_handing_over() {
             tracing::info!(

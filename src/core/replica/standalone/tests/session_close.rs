@@ -118,5 +118,5 @@ fn sessions_that_expire_together_end_a_few_at_a_time() {
     }
     assert_eq!(*left.last().unwrap(), 0);
     assert!(left.is_sorted_by(|before, after| after <= before && before - after <= 2), "{left:?}");
-    assert_eq!(replica.report(QueryKind::Stats).expired_count, 11);
+    assert_eq!(replica.metrics().counter(crate::metrics::Counter::StaleSessionsExpired), Some(11));
 }

@@ -43,7 +43,7 @@ const START_VOTERS: &str = "Start the voters that are down. If they run, ask the
     If a quorum is lost for good, see `zoo-server recover --help`.";
 
 /// The diagnosis of the member that has made this report.
-pub(super) fn diagnose(report: &EnsembleReport) -> Diagnosis {
+pub(crate) fn diagnose(report: &EnsembleReport) -> Diagnosis {
     match report.serving_state {
         ServingState::Looking | ServingState::ReadOnly => of_waiting(&report.history, report.leader),
         _ => Diagnosis { trust: report.history.trust, ..Diagnosis::default() },

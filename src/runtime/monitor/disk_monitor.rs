@@ -12,10 +12,11 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
+use zoo_core::metrics::SharedCounters;
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
@@ -33,6 +34,8 @@ const STALL_PERIOD: Duration = Duration::from_secs(600);
 /// relaxed atomic ordering is enough.
 #[derive(Debug, Default)]
 pub struct DiskActivity {
+    /// Where the log thread counts.
+    pub(crate) counters: Arc<SharedCounters>,
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
     /// When the last stalls were counted, newest first; 0 if there were fewer.
@@ -50,25 +53,25 @@ impl DiskActivity {
     }
 
     /// Records a stall of the disk. Only the replica's thread may call this.
-    pub(super) fn note_stall(&self, now: Instant) {
+    pub(crate) fn note_stall(&self, now: Instant) {
         self.stalls.iter().fold(now.0, |newer, slot| slot.swap(newer, Ordering::Relaxed));
     }
 
     /// Whether the disk has stalled repeatedly in the last minutes.
-    pub(super) fn is_slow(&self, now: Instant) -> bool {
+    pub(crate) fn is_slow(&self, now: Instant) -> bool {
         let oldest = self.stalls[STALLS - 1].load(Ordering::Relaxed);
         oldest != 0 && now.since(Instant(oldest)) < STALL_PERIOD
     }
 
     /// Publishes the free space. While a health check holds the lock, the value is dropped, because the log thread
     /// must not wait. The next measurement then replaces it.
-    pub(super) fn publish_space(&self, space: Option<Space>) {
+    pub(crate) fn publish_space(&self, space: Option<Space>) {
         if let Ok(mut published) = self.space.try_lock() {
             *published = space;
         }
     }
 
-    pub(super) fn space(&self) -> Option<Space> {
+    pub(crate) fn space(&self) -> Option<Space> {
         *self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -84,7 +87,7 @@ impl DiskActivity {
     }
 
     /// How long the current operation has taken so far; zero if the disk is idle.
-    pub(super) fn busy_for(&self, now: Instant) -> Duration {
+    pub(crate) fn busy_for(&self, now: Instant) -> Duration {
         match self.since.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
             since => now.since(Instant(since)),

@@ -16,7 +16,7 @@ use crate::admin::FourLetterCommand;
 const WAITERS_MAX: usize = 64;
 
 #[derive(Default)]
-pub(in crate::server::shard) struct CommandWaiters {
+pub(crate) struct CommandWaiters {
     /// The four-letter commands that are running now. The key is the ticket, a number that identifies the run. The
     /// value is the command and the connections that wait for its output. A run stays in this map even if all its
     /// connections have closed.
@@ -31,7 +31,7 @@ pub(in crate::server::shard) struct CommandWaiters {
 
 impl CommandWaiters {
     /// Queues a connection's four-letter command. Returns `false` if too many commands are already waiting.
-    pub(super) fn add(&mut self, command: FourLetterCommand, connection: ConnectionId) -> bool {
+    pub(crate) fn add(&mut self, command: FourLetterCommand, connection: ConnectionId) -> bool {
         let begun: usize = self.begun.values().map(|(_, waiters)| waiters.len()).sum();
         let has_space = begun + self.waiting.len() < WAITERS_MAX;
         if has_space {
@@ -42,7 +42,7 @@ impl CommandWaiters {
 
     /// Starts one run of `command` for all connections that wait for it. Returns the number (ticket) that identifies
     /// the run. Returns `None` if no connection waits, or if the command is already running.
-    pub(super) fn begin(&mut self, command: FourLetterCommand) -> Option<u32> {
+    pub(crate) fn begin(&mut self, command: FourLetterCommand) -> Option<u32> {
         if self.begun.values().any(|(begun, _)| *begun == command) {
             return None;
         }
@@ -59,7 +59,7 @@ impl CommandWaiters {
 
     /// Registers a query for `command` on behalf of an HTTP request. Returns the ticket number that identifies the
     /// query.
-    pub(super) fn begin_inspection(
+    pub(crate) fn begin_inspection(
         &mut self,
         command: FourLetterCommand,
         reply: oneshot::Sender<StatusReports>,
@@ -72,7 +72,7 @@ impl CommandWaiters {
 
     /// If `ticket` belongs to a query of the HTTP interfaces, removes that query and returns its command and the
     /// channel for its result.
-    pub(super) fn end_inspection(
+    pub(crate) fn end_inspection(
         &mut self,
         ticket: u32,
     ) -> Option<(FourLetterCommand, oneshot::Sender<StatusReports>)> {
@@ -86,19 +86,19 @@ impl CommandWaiters {
     }
 
     /// Returns the four-letter command that is running under `ticket`, if any.
-    pub(super) fn command(&self, ticket: u32) -> Option<FourLetterCommand> {
+    pub(crate) fn command(&self, ticket: u32) -> Option<FourLetterCommand> {
         self.begun.get(&ticket).map(|(command, _)| *command)
     }
 
     /// Completes the run with this ticket. Returns its four-letter command and the connections that wait for the
     /// output.
-    pub(super) fn end(&mut self, ticket: u32) -> Option<(FourLetterCommand, Vec<ConnectionId>)> {
+    pub(crate) fn end(&mut self, ticket: u32) -> Option<(FourLetterCommand, Vec<ConnectionId>)> {
         self.begun.remove(&ticket)
     }
 
     /// Removes a closed connection. If its four-letter command has already started, the command still counts as
     /// running. Otherwise a client could reconnect repeatedly to bypass the limit of one run per command at a time.
-    pub(in crate::server::shard) fn forget(&mut self, connection: ConnectionId) {
+    pub(crate) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, waiter)| *waiter != connection);
         self.begun.values_mut().for_each(|(_, waiters)| waiters.retain(|waiter| *waiter != connection));
     }

@@ -12,7 +12,7 @@ const SLICE_WORK: usize = 4096;
 /// A list of watched paths and their sessions, packed into only three allocations. The shard's thread builds the list,
 /// but another thread frees it. With many small allocations, that other thread would keep the shard's allocator locked.
 #[derive(Debug, Default)]
-pub(super) struct WatchList {
+pub(crate) struct WatchList {
     text: String,
     sessions: Vec<SessionId>,
     /// For each path: its end offset in `text`, and the end offset of its watchers in `sessions`.
@@ -23,7 +23,7 @@ pub(super) struct WatchList {
 
 impl WatchList {
     /// Copies the next slice of the watch table, and returns whether more slices remain.
-    pub(super) fn add_slice(
+    pub(crate) fn add_slice(
         &mut self,
         table: &WatchTable,
         mut session_of: impl FnMut(Watcher) -> Option<SessionId>,
@@ -37,20 +37,20 @@ impl WatchList {
     }
 
     /// Each path and the sessions that watch it.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &[SessionId])> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &[SessionId])> {
         let starts = std::iter::once(&(0, 0)).chain(&self.ends);
         starts.zip(&self.ends).map(|(start, end)| (&self.text[start.0..end.0], &self.sessions[start.1..end.1]))
     }
 
     /// An upper bound of the list's memory. Its vectors may be half empty.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         2 * (self.text.len() + size_of_val(&*self.sessions) + size_of_val(&*self.ends))
     }
 }
 
 /// Counts a shard's data watches. Several shards may watch the same path, so the count keeps a hash of each path.
 #[derive(Debug, Default)]
-pub(super) struct WatchCount {
+pub(crate) struct WatchCount {
     hashes: Vec<u64>,
     sessions: BTreeSet<SessionId>,
     watches: usize,
@@ -60,7 +60,7 @@ pub(super) struct WatchCount {
 impl WatchCount {
     /// Counts the next slice of the watch table, and returns whether more slices remain. All shards must use the same
     /// `hash`.
-    pub(super) fn add_slice(
+    pub(crate) fn add_slice(
         &mut self,
         table: &WatchTable,
         hash: impl Fn(&[u8]) -> u64,
@@ -77,12 +77,12 @@ impl WatchCount {
     }
 
     /// An upper bound of the memory of this count, and of its copy in [`Self::summary`].
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         4 * (self.hashes.len() + self.sessions.len()) * size_of::<u64>()
     }
 
     /// Merges the counts of all shards.
-    pub(super) fn summary(counts: &[&Self]) -> WatchSummary {
+    pub(crate) fn summary(counts: &[&Self]) -> WatchSummary {
         fn distinct<'a, T: Copy + Ord + 'a>(values: impl Iterator<Item = &'a T>) -> usize {
             let mut values: Vec<T> = values.copied().collect();
             values.sort_unstable();

@@ -9,40 +9,38 @@ use zoo_core::shard::ShardStats;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::Version;
 
-use crate::admin::keyed::{self, Keyed};
+use super::diagnosis::diagnose;
+use super::info::ServerInfo;
+use super::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservation, TooLarge, path_bytes};
+use crate::admin::keyed;
 use crate::admin::metrics::{Counter, Metrics};
-use crate::admin::recorded::Recorded;
 use crate::admin::status::{
-    EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes, Status,
+    EnsembleStatus, LeaderStatus, MemoryStatus, ObserverStatus, PacketCounts, ResponseBytes, Status,
 };
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::{clock, process};
-use crate::server::diagnosis::diagnose;
-use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservation, TooLarge, path_bytes};
-use crate::server::options::ServerInfo;
 
-use super::derived_metrics;
 use super::query::QueryResult;
+use super::recorded::recorded;
 use super::watch_list::WatchCount;
 
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
 /// thread and merged there.
 pub struct StatusReports {
-    pub(super) command: FourLetterCommand,
+    pub(crate) command: FourLetterCommand,
     /// The status data that this shard can provide without asking other threads.
-    pub(super) status: Status,
-    pub(super) version: Version,
-    pub(super) serving_state: ServingState,
-    pub(super) is_serving: bool,
+    pub(crate) status: Status,
+    pub(crate) version: Version,
+    pub(crate) serving_state: ServingState,
+    pub(crate) is_serving: bool,
     /// When the server took its current role.
-    pub(super) since: Instant,
-    pub(super) listings: Arc<Listings>,
+    pub(crate) since: Instant,
+    pub(crate) listings: Arc<Listings>,
     /// The reports of the replica and all shards, if the command needs them.
-    pub(super) query_result: Option<Box<QueryResult>>,
-    pub(super) info: Arc<ServerInfo>,
-    pub(super) connections_rejected: u64,
-    pub(super) handshakes: u64,
-    pub(super) http_metrics: Option<Arc<Mutex<Metrics>>>,
+    pub(crate) query_result: Option<Box<QueryResult>>,
+    pub(crate) info: Arc<ServerInfo>,
+    pub(crate) handshakes: u64,
+    pub(crate) http_metrics: Option<Arc<Mutex<Metrics>>>,
 }
 
 /// The state of a server at one moment.
@@ -96,7 +94,7 @@ impl StatusReports {
     }
 
     /// The output of the four-letter command. This may block, like [`StatusReports::render`].
-    pub(super) fn into_text(self) -> Bytes {
+    pub(crate) fn into_text(self) -> Bytes {
         let command = self.command;
         let text = self.render(|inspection| Ok(admin::answer(command, &inspection.status)));
         text.unwrap_or_else(|TooLarge| admin::answer_too_large(command).into())
@@ -151,14 +149,10 @@ impl StatusReports {
             status.monitor.before_reset = query_result.before_reset.clone();
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
             status.monitor.metrics.add(Counter::TlsHandshakes, self.handshakes);
-            if let Some(ensemble) = &query_result.replica.ensemble {
-                derived_metrics::add_ensemble_counters(&mut status.monitor.metrics, ensemble);
-            }
         } else {
-            let slow_syncs = query_result.metrics.counter(Counter::SlowSyncs);
+            let slow_syncs = query_result.replica.metrics.counter(Counter::SlowSyncs);
             status.monitor.metrics.add(Counter::SlowSyncs, slow_syncs.unwrap_or(0));
         }
-        status.monitor.metrics.add(Counter::ConnectionsRejected, self.connections_rejected);
         status.monitor.response_bytes = stats.response_bytes;
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = query_result.replica.session_count;
@@ -170,7 +164,7 @@ impl StatusReports {
         if let Some(ensemble) = &query_result.replica.ensemble {
             self.serving_state = ensemble.serving_state;
             self.is_serving &= ensemble.serving_state != ServingState::Looking;
-            status.server.mode = mode(ensemble.serving_state);
+            status.server.mode = ensemble.serving_state;
             if ensemble.serving_state == ServingState::Leading {
                 // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
@@ -217,38 +211,6 @@ impl StatusReports {
     }
 }
 
-/// Merges the measurements that all threads have recorded since `srst` last reset the statistics.
-pub(in crate::server) fn recorded(query_result: &QueryResult) -> Recorded {
-    let mut stats = ShardStats::default();
-    for part in &query_result.shards {
-        stats.metrics.merge(&part.stats.metrics);
-        stats.reads.merge(&part.stats.reads);
-        stats.operations.merge(&part.stats.operations);
-        stats.stages.merge(&part.stats.stages);
-    }
-    stats.stages.merge(&query_result.replica.stages);
-    let mut metrics = derived_metrics::metrics(&stats, &query_result.replica);
-    metrics.merge(&query_result.metrics);
-    metrics.merge(&stats.metrics);
-    let keyed = Keyed {
-        reads: stats.reads.bytes,
-        quota_errors: query_result.replica.quota_errors.clone(),
-        ..query_result.keyed.clone()
-    };
-    Recorded { metrics, keyed, operations: stats.operations, stages: stats.stages }
-}
-
-pub(super) fn mode(serving_state: ServingState) -> Mode {
-    match serving_state {
-        ServingState::Standalone => Mode::Standalone,
-        ServingState::Leading => Mode::Leader,
-        ServingState::Following => Mode::Follower,
-        ServingState::Observing => Mode::Observer,
-        // The mode for `Looking` is arbitrary: no command reports the mode during an election.
-        ServingState::ReadOnly | ServingState::Looking => Mode::ReadOnly,
-    }
-}
-
 fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: Instant) -> EnsembleStatus {
     let synced = |is_observer: bool| {
         ensemble.learners.iter().filter(|learner| learner.is_synced && learner.is_observer == is_observer).count()
@@ -269,7 +231,6 @@ fn ensemble_status(ensemble: &EnsembleReport, replica: &ReplicaReport, since: In
             .filter(|_| ensemble.serving_state == ServingState::Observing)
             .map(|leader| leader.0),
         elections: ensemble.elections,
-        commits: ensemble.commits.saturating_sub(replica.reconfigurations),
         global_sessions: replica.sessions.iter().map(|session| (session.session, session.timeout_ms)).collect(),
         leader,
         lags: ensemble.learners.iter().map(|learner| (learner.server.0, learner.lag)).collect(),

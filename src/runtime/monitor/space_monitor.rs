@@ -12,18 +12,18 @@ use crate::rt::process;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Measures the file systems of the log and of the snapshots. It runs on the log thread, which waits for them anyway.
-pub(super) struct SpaceMonitor {
+pub(crate) struct SpaceMonitor {
     folders: [PathBuf; 2],
     due: Instant,
 }
 
 impl SpaceMonitor {
-    pub(super) fn new(folders: [PathBuf; 2]) -> Self {
+    pub(crate) fn new(folders: [PathBuf; 2]) -> Self {
         Self { folders, due: Instant::default() }
     }
 
     /// Publishes a new measurement, if one is due. It counts as a disk operation, which the caller must end.
-    pub(super) fn on_tick(&mut self, activity: &DiskActivity, now: Instant) {
+    pub(crate) fn on_tick(&mut self, activity: &DiskActivity, now: Instant) {
         if now < self.due {
             return;
         }

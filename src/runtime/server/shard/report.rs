@@ -3,32 +3,32 @@
 //!
 //! If a command's output is long or needs file access, a helper thread builds it. That way the shard's clients are not
 //! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
-//! the waiting requests share its output (see [`super::command_waiters`]).
+//! the waiting requests share its output (see `monitor::command_waiters`).
 
 use std::rc::Rc;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::ids::ServerId;
 use zoo_core::replica::Transfer;
 use zoo_core::replica::message::{ConnectionId, QueryKind};
-use zoo_core::shard::{Connection, Interest, Shard};
+use zoo_core::shard::Shard;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::Watcher;
 
-use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
+use crate::admin::status::{MonitorStatus, ServerStatus, Status};
 use crate::admin::{self, FourLetterCommand};
+use crate::monitor::listings::{SMALL_BYTES_MAX, TooLarge};
 use crate::rt::{clock, limits};
-use crate::server::listings::{SMALL_BYTES_MAX, TooLarge};
 use crate::server::messages::ToReplicaInbox;
 use crate::server::options::ServerInfo;
 use crate::server::shard::{Host, SharedState, ToShardInbox};
 
-use super::query::{Query, QueryResult, ShardLists, ShardPart};
-use super::status_reports::{StatusReports, mode};
+use crate::monitor::StatusReports;
+use crate::monitor::list_query::connection_status;
+use crate::monitor::query::{Query, QueryResult, ShardLists, ShardPart};
 
 /// Whether the command's output must be built on a helper thread.
 fn needs_helper_thread(command: FourLetterCommand) -> bool {
@@ -66,7 +66,7 @@ fn kind(command: FourLetterCommand) -> Option<QueryKind> {
 
 impl Host {
     /// Handles a four-letter command of a new connection.
-    pub(in crate::server::shard) fn handle_four_letter(
+    pub(super) fn handle_four_letter(
         &self,
         shard: &mut Shard,
         id: ConnectionId,
@@ -120,7 +120,7 @@ impl Host {
 
     /// Completes one run of a command, and sends its output to every connection that waits for it. If the command was
     /// requested again meanwhile, starts the next run.
-    pub(in crate::server::shard) fn reply_to_waiters(&self, shard: &mut Shard, ticket: u32, text: Bytes) {
+    pub(super) fn reply_to_waiters(&self, shard: &mut Shard, ticket: u32, text: Bytes) {
         let Some((command, waiters)) = self.waiters.borrow_mut().end(ticket) else { return };
         for id in waiters {
             if needs_helper_thread(command) {
@@ -134,7 +134,7 @@ impl Host {
     }
 
     /// Sends this shard's part of a query's answer to the replica.
-    pub(in crate::server::shard) fn answer_query(self: Rc<Self>, shard: &mut Shard, query: Query) {
+    pub(super) fn answer_query(self: Rc<Self>, shard: &mut Shard, query: Query) {
         let mut lists = ShardLists::new(self.shared.listings.begin());
         match query.kind {
             QueryKind::Watches | QueryKind::WatchCounts => shard.defer(
@@ -168,12 +168,7 @@ impl Host {
     }
 
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
-    pub(in crate::server::shard) fn answer_command(
-        &self,
-        shard: &mut Shard,
-        ticket: u32,
-        query_result: Option<Box<QueryResult>>,
-    ) {
+    pub(super) fn answer_command(&self, shard: &mut Shard, ticket: u32, query_result: Option<Box<QueryResult>>) {
         if let Some((command, reply)) = self.waiters.borrow_mut().end_inspection(ticket) {
             // Ignore a failed send: it only means that the query has timed out.
             let _ = reply.send(self.status_reports(shard, command, query_result));
@@ -201,12 +196,7 @@ impl Host {
     }
 
     /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to `reply`.
-    pub(in crate::server::shard) fn inspect(
-        &self,
-        shard: &mut Shard,
-        command: FourLetterCommand,
-        reply: oneshot::Sender<StatusReports>,
-    ) {
+    pub(super) fn inspect(&self, shard: &mut Shard, command: FourLetterCommand, reply: oneshot::Sender<StatusReports>) {
         let ticket = self.waiters.borrow_mut().begin_inspection(command, reply);
         self.gather(shard, command, ticket);
     }
@@ -237,7 +227,6 @@ impl Host {
             listings: self.shared.listings.clone(),
             query_result,
             info: self.options.info.clone(),
-            connections_rejected: self.shared.rejected.load(Ordering::Relaxed),
             handshakes: self.shared.handshakes.load(Ordering::Relaxed),
             http_metrics: self.shared.http_metrics.get().cloned(),
         }
@@ -248,7 +237,7 @@ impl Host {
         let (info, shared) = (&self.options.info, &self.shared);
         let mut status = Status {
             server: ServerStatus {
-                mode: mode(shard.serving_state()),
+                mode: shard.serving_state(),
                 client_port: match shared.client_port.load(Ordering::Relaxed) {
                     0 => info.client_port,
                     moved => moved,
@@ -317,38 +306,4 @@ fn current_about(info: &ServerInfo, shared: &SharedState) -> admin::status::Abou
         }
     }
     about
-}
-
-pub(super) fn connection_status(
-    connection: &Connection,
-    sessionless_timeout: Duration,
-    wall_of: impl Fn(Instant) -> WallTime,
-) -> ConnectionStatus {
-    let stats = &connection.stats;
-    let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
-        id: connection.session,
-        last_op: stats.last_op,
-        timeout_ms: connection.timeout().as_millis() as u32,
-        last_cxid: (stats.last_xid >= 0 && stats.last_op.is_some()).then_some(stats.last_xid),
-        last_zxid: stats.last_zxid,
-        last_response_ms: stats.last_answer.as_millis(),
-        last_latency_us: stats.latency_last_us,
-        latency: stats.latency,
-    });
-    let timeout = match connection.session {
-        SessionId::NONE => sessionless_timeout,
-        _ => connection.timeout(),
-    };
-    ConnectionStatus {
-        peer: connection.peer,
-        accepted: connection.since,
-        is_secure: connection.is_secure(),
-        reading: connection.interest() == Interest::Read,
-        writing: connection.is_blocked(),
-        queued: connection.outstanding() as u64,
-        received: stats.received,
-        sent: stats.sent,
-        expires: Some(wall_of(connection.last_active + timeout)),
-        session,
-    }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{Condition, ServingState};
+use zoo_core::shard;
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 
@@ -16,9 +17,8 @@ use crate::rt::backend::Choice;
 
 use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
-use super::options::Options;
 use crate::admin::backup::BackupStatus;
-use crate::admin::health::{Health, LAG_MAX, Role, State, Warning};
+use crate::admin::health::{Health, LAG_MAX, State, Warning};
 use crate::admin::scrub::ScrubStatus;
 
 /// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
@@ -35,7 +35,7 @@ const STUCK_MIN: Duration = Duration::from_secs(5);
 /// Records when the shards, the replica and the disk last made progress. Health checks use these times to detect a
 /// stalled server.
 #[derive(Debug, Default)]
-pub(super) struct HealthMonitor {
+pub(crate) struct HealthMonitor {
     /// When each shard last ran its periodic work.
     shards: Vec<AtomicU64>,
     /// The lock is held only to copy the pointer, because shards take it for four-letter commands.
@@ -48,6 +48,16 @@ pub(super) struct HealthMonitor {
     leader_serves: bool,
     late_after: Duration,
     stuck_after: Duration,
+}
+
+/// What the judgment needs to know about the server.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Setup {
+    pub(crate) id: ServerId,
+    pub(crate) shards: usize,
+    pub(crate) io: Choice,
+    /// The ensemble's `initLimit`, or 0 for a standalone server.
+    pub(crate) init_limit: u32,
 }
 
 /// What the replica has published last.
@@ -71,23 +81,22 @@ impl Published {
 }
 
 impl HealthMonitor {
-    /// `init_limit` is the ensemble's `initLimit`, or 0 for a standalone server.
-    pub(super) fn new(
-        options: &Options,
-        init_limit: u32,
+    pub(crate) fn new(
+        options: &shard::Options,
+        Setup { id, shards, io, init_limit }: Setup,
         condition: Condition,
         disk: Arc<DiskActivity>,
         now: Instant,
     ) -> Self {
-        let tick = Duration::from_millis(options.shard.core.tick_ms.into());
+        let tick = Duration::from_millis(options.tick_ms.into());
         Self {
-            shards: options.cores.shards.iter().map(|_| AtomicU64::new(now.0)).collect(),
-            id: condition.ensemble.is_some().then_some(options.server_id),
+            shards: (0..shards).map(|_| AtomicU64::new(now.0)).collect(),
+            id: condition.ensemble.is_some().then_some(id),
             replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now })),
             backup: Mutex::default(),
             disk,
-            io: options.io,
-            leader_serves: options.shard.core.leader_serves,
+            io,
+            leader_serves: options.leader_serves,
             late_after: (tick * LATE_TICKS).max(LATE_MIN),
             // Allow more than `initLimit`, because loading the leader's snapshot may keep the replica busy that long.
             stuck_after: tick.saturating_mul(STUCK_TICKS.max(init_limit.saturating_mul(2))).max(STUCK_MIN),
@@ -95,12 +104,12 @@ impl HealthMonitor {
     }
 
     /// The name of the I/O backend.
-    pub(super) fn io_backend(&self) -> &'static str {
+    pub(crate) fn io_backend(&self) -> &'static str {
         self.io.backend().name()
     }
 
     /// Records that a shard is running.
-    pub(super) fn note_shard(&self, shard: u8, now: Instant) {
+    pub(crate) fn note_shard(&self, shard: u8, now: Instant) {
         if let Some(last) = self.shards.get(usize::from(shard)) {
             last.store(now.0, Ordering::Relaxed);
         }
@@ -109,18 +118,18 @@ impl HealthMonitor {
     /// Publishes the replica's condition, and returns whether that succeeded. Publishing fails if a health check holds
     /// the lock to read the previous condition. The replica must not wait for that lock, because health checks run on a
     /// low-priority thread.
-    pub(super) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
+    pub(crate) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
         self.replica.try_lock().map(|mut published| *published = Arc::new(published.next(condition, now))).is_ok()
     }
 
     /// Publishes the state of the archive.
-    pub(super) fn publish_backup(&self, status: BackupStatus, now: Instant) {
+    pub(crate) fn publish_backup(&self, status: BackupStatus, now: Instant) {
         *self.backup.lock().unwrap_or_else(PoisonError::into_inner) = Some((status, now));
     }
 
     /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
     /// ensemble member may serve clients (see `shard::lease`).
-    pub(super) fn health(&self, lease: Instant, now: Instant) -> Health {
+    pub(crate) fn health(&self, lease: Instant, now: Instant) -> Health {
         let published = self.replica.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let condition = &published.condition;
         let shards = self.shards.iter().map(|last| Instant(last.load(Ordering::Relaxed)));
@@ -137,7 +146,7 @@ impl HealthMonitor {
         let ensemble = condition.ensemble.as_ref();
         let backup = self.backup.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let health = Health {
-            role: role(condition.serving_state()),
+            role: Some(condition.serving_state()).filter(|role| !role.is_leaderless()),
             id: self.id,
             leader: ensemble.and_then(|ensemble| ensemble.leader),
             voters: ensemble.map(|ensemble| ensemble.voters),
@@ -196,22 +205,10 @@ impl HealthMonitor {
     }
 }
 
-const fn role(serving_state: ServingState) -> Option<Role> {
-    match serving_state {
-        ServingState::Standalone => Some(Role::Standalone),
-        ServingState::Leading => Some(Role::Leader),
-        ServingState::Following => Some(Role::Follower),
-        ServingState::Observing => Some(Role::Observer),
-        ServingState::Looking | ServingState::ReadOnly => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use zoo_core::ids::{Epoch, Zxid};
-    use zoo_core::replica::message::{EnsembleReport, HistoryReport, LearnerReport, SyncCounts};
+    use zoo_core::replica::message::{EnsembleReport, HistoryReport, LearnerReport};
 
     use super::*;
     use crate::admin::health::{Level, Space};
@@ -224,7 +221,8 @@ mod tests {
 
     /// Creates the vitals of a server whose tick is 2 s.
     fn health_monitor(init_limit: u32, condition: Condition) -> HealthMonitor {
-        HealthMonitor::new(&Options::in_folder(Path::new("/unused")), init_limit, condition, Arc::default(), START)
+        let setup = Setup { shards: 1, init_limit, ..Setup::default() };
+        HealthMonitor::new(&shard::Options::default(), setup, condition, Arc::default(), START)
     }
 
     fn member(serving_state: ServingState, leader: Option<ServerId>) -> Condition {
@@ -241,7 +239,6 @@ mod tests {
             learners: Vec::new(),
             pending_syncs: 0,
             digest_mismatches: 0,
-            syncs: SyncCounts::default(),
             history: HistoryReport::default(),
         };
         Condition { ensemble: Some(ensemble), ..Condition::default() }

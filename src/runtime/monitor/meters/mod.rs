@@ -1,4 +1,4 @@
-//! Collects metrics of the write path. Collection runs only if `mntr` or an HTTP interface is enabled, because nothing
+//! Measures the write path. Except for the `Stopwatch`, that happens only if `mntr` or an HTTP interface is enabled, because nothing
 //! else reports these metrics.
 //!
 //! The replica's event loop (`replica_loop`) updates the metrics once per turn or batch. The loop reuses timestamps
@@ -6,6 +6,7 @@
 
 mod learners;
 mod log;
+mod stopwatch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Namespaces};
 use zoo_core::replica::Replica;
 use zoo_core::replica::batch::Published;
+use zoo_core::replica::event::LinkId;
 use zoo_core::replica::message::{ServingState, WorkDone};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::log::Batch;
@@ -22,15 +24,16 @@ use zoo_core::tree::Change;
 use zoo_core::wire::watch_event::EventType;
 
 use self::learners::LearnerMeter;
+pub(crate) use self::learners::SendQueue;
 use self::log::LogMeter;
-use super::peers::Peers;
-use super::shard::QueryResult;
+pub(crate) use self::stopwatch::{Recovery, Stopwatch};
+use super::query::QueryResult;
 use crate::admin::keyed::Keyed;
 use crate::admin::metrics::{Latency, Measure, Metrics};
 use crate::admin::recorded::Recorded;
 
 #[derive(Default)]
-pub(super) struct Meters {
+pub(crate) struct Meters {
     metrics: Metrics,
     writes: Namespaces<Distribution>,
     log: LogMeter,
@@ -54,28 +57,28 @@ struct Turn {
 
 impl Meters {
     /// Records the time at which the replica finished handling this turn's events.
-    pub(super) fn handled(&mut self, now: Instant) {
+    pub(crate) fn handled(&mut self, now: Instant) {
         self.turn.handled_at = now;
     }
 
-    pub(super) fn appended(&mut self, batch: &Batch) {
+    pub(crate) fn appended(&mut self, batch: &Batch) {
         let records = u64::from(batch.records());
         self.turn.appended += records;
         self.turn.last_appended = Some(batch.last());
         self.log.appended(&mut self.metrics, batch.last(), records, self.turn.handled_at);
     }
 
-    pub(super) fn durable(&mut self, through: Zxid, took: Took, now: Instant) {
+    pub(crate) fn durable(&mut self, through: Zxid, took: Took, now: Instant) {
         self.log.durable(&mut self.metrics, through, took, now);
     }
 
     /// Called when the log is truncated or replaced. Forgets the batches that are not yet durable, because the log may
     /// never report their sync.
-    pub(super) fn log_replaced(&mut self) {
+    pub(crate) fn log_replaced(&mut self) {
         self.log = LogMeter::default();
     }
 
-    pub(super) fn published(&mut self, published: &Published) {
+    pub(crate) fn published(&mut self, published: &Published) {
         for sub_batch in &published.sub_batches {
             self.turn.replies += sub_batch.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
             let changes = Change::prefetching(&sub_batch.changes);
@@ -89,21 +92,29 @@ impl Meters {
 
     /// Records the metrics of a turn that lasted from `woken` to `now`. Transactions are not timed individually: each
     /// gets an equal share of the turn's time.
-    pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
+    pub(crate) fn end_turn(
+        &mut self,
+        replica: &Replica,
+        send_queue: impl Fn(LinkId) -> Option<SendQueue>,
+        woken: Instant,
+        now: Instant,
+    ) {
         let (turn, done, metrics) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.metrics);
         let before = std::mem::replace(&mut self.before, done);
         let serving_state = replica.serving_state();
         if matches!(serving_state, ServingState::Standalone | ServingState::Leading) {
             let handling = turn.handled_at.since(woken);
-            share(metrics, Measure::PrepTime, handling, done.transactions - before.transactions);
+            share(metrics, Measure::PrepTime, handling, done.transactions.saturating_sub(before.transactions));
             share(metrics, Measure::ProposalTime, now.since(turn.handled_at), turn.appended);
             metrics.record_latency(Latency::CloseSessionPrep, handling, done.ended_sessions - before.ended_sessions);
         }
-        let Some(peers) = peers else { return };
+        if serving_state == ServingState::Standalone {
+            return;
+        }
         let of_others = done.commits.saturating_sub(before.commits + turn.replies);
         metrics.record_latency(Latency::ServerWriteCommitted, now.since(woken), of_others);
         if serving_state == ServingState::Leading {
-            self.learners.sample(replica, peers, &turn, now);
+            self.learners.sample(replica, send_queue, &turn, now);
         } else {
             self.learners = LearnerMeter::default();
         }
@@ -111,7 +122,7 @@ impl Meters {
 
     /// Resets all metrics (`srst`). `removed` holds the values that this reset has cleared on all threads. This
     /// function adds them to `before_reset`, because Prometheus's counters must not decrease.
-    pub(super) fn reset(&mut self, mut removed: Recorded) {
+    pub(crate) fn reset(&mut self, mut removed: Recorded) {
         if let Some(earlier) = &self.before_reset {
             removed.add_earlier(earlier);
         }
@@ -122,8 +133,8 @@ impl Meters {
     }
 
     /// Adds the current metrics to the answer to a query.
-    pub(super) fn add_to(&self, result: &mut QueryResult) {
-        result.metrics.merge(&self.metrics);
+    pub(crate) fn add_to(&self, result: &mut QueryResult) {
+        result.replica.metrics.merge(&self.metrics);
         result.keyed = Keyed { writes: self.writes.clone(), learners: self.learners.metrics(), ..Keyed::default() };
         result.before_reset.clone_from(&self.before_reset);
     }

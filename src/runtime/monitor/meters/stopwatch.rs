@@ -5,31 +5,27 @@ use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Stage, Stages};
-use zoo_core::replica::message::{QueryKind, ServingState};
-use zoo_core::storage::core::{Command, FileEvent, Report};
+use zoo_core::replica::message::{QueryKind, ReplicaReport, ServingState};
+use zoo_core::storage::core::{Command, Report};
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
-use crate::admin::metrics::{Counter, Measure, Metrics};
+use crate::admin::metrics::{Measure, Metrics, SharedCounters};
 use crate::rt::clock;
-use crate::server::shard::QueryResult;
 
 /// Startup metrics.
-pub(in crate::server) struct Recovery {
-    pub(in crate::server) took: Duration,
-    pub(in crate::server) snapshot_took: Duration,
-    pub(in crate::server) log_took: Duration,
+pub(crate) struct Recovery {
+    pub(crate) took: Duration,
+    pub(crate) snapshot_took: Duration,
+    pub(crate) log_took: Duration,
     /// Transactions replayed from the log.
-    pub(in crate::server) transactions: u64,
+    pub(crate) transactions: u64,
 }
 
 /// Holds the replica's metrics, and the start times of the operations that are being timed.
-pub(super) struct Stopwatch {
+pub(crate) struct Stopwatch {
     metrics: Metrics,
     stages: Stages,
-    /// The number of expired sessions at the last reset of the metrics.
-    expired_before: u64,
-    mismatches_before: u64,
     snapshot_begun: Option<Instant>,
     /// `electing_since` is when the current election began. `unavailable_since` is when the server stopped serving
     /// clients.
@@ -47,7 +43,7 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub(super) fn new(recovery: &Recovery, durable: Zxid, now: Instant) -> Self {
+    pub(crate) fn new(recovery: &Recovery, durable: Zxid, now: Instant) -> Self {
         let mut metrics = Metrics::default();
         metrics.record(Measure::StartupSnapshotLoadTime, recovery.snapshot_took.as_micros() as u64);
         metrics.record(Measure::DbInitTime, recovery.took.as_micros() as u64);
@@ -58,8 +54,6 @@ impl Stopwatch {
         Self {
             metrics,
             stages: Stages::default(),
-            expired_before: 0,
-            mismatches_before: 0,
             snapshot_begun: None,
             electing_since: Some(now),
             unavailable_since: Some(now),
@@ -71,7 +65,7 @@ impl Stopwatch {
     }
 
     /// Records that a leader is known. `count` is the number of elections so far, which a transfer does not raise.
-    pub(super) fn elected(&mut self, now: Instant, count: u64) {
+    pub(crate) fn elected(&mut self, now: Instant, count: u64) {
         self.elected_at = Some(now);
         let was_election = std::mem::replace(&mut self.election_count, count) != count;
         if let Some(since) = self.electing_since.take().filter(|_| was_election) {
@@ -80,7 +74,7 @@ impl Stopwatch {
     }
 
     /// Records a change of role.
-    pub(super) fn role_changed(&mut self, serving_state: ServingState, now: Instant) {
+    pub(crate) fn role_changed(&mut self, serving_state: ServingState, now: Instant) {
         match serving_state {
             ServingState::Standalone => {}
             ServingState::Looking | ServingState::ReadOnly => {
@@ -129,7 +123,7 @@ impl Stopwatch {
 
     /// Starts or cancels the timer that measures how long a snapshot takes. Call it when `command` is sent to the log
     /// core.
-    pub(super) fn on_command(&mut self, command: &Command) {
+    pub(crate) fn on_command(&mut self, command: &Command) {
         match command {
             Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),
             // Both commands cancel a running snapshot.
@@ -139,10 +133,9 @@ impl Stopwatch {
     }
 
     /// Updates the timing metrics when the log reports a durable write or the end of a snapshot.
-    pub(super) fn on_report(&mut self, report: &Report, now: Instant) {
+    pub(crate) fn on_report(&mut self, report: &Report, now: Instant) {
         match *report {
             Report::Durable { through, took } => self.on_durable(through, took),
-            Report::Files(FileEvent::Lost { ref files }) => self.metrics.add(Counter::LostFiles, files.len() as u64),
             Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {
                 if let Some(begun) = self.snapshot_begun.take() {
                     self.metrics.record(Measure::SnapshotTime, now.since(begun).as_micros() as u64);
@@ -152,25 +145,14 @@ impl Stopwatch {
         }
     }
 
-    pub(super) fn count_slow_operation(&mut self) {
-        self.metrics.add(Counter::SlowSyncs, 1);
-    }
-
-    /// Adds the stopwatch's metrics to the answer that is being collected in `query_result`. If `kind` comes from the
-    /// `srst` command, the metrics are reset afterwards.
-    pub(super) fn add_to(&mut self, kind: QueryKind, query_result: &mut QueryResult) {
-        let expired = query_result.replica.expired_count;
-        let mismatches = query_result.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);
-        let metrics = &mut query_result.metrics;
-        metrics.merge(&self.metrics);
-        metrics.add(Counter::StaleSessionsExpired, expired - self.expired_before);
-        metrics.add(Counter::DigestMismatches, mismatches - self.mismatches_before);
-        query_result.replica.stages.merge(&self.stages);
+    /// Adds these measurements and the `shared` counters to the replica's. Resets them afterwards for `srst`.
+    pub(crate) fn add_to(&mut self, kind: QueryKind, shared: &SharedCounters, report: &mut ReplicaReport) {
+        shared.drain_into(&mut self.metrics);
+        report.metrics.merge(&self.metrics);
+        report.stages.merge(&self.stages);
         if kind == QueryKind::ResetStats {
             self.metrics.reset();
             self.stages.reset();
-            self.expired_before = expired;
-            self.mismatches_before = mismatches;
         }
     }
 }

@@ -11,9 +11,9 @@ use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{EnsembleReport, ServingState};
 use zoo_core::time::Instant;
 
+use super::info::ServerInfo;
 use super::status_reports::StatusReports;
 use crate::admin::metrics::Counter;
-use crate::server::options::ServerInfo;
 
 /// A server's state and cumulative latencies at one moment. A summary does not keep any version of the tree in memory.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ impl StatusReports {
             connections: self.status.server.connections,
             watches: 0,
             outstanding: 0,
-            slow_syncs: query_result.metrics.counter(Counter::SlowSyncs).unwrap_or(0),
+            slow_syncs: replica.metrics.counter(Counter::SlowSyncs).unwrap_or(0),
             operations: Operations::default(),
             stages: replica.stages.clone(),
             ensemble: replica.ensemble.clone().zip(membership),

@@ -17,17 +17,17 @@ const MEMORY_PART: u64 = 8;
 
 /// A reservation of at most this size always succeeds, so that large listings cannot block monitoring. The limits on
 /// concurrent commands and on unsent responses bound the total of such listings.
-pub(super) const SMALL_BYTES_MAX: usize = 256 << 10;
+pub(crate) const SMALL_BYTES_MAX: usize = 256 << 10;
 
 /// The memory of one listed connection, from the shard's copy to the formatted JSON.
-pub(super) const CONNECTION_BYTES: usize = 3 << 10;
+pub(crate) const CONNECTION_BYTES: usize = 3 << 10;
 
 /// The memory of one listed session id or path, without the path's text.
-pub(super) const ENTRY_BYTES: usize = 256;
+pub(crate) const ENTRY_BYTES: usize = 256;
 
 /// The memory of one listed path. The path is copied into the status and into a JSON value. The output has it with
 /// escapes, in a buffer that may be half empty.
-pub(super) fn path_bytes(path: &str) -> usize {
+pub(crate) fn path_bytes(path: &str) -> usize {
     // An `exists` watch may have any characters in its path. JSON needs up to six bytes for one.
     let escaped = path.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
     ENTRY_BYTES + 2 * path.len() + 2 * (path.len() + 5 * escaped)
@@ -40,20 +40,20 @@ pub struct TooLarge;
 
 /// The memory that a server's listings use, and its limit.
 #[derive(Debug, Default)]
-pub(super) struct Listings {
+pub(crate) struct Listings {
     reserved: AtomicUsize,
     limit: AtomicUsize,
 }
 
 impl Listings {
     /// Adapts the limit to the process's memory. Existing reservations stay valid.
-    pub(super) fn fit_into(&self, usage: Usage) {
+    pub(crate) fn fit_into(&self, usage: Usage) {
         let limit = (usage.limit / MEMORY_PART).min(usage.left() / 2);
         self.limit.store(usize::try_from(limit).unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
     /// Begins a listing, with nothing reserved yet.
-    pub(super) fn begin(self: &Arc<Self>) -> Reservation {
+    pub(crate) fn begin(self: &Arc<Self>) -> Reservation {
         Reservation { listings: self.clone(), bytes: 0 }
     }
 }
@@ -67,12 +67,12 @@ pub struct Reservation {
 
 impl Reservation {
     /// Reserves `more` bytes in addition.
-    pub(super) fn grow(&mut self, more: usize) -> Result<(), TooLarge> {
+    pub(crate) fn grow(&mut self, more: usize) -> Result<(), TooLarge> {
         self.resize(self.bytes.saturating_add(more))
     }
 
     /// Changes the size to `bytes`. Shrinking always succeeds.
-    pub(super) fn resize(&mut self, bytes: usize) -> Result<(), TooLarge> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), TooLarge> {
         let Listings { reserved, limit } = &*self.listings;
         let is_exempt = bytes <= self.bytes.max(SMALL_BYTES_MAX);
         let resized = |total: usize| {
@@ -101,7 +101,7 @@ impl Reservation {
     }
 
     /// Ends the listing. Only the memory of its `output` stays reserved, until the result and its clones are dropped.
-    pub(super) fn keep_for(mut self, mut output: String) -> Result<Bytes, TooLarge> {
+    pub(crate) fn keep_for(mut self, mut output: String) -> Result<Bytes, TooLarge> {
         struct Kept {
             output: String,
             _reservation: Reservation,

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use zoo_core::ids::SessionId;
-use zoo_core::shard::Shard;
-use zoo_core::time::WallTime;
+use zoo_core::shard::{Connection, Interest, Shard};
+use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::{WatchCounts, Watcher};
 
-use super::four_letter::connection_status;
-use crate::admin::status::ConnectionStatus;
-use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Reservation};
-use crate::server::shard::Host;
+use super::listings::{CONNECTION_BYTES, ENTRY_BYTES, Reservation};
+use crate::admin::status::{ConnectionSession, ConnectionStatus};
 
 /// Maximum total size, in bytes, of the watched paths that one list query copies from all shards.
 const PATH_BYTES_MAX: usize = 16 << 20;
@@ -47,7 +45,7 @@ pub struct ListResult {
 }
 
 impl ListResult {
-    pub(in crate::server) const fn new(reservation: Reservation) -> Self {
+    pub(crate) const fn new(reservation: Reservation) -> Self {
         Self { connections: Vec::new(), paths: Vec::new(), is_partial: false, reservation }
     }
 
@@ -66,18 +64,17 @@ impl ListResult {
     fn reserve(&mut self, bytes: usize) -> Option<()> {
         self.reservation.grow(bytes).inspect_err(|_| self.is_partial = true).ok()
     }
-}
 
-impl Host {
-    /// Lists the connections or watches that `query` asks for as deferred work, and sends the result to `reply`.
-    pub(in crate::server::shard) fn list(
-        &self,
+    /// Adds the connections or watches of one of several `shards` as deferred work, and sends the result to `reply`.
+    /// `timeout` is that of a connection without a session.
+    pub(crate) fn continue_on(
+        self,
         shard: &mut Shard,
         query: ListQuery,
-        result: ListResult,
-        reply: oneshot::Sender<ListResult>,
+        (timeout, shards): (Duration, usize),
+        reply: oneshot::Sender<Self>,
     ) {
-        let (timeout, mut space) = (self.options.core.sessionless_timeout, PATH_BYTES_MAX / self.shared.by_shard.len());
+        let mut space = PATH_BYTES_MAX / shards;
         let owner = match query {
             ListQuery::WatchesOf(session) => {
                 shard.connections().values().find(|own| own.session == session).map(|own| own.id)
@@ -85,7 +82,7 @@ impl Host {
             _ => None,
         };
         let mut indexes = 0..u32::MAX;
-        let mut add_next = move |shard: &Shard, result: &mut ListResult| {
+        let mut add_next = move |shard: &Shard, result: &mut Self| {
             let index = indexes.next()?;
             let ((path, counts), text) = match &query {
                 ListQuery::Connections => return result.add_connection(shard, index, timeout),
@@ -104,6 +101,40 @@ impl Host {
             Some(())
         };
         // The send fails if the query has timed out.
-        shard.defer(result, move |shard, result| add_next(shard, result).is_some(), |_, result| _ = reply.send(result));
+        shard.defer(self, move |shard, result| add_next(shard, result).is_some(), |_, result| _ = reply.send(result));
+    }
+}
+
+pub(crate) fn connection_status(
+    connection: &Connection,
+    sessionless_timeout: Duration,
+    wall_of: impl Fn(Instant) -> WallTime,
+) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
+        id: connection.session,
+        last_op: stats.last_op,
+        timeout_ms: connection.timeout().as_millis() as u32,
+        last_cxid: (stats.last_xid >= 0 && stats.last_op.is_some()).then_some(stats.last_xid),
+        last_zxid: stats.last_zxid,
+        last_response_ms: stats.last_answer.as_millis(),
+        last_latency_us: stats.latency_last_us,
+        latency: stats.latency,
+    });
+    let timeout = match connection.session {
+        SessionId::NONE => sessionless_timeout,
+        _ => connection.timeout(),
+    };
+    ConnectionStatus {
+        peer: connection.peer,
+        accepted: connection.since,
+        is_secure: connection.is_secure(),
+        reading: connection.interest() == Interest::Read,
+        writing: connection.is_blocked(),
+        queued: connection.outstanding() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        expires: Some(wall_of(connection.last_active + timeout)),
+        session,
     }
 }

@@ -10,10 +10,19 @@ use zoo_core::time::Instant;
 
 use super::Turn;
 use crate::admin::keyed::LearnerMetrics;
-use crate::server::peers::{Peers, SendQueue};
 
 /// The maximum number of learners that get their own metrics. A voter gets its metrics even when this limit is reached.
 const LEARNERS_MAX: usize = 32;
+
+/// The state of a learner's send queue.
+pub(crate) struct SendQueue {
+    /// The number of queued entries. All packets queued in one turn count as one entry.
+    pub(crate) len: usize,
+    /// Bytes of all packets ever queued.
+    pub(crate) pushed_bytes: u64,
+    /// How many of the `pushed_bytes` have left the queue.
+    pub(crate) sent_bytes: u64,
+}
 
 #[derive(Default)]
 pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerMetrics, Probe)>);
@@ -31,7 +40,13 @@ struct Probe {
 }
 
 impl LearnerMeter {
-    pub(super) fn sample(&mut self, replica: &Replica, peers: &Peers, turn: &Turn, now: Instant) {
+    pub(super) fn sample(
+        &mut self,
+        replica: &Replica,
+        send_queue: impl Fn(LinkId) -> Option<SendQueue>,
+        turn: &Turn,
+        now: Instant,
+    ) {
         for learner in replica.learners().filter(|learner| learner.synced) {
             if !self.0.contains_key(&learner.server) && !self.admits(replica.learner_rank(learner.link)) {
                 continue;
@@ -40,7 +55,7 @@ impl LearnerMeter {
             if probe.link != Some(learner.link) {
                 *probe = Probe { link: Some(learner.link), ..Probe::default() };
             }
-            if let Some(queue) = peers.send_queue(learner.link) {
+            if let Some(queue) = send_queue(learner.link) {
                 probe.sample_queue(metrics, &queue, turn, now);
             }
             if !learner.observer {
