@@ -1,7 +1,7 @@
 //! What holds between two turns. The simulator and the unit tests check it after every turn.
 
 use super::Shard;
-use super::connection::{Phase, Sending, Wait};
+use super::connection::{Phase, Resource, Sending, Wait};
 use super::schedule::Job;
 
 impl Shard {
@@ -13,6 +13,8 @@ impl Shard {
         assert!(self.dirty.is_empty() && self.closed.is_empty(), "a turn leaves nothing to flush or to release");
         let queued: usize = self.connections.values().map(|connection| connection.queue.bytes()).sum();
         assert_eq!(queued, self.memory.queued.get(), "the shard counts the queued requests");
+        let clients = self.connections.values().map(|connection| &connection.client);
+        assert!(self.clients.is_balanced(clients), "the shares count the unanswered writes");
         let is_idle = self.connections.values().all(|connection| connection.backlog() == 0);
         assert!(!is_idle || self.memory.buffered.get() == 0, "freed buffers no longer count");
         assert!(
@@ -42,6 +44,10 @@ impl Shard {
                 Wait::LongRead => self.long_reads.has(id),
                 Wait::For(resource) => self.schedule.is_waiting(resource, id),
             };
+            let held: usize = connection.queue.iter().map(|request| request.share_bytes()).sum();
+            assert_eq!(held, connection.client.held(), "a connection holds what its writes need");
+            let lacks_share = || connection.is_closing() || !self.is_available(Resource::Share, id.slot);
+            assert!(wait != Wait::For(Resource::Share) || lacks_share(), "{id:?} waits for a share that is free");
             assert!(will_run || connection.is_closing(), "the requests of {id:?} are stuck in {wait:?}");
             assert!(self.postponed.is_some() || !connection.queue.is_ready_next(), "a read waits only for a write");
         }

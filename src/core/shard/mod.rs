@@ -12,6 +12,7 @@
 //! | `schedule` | resumes waiting connections, and runs deferred work within one budget |
 //! | `keeper` | ClickHouse's feature flags and framing |
 //! | `lease` | silences the shard while the server has no lease |
+//! | `clients/` | a fair share for each client, and the limits that an operator sets |
 //! | `limits/` | limits on memory and load |
 //! | `stats/` | counters and latencies |
 //!
@@ -20,8 +21,10 @@
 //! 1. call [`Shard::end_turn`], which sends each connection's output with one write;
 //! 2. while [`Shard::wants_inbox`], pass on all of the replica's messages, and call [`Shard::inbox_drained`];
 //! 3. pass [`Shard::take_outgoing`] to the replica;
-//! 4. if [`Shard::has_deferred`], poll its sockets, and then call [`Shard::run_deferred`].
+//! 4. if [`Shard::has_deferred`], poll its sockets, and then call [`Shard::run_deferred`];
+//! 5. while [`Shard::is_pacing`], call [`Shard::pace`] every [`PACE_PERIOD`].
 
+mod clients;
 mod commits;
 mod connection;
 mod host;
@@ -47,6 +50,8 @@ use crate::time::Instant;
 use crate::tree::Version;
 use crate::watch::WatchTable;
 
+use clients::Clients;
+pub use clients::{ClientName, InvalidName, LIMITS_MAX, Limit, Limits, TooManyLimits, WRITE_BYTES_MIN};
 use commits::PostponedChanges;
 pub use connection::{Connection, Slots};
 pub use host::{Clock, Interest, Login, Sent, Socket};
@@ -55,10 +60,11 @@ pub use limits::connection_throttle;
 use limits::memory::MemoryUsage;
 pub use options::{FRAME_BYTES_MAX, Options};
 use requests::LongReads;
+pub use schedule::PACE_PERIOD;
 use schedule::Schedule;
 pub use shared::{Lease, Shared};
-use stats::Turn;
-pub use stats::{ConnectionStats, ReadMeter, ShardStats};
+pub use stats::{BYTES_PER_REQUEST, ConnectionStats, ReadMeter, Sample, ShardStats, TRAFFIC_SPAN_MAX, Traffic};
+use stats::{Sampler, Turn};
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
@@ -83,6 +89,7 @@ pub struct Shard {
     /// The reads whose responses are being built in slices.
     long_reads: LongReads,
     connections: Slots<Connection>,
+    clients: Clients,
     /// The slots of the connections that the next flush must visit.
     dirty: Vec<u32>,
     /// The slots of the connections that were closed in this turn.
@@ -93,6 +100,7 @@ pub struct Shard {
     memory: Rc<MemoryUsage>,
     turn: Turn,
     stats: ShardStats,
+    sampler: Sampler,
 }
 
 impl Shard {
@@ -116,6 +124,7 @@ impl Shard {
             postponed: None,
             long_reads: LongReads::default(),
             connections: Slots::default(),
+            clients: Clients::default(),
             dirty: Vec::new(),
             closed: Vec::new(),
             schedule: Schedule::default(),
@@ -123,6 +132,7 @@ impl Shard {
             memory: Rc::new(MemoryUsage::new(options.buffered_bytes_max, shared.shards(), shared.buffered.clone())),
             turn: Turn::default(),
             stats: ShardStats::default(),
+            sampler: Sampler::new(options.is_monitored, options.hash_seed ^ u64::from(number), clock.now()),
             options,
             shared,
             clock,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::clients::{Limit, WRITE_BYTES_MIN};
 use super::limits::connection_throttle::ConnectionThrottle;
 use crate::pipeline;
 
@@ -58,6 +59,13 @@ pub struct Options {
     /// No further `multi` starts while this many bytes of them are unanswered. The replica handles writes in order, so
     /// without a limit, a write would wait for every `multi` that arrived before it.
     pub multi_bytes_max: usize,
+    /// While several clients write, no further write of a client starts if this many bytes of its writes are unanswered
+    /// (`zoo.fairShare`). A write counts as at least [`WRITE_BYTES_MIN`].
+    pub share_bytes: usize,
+    /// The limits that apply from the start (`zoo.limit.N`).
+    pub limits: Vec<Limit>,
+    /// The longest response that clients accept, in bytes, for the warning about long lists (`zoo.clientMaxBuffer`).
+    pub client_buffer_bytes: usize,
     /// A connection's requests are not executed while this many bytes of its output are unsent.
     pub unsent_pause_bytes: usize,
     /// How long one connection or job may occupy the shard.
@@ -119,6 +127,9 @@ impl Default for Options {
             drain_timeout: Duration::from_millis(500),
             // The replica needs about 7 ms for this amount.
             multi_bytes_max: 256 << 10,
+            share_bytes: 512 * WRITE_BYTES_MIN,
+            limits: Vec::new(),
+            client_buffer_bytes: FRAME_BYTES_MAX,
             unsent_pause_bytes: 1 << 20,
             // Thousands of short requests fit into a slice, so the polls between the slices cost little.
             time_slice: Duration::from_millis(1),

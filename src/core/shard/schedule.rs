@@ -2,7 +2,7 @@
 //!
 //! **Short work runs at once.** A connection that cannot go on records one [`Wait`]. If it needs a [`Resource`] that the
 //! whole shard shares, it joins that resource's queue. A turn ends only when no waiting connection can run, so a new
-//! request never takes a resource from one that waits.
+//! request never takes a resource from one that waits. A connection passes those that wait for another client's share or limit.
 //!
 //! **Long work is deferred.** It joins one queue of [jobs](Job), which take turns of one time slice each. Between two
 //! polls for I/O, all long work together may spend one budget of time. So however many clients cause such work, an
@@ -24,6 +24,9 @@ const OVERRUN_SLICES: u32 = 8;
 
 /// No request joins the batch for the replica while that batch holds more than this many bytes.
 const OUTGOING_BYTES_MAX: usize = 16 << 20;
+
+/// How often the connections that wait for a limit are checked.
+pub const PACE_PERIOD: Duration = Duration::from_millis(10);
 
 /// Work that may take too long for one turn.
 pub(crate) enum Job {
@@ -60,6 +63,8 @@ impl Job {
 pub(crate) struct Schedule {
     /// The connections that wait for each resource, oldest first. Some may have closed since.
     waiting: [VecDeque<ConnectionId>; Resource::ALL.len()],
+    /// For a [per-client](Resource::is_per_client) resource: how many of the oldest waiters are known to lack it.
+    passed: [usize; Resource::ALL.len()],
     /// The deferred jobs of each kind, oldest first, and the kind whose turn is next.
     jobs: [VecDeque<Job>; Job::KINDS],
     next_kind: usize,
@@ -90,6 +95,12 @@ impl Schedule {
         self.waiting[resource as usize].contains(&id)
     }
 
+    /// Notes that a per-client resource may have become available to any of its waiters.
+    #[inline]
+    pub(crate) const fn recheck(&mut self, resource: Resource) {
+        self.passed[resource as usize] = 0;
+    }
+
     pub(crate) fn charge(&mut self, time: Duration) {
         self.spent += time;
     }
@@ -115,7 +126,7 @@ impl Shard {
     #[inline]
     pub(crate) fn set_wait(&mut self, slot: u32, wait: Wait) {
         let connection = &mut self.connections[slot];
-        if matches!(connection.wait, Wait::Session | Wait::Client) {
+        if matches!(connection.wait, Wait::Session | Wait::Client | Wait::For(Resource::Rate)) {
             connection.excused_until = self.clock.now();
         }
         connection.wait = wait;
@@ -143,18 +154,28 @@ impl Shard {
                 self.memory.queued.get() <= self.options.queued_bytes_max
                     && self.outgoing.bodies.len() <= OUTGOING_BYTES_MAX
             }
+            Resource::Share => self.clients.is_within_share(&self.connections[slot].client, self.options.share_bytes),
+            Resource::Rate => {
+                let connection = &self.connections[slot];
+                connection.client.is_within_rate(self.clock.now(), connection.timeout())
+            }
             Resource::TurnEnd => true,
         }
     }
 
     fn next_runnable(&mut self) -> Option<ConnectionId> {
         for resource in Resource::ALL {
-            while let Some(&id) = self.schedule.waiting[resource as usize].front() {
+            let index = resource as usize;
+            while let Some(&id) = self.schedule.waiting[index].get(self.schedule.passed[index]) {
                 let is_live = self.connections.live(id).is_some();
                 if is_live && !self.is_available(resource, id.slot) {
-                    break;
+                    if !resource.is_per_client() {
+                        break;
+                    }
+                    self.schedule.passed[index] += 1;
+                    continue;
                 }
-                self.schedule.waiting[resource as usize].pop_front();
+                self.schedule.waiting[index].remove(self.schedule.passed[index]);
                 if is_live {
                     return Some(id);
                 }
@@ -168,6 +189,18 @@ impl Shard {
         for waiting in &mut self.schedule.waiting {
             waiting.retain(|id| self.connections.live(*id).is_some());
         }
+        self.schedule.passed.fill(0);
+    }
+
+    /// Whether connections wait for a limit.
+    #[inline]
+    pub fn is_pacing(&self) -> bool {
+        self.schedule.is_awaited(Resource::Rate)
+    }
+
+    /// Lets the end of this turn run the connections whose limit allows that by now.
+    pub const fn pace(&mut self) {
+        self.schedule.recheck(Resource::Rate);
     }
 
     fn resume(&mut self, id: ConnectionId) {

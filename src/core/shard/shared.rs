@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
+use super::clients::Limits;
 use crate::ids::Zxid;
 use crate::time::Instant;
 
@@ -11,6 +12,8 @@ use crate::time::Instant;
 pub struct Shared {
     /// Until when the shards may answer clients.
     pub lease: Lease,
+    /// The limits that the operator has set.
+    pub limits: Limits,
     newest: AtomicI64,
     /// Bytes of unsent output and unhandled input.
     pub(crate) buffered: Arc<AtomicUsize>,

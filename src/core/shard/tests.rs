@@ -1,5 +1,6 @@
 //! Tests the shard's schedule, limits and lease with a scripted replica. The simulator tests the order of its output.
 
+mod clients;
 mod long_reads;
 
 use std::cell::{Cell, RefCell};
@@ -68,6 +69,11 @@ const LEASE: Duration = Duration::from_secs(1);
 
 impl Rig {
     fn new(clients: usize, options: Options) -> Self {
+        Self::with_hosts(&vec![1; clients], options)
+    }
+
+    /// `hosts` has the last byte of each client's address.
+    fn with_hosts(hosts: &[u8], options: Options) -> Self {
         let (mut tree, time) = (Tree::new(tree::Options::default()), Rc::<Time>::default());
         let (shared, start) = (Arc::new(Shared::new(2, Zxid::ZERO)), (ServingState::Following, tree.create_version()));
         let mut rig =
@@ -83,14 +89,14 @@ impl Rig {
             read_only: None,
         };
         put_frame(&mut frame, |out| request.encode(out));
-        for client in 0..clients {
+        for (client, &host) in hosts.iter().enumerate() {
             let pipe = Rc::new(Pipe { time: rig.time.clone(), ..Pipe::default() });
-            let id = rig.shard.accept(pipe.clone(), ([127, 0, 0, 1], 1).into(), Vec::new(), WallTime(0));
+            let id = rig.shard.accept(pipe.clone(), ([127, 0, 0, host], 1).into(), Vec::new(), WallTime(0));
             rig.clients.push((id, pipe));
             rig.turn(|shard| shard.receive(id, &frame));
             rig.reply(client, ReplyKind::Opened { session: SessionId(1 + client as i64), timeout_ms, password });
         }
-        assert_eq!(rig.answered().len(), clients);
+        assert_eq!(rig.answered().len(), hosts.len());
         rig
     }
 

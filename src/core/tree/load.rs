@@ -19,7 +19,7 @@ use super::quota::{LIMITS_NAME, QUOTA_ROOT, quota_subject};
 use super::stat::StatPersisted;
 use super::subtrees::Usage;
 use super::writer::{Options, Tree, size_of_znode};
-use super::znode::{ChildName, Children, NodeOptions, Znode, split_path};
+use super::znode::{ChildName, Children, NodeOptions, Znode, listed_bytes, name_in, split_path};
 use crate::ids::Zxid;
 use crate::wire::acl::AclList;
 use crate::wire::session_key::SessionKey;
@@ -57,6 +57,8 @@ pub struct Part {
     /// The kind, owner and path of each ephemeral, container or TTL znode. The tree keeps separate indexes of these
     /// znodes.
     owned: Vec<(OwnerKind, i64, SharedStr)>,
+    /// The znodes whose sequence counter is high.
+    nearly_full: Vec<SharedStr>,
     /// The first invalid path.
     pathless: Option<SharedStr>,
 }
@@ -83,6 +85,7 @@ impl Part {
             data_size: 0,
             lists: BTreeMap::new(),
             owned: Vec::new(),
+            nearly_full: Vec::new(),
             pathless: None,
         }
     }
@@ -118,6 +121,7 @@ impl Part {
         if znode.kind() != OwnerKind::Persistent {
             self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
         }
+        self.nearly_full.extend(znode.is_nearly_full().then(|| path.clone()));
         if let Some((parent, _)) = split_path(path) {
             let parent_hash = Znode::hash(parent, self.znodes.heap_seed()) as u32;
             self.children.push(Child { parent_hash, data_len: znode.data_len() as u32, path: path.clone() });
@@ -136,6 +140,7 @@ impl Part {
             self.lists.entry(list).or_insert((0, path)).0 += znodes;
         }
         self.owned.append(&mut other.owned);
+        self.nearly_full.append(&mut other.nearly_full);
         self.pathless = self.pathless.take().or(other.pathless);
     }
 }
@@ -144,8 +149,8 @@ impl Part {
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
 /// The children of one parent znode. The fields are one child's path (used to find the parent), the map of child names,
-/// and the children's count and total size.
-type Family = (SharedStr, Map<ChildName>, Usage);
+/// the children's count and total size, and the size of their list.
+type Family = (SharedStr, Map<ChildName>, Usage, u32);
 
 /// Builds a tree from the parts of a snapshot.
 pub struct Loader {
@@ -200,7 +205,7 @@ impl Loader {
     /// them in parallel.
     pub fn finish_load_by(self, zxid: Zxid, both: Both<'_>) -> Result<Tree, LoadError> {
         let Self { mut tree, part } = self;
-        let Part { znodes, mut children, digest, data_size, lists, owned, pathless, .. } = part;
+        let Part { znodes, mut children, digest, data_size, lists, owned, nearly_full, pathless, .. } = part;
         let mut names = Leaves::new(znodes.heap_seed());
         let (mut znodes, mut map, mut families) = (Some(znodes), None, Vec::new());
         let heap = &mut tree.heap;
@@ -224,6 +229,7 @@ impl Loader {
         for (kind, owner, path) in owned {
             tree.list_by_owner(kind, owner, path);
         }
+        nearly_full.into_iter().for_each(|path| tree.list_nearly_full(path));
         tree.count_acls(lists.into_iter().map(|(list, (znodes, _))| (list, znodes)));
         let mut subjects: Vec<SharedStr> = Vec::new();
         tree.head.descend(QUOTA_ROOT, |znode| {
@@ -244,12 +250,16 @@ impl Loader {
 /// an earlier step of the load has failed. In that case this function only frees the child maps and returns that error.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
-    for (path, mut children, usage) in families {
+    for (path, mut children, usage, list_bytes) in families {
         match tree.head.nodes.get_mut(&mut tree.heap, parent_of(&path)) {
             Some(parent) if problem.is_none() => {
                 let subtree = tree.subtrees.open(&parent.path);
                 parents.push((parent.path.clone(), subtree, usage));
-                parent.children = Children::new(children, subtree);
+                parent.children = Children::new(children, subtree, list_bytes);
+                if parent.is_nearly_full() {
+                    let path = parent.path.clone();
+                    tree.list_nearly_full(path);
+                }
             }
             _ => {
                 // Nothing else refers to this map, so free it here.
@@ -281,17 +291,18 @@ fn raise_families(names: &mut Leaves<ChildName>, mut children: Vec<Child>) -> Ve
         let mut rest = prefetching(std::mem::take(&mut children)).peekable();
         while let Some(first) = rest.next() {
             let (hash, path, mut usage) = (first.parent_hash, first.path.clone(), Usage::default());
-            let parent = parent_of(&path);
+            let (parent, mut list_bytes) = (parent_of(&path), 0_u32);
             let others = std::iter::from_fn(|| rest.next_if(|child| child.parent_hash == hash));
             for child in std::iter::once(first).chain(others) {
                 if parent_of(&child.path) == parent {
                     usage = usage.plus(Usage::of_znode(&child.path, child.data_len as usize));
+                    list_bytes = list_bytes.wrapping_add(listed_bytes(name_in(&child.path)));
                     names.push(ChildName(child.path));
                 } else {
                     children.push(child);
                 }
             }
-            families.push((path, names.take_map(), usage));
+            families.push((path, names.take_map(), usage, list_bytes));
         }
     }
     families
@@ -330,7 +341,7 @@ mod tests {
         let mut tree = Tree::without_znodes(Options { hash_seed: 1, ..Options::default() });
         names.finish(&mut tree.heap);
         let mut seen = BTreeSet::new();
-        for (path, mut children, _) in families {
+        for (path, mut children, ..) in families {
             let parent = split_path(&path).expect("a child's path").0;
             assert!(seen.insert(parent.to_owned()), "{parent} has two sibling groups");
             let mut expected: BTreeSet<String> =

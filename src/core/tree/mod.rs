@@ -24,6 +24,7 @@
 //! - Ephemerals, containers and TTL znodes each have an index. It lists exactly the znodes whose `ephemeralOwner` marks
 //!   them as that type.
 //! - The stored znode count and data size of each subtree equal the sums over its znodes.
+//! - Another index lists exactly the [nearly full](SEQUENCE_HIGH) znodes.
 //! - Every ACL that a znode refers to is in the table.
 
 mod acl_index;
@@ -56,4 +57,4 @@ pub use subtrees::LARGE;
 pub use succession::Outline;
 pub use view::{Descent, Version, View, Walk};
 pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};
-pub use znode::Znode;
+pub use znode::{LIST_BYTES_HIGH, SEQUENCE_HIGH, Znode};

@@ -94,7 +94,10 @@ fn check(view: &View) {
     }
     for (path, znode) in &znodes {
         assert_eq!(znode.num_children(), children.get(path).map_or(0, BTreeSet::len), "children of {path}");
+        assert_eq!(znode.list_bytes(), znode.children().map(|name| 4 + name.len()).sum::<usize>(), "list of {path}");
     }
+    let nearly_full = znodes.values().filter(|znode| znode.is_nearly_full()).map(|znode| &**znode.path());
+    assert_eq!(view.nearly_full().map(|znode| &**znode.path()).collect::<BTreeSet<_>>(), nearly_full.collect());
     assert_eq!(view.digest(), digest, "digest");
     assert_eq!(view.approximate_data_size(), data_size as u64, "data size");
     assert_eq!(view.ephemeral_count(), owners.values().map(BTreeSet::len).sum::<usize>());

@@ -22,6 +22,8 @@ pub struct View {
     pub(super) acls: AclTable,
     /// The znodes that have a quota.
     pub(super) quotas: Map<Listed>,
+    /// The znodes that are [nearly full](super::SEQUENCE_HIGH).
+    pub(super) nearly_full: Map<Listed>,
     /// The number of descendants in each [large](super::subtrees::LARGE) subtree.
     pub(super) large: Map<Descendants>,
     pub(super) zxid: Zxid,
@@ -41,6 +43,7 @@ impl View {
             ttls: Map::new(),
             acls: AclTable::new(),
             quotas: Map::new(),
+            nearly_full: Map::new(),
             large: Map::new(),
             zxid: Zxid::ZERO,
             digest: 0,
@@ -60,6 +63,7 @@ impl View {
             ttls: self.ttls.share(),
             acls: self.acls.clone(),
             quotas: self.quotas.share(),
+            nearly_full: self.nearly_full.share(),
             large: self.large.share(),
             ..*self
         }
@@ -220,6 +224,11 @@ impl View {
     /// The znodes that have a quota, in no particular order.
     pub fn quotas(&self) -> impl Iterator<Item = &str> {
         self.quotas.iter().map(|listed| &*listed.0)
+    }
+
+    /// The znodes that are [nearly full](super::SEQUENCE_HIGH), in no particular order.
+    pub fn nearly_full(&self) -> impl Iterator<Item = &Znode> {
+        self.nearly_full.iter().map(|listed| self.znode(&listed.0).expect("an index lists only existing znodes"))
     }
 
     /// The number of descendants of a path. Visits at most a few thousand znodes, even in a very large subtree.

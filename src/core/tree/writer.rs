@@ -282,6 +282,7 @@ impl Tree {
         self.head.ttls.rewind(&mut self.heap, pin, &was.ttls);
         self.head.acls = was.acls.clone();
         self.head.quotas.rewind(&mut self.heap, pin, &was.quotas);
+        self.head.nearly_full.rewind(&mut self.heap, pin, &was.nearly_full);
         self.head.large.rewind(&mut self.heap, pin, &was.large);
         self.head.zxid = was.zxid;
         self.head.digest = was.digest;
@@ -393,10 +394,14 @@ impl Tree {
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         let path: SharedStr = (&*create.path).into();
         head.digest = head.digest.wrapping_sub(parent.digest());
+        let was_nearly_full = parent.is_nearly_full();
         raise(parent, create.parent_cversion, zxid);
         let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
         head.digest = head.digest.wrapping_add(parent.digest());
         let (parent_path, parent_acl, subtree) = (parent.path.clone(), parent.acl_id(), parent.children.subtree());
+        if !was_nearly_full && parent.is_nearly_full() {
+            head.nearly_full.insert(&mut self.heap, Listed(parent_path.clone()));
+        }
 
         let acl = self.acls.intern(&mut head.acls, &create.acl);
         let stat = StatPersisted {
@@ -443,8 +448,12 @@ impl Tree {
             parent.stat.pzxid = zxid;
             head.digest = head.digest.wrapping_add(parent.digest());
         }
+        let was_nearly_full = parent.is_nearly_full();
         let subtree = parent.children.unlist(&mut self.heap, name).ok_or(ErrorCode::NO_NODE)?;
         let (parent_path, parent_acl) = (parent.path.clone(), parent.acl_id());
+        if was_nearly_full && !parent.is_nearly_full() {
+            head.nearly_full.remove(&mut self.heap, &*parent_path);
+        }
 
         let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
         let (path, acl, bytes) = (znode.path.clone(), znode.acl_id(), znode.data_len());
@@ -587,6 +596,9 @@ impl Tree {
                 head.ephemerals -= 1;
             }
         }
+        if !head.nearly_full.is_empty() {
+            head.nearly_full.remove(&mut self.heap, path);
+        }
         head.nodes.remove(&mut self.heap, path);
         self.acls.release(&mut head.acls, acl);
     }
@@ -651,6 +663,17 @@ impl Tree {
         head.digest = head.digest.wrapping_sub(parent.digest());
         raise(parent, cversion, zxid);
         head.digest = head.digest.wrapping_add(parent.digest());
+        if parent.is_nearly_full() {
+            let path = parent.path.clone();
+            self.list_nearly_full(path);
+        }
+    }
+
+    /// Adds a znode to the index of nearly full ones, unless it is there.
+    pub(super) fn list_nearly_full(&mut self, path: SharedStr) {
+        if self.head.nearly_full.get(self.head.seed, &*path).is_none() {
+            self.head.nearly_full.insert(&mut self.heap, Listed(path));
+        }
     }
 
     /// Adds `count` znodes and `bytes` bytes to the usage of the nearest quota that covers `path`. Both may be
@@ -725,6 +748,7 @@ impl Drop for Tree {
         self.head.containers.clear(&mut self.heap);
         self.head.ttls.clear(&mut self.heap);
         self.head.quotas.clear(&mut self.heap);
+        self.head.nearly_full.clear(&mut self.heap);
         self.head.large.clear(&mut self.heap);
     }
 }

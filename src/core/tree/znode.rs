@@ -20,6 +20,12 @@ use crate::wire::stat::Stat;
 /// What a name or path costs in a list, besides its text.
 pub(super) const LISTED_BYTES: usize = 4;
 
+/// A znode is *nearly full* from three quarters of either limit: the last sequence number, and the longest list of children
+/// that a client accepts by default.
+pub const SEQUENCE_HIGH: i32 = 3 << 29;
+/// See [`SEQUENCE_HIGH`].
+pub const LIST_BYTES_HIGH: usize = 3 << 18;
+
 /// A znode as it exists in one version of the tree.
 #[derive(Debug)]
 pub struct Znode {
@@ -207,6 +213,16 @@ impl Znode {
         self.children.len()
     }
 
+    /// The bytes that the children take in a response to `getChildren`. The number wraps around at 4 GiB.
+    pub fn list_bytes(&self) -> usize {
+        self.children.0.as_ref().map_or(0, |children| children.2 as usize)
+    }
+
+    /// See [`SEQUENCE_HIGH`].
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.stat.cversion >= SEQUENCE_HIGH || self.list_bytes() >= LIST_BYTES_HIGH
+    }
+
     pub(super) fn data_len(&self) -> usize {
         self.data.as_ref().map_or(0, |data| data.len())
     }
@@ -259,8 +275,13 @@ pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
     }
 }
 
+/// What a child with this name takes in a list.
+pub(super) const fn listed_bytes(name: &str) -> u32 {
+    (LISTED_BYTES + name.len()) as u32
+}
+
 /// The name at the end of a path.
-fn name_in(path: &str) -> &str {
+pub(super) fn name_in(path: &str) -> &str {
     let slash = memrchr(b'/', path.as_bytes()).expect("a path has a slash");
     &path[slash + 1..]
 }
@@ -291,31 +312,32 @@ impl Default for SubtreeId {
     }
 }
 
-/// The names of a znode's children. They are boxed, so that this field takes only one word. That saves memory because
+/// The names of a znode's children, its total, and [`Znode::list_bytes`]. They are boxed, so that this field takes only one word. That saves memory because
 /// most znodes have no children.
 #[derive(Debug, Default)]
-pub(super) struct Children(Option<Box<(Map<ChildName>, SubtreeId)>>);
+pub(super) struct Children(Option<Box<(Map<ChildName>, SubtreeId, u32)>>);
 
 impl Children {
-    pub(super) fn new(names: Map<ChildName>, subtree: SubtreeId) -> Self {
-        Self(Some(Box::new((names, subtree))))
+    pub(super) fn new(names: Map<ChildName>, subtree: SubtreeId, list_bytes: u32) -> Self {
+        Self(Some(Box::new((names, subtree, list_bytes))))
     }
 
     /// Returns the id of the parent znode's entry in `subtrees`. The entry holds the number of the parent's descendants
     /// and their total data size.
     pub(super) fn subtree(&self) -> SubtreeId {
-        self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
+        self.present().map_or(SubtreeId::NONE, |(_, subtree, _)| *subtree)
     }
 
     /// Adds a child, and returns true if it is the parent's first child. A parent with children needs counters for the
     /// number and size of its descendants. So for the first child, this function calls `open` to allocate those
     /// counters.
     pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
-        let (names, subtree) = &mut **self.0.get_or_insert_default();
+        let (names, subtree, list_bytes) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
         if is_first {
             *subtree = open();
         }
+        *list_bytes = list_bytes.wrapping_add(listed_bytes(name_in(&path)));
         names.insert(heap, ChildName(path));
         is_first
     }
@@ -324,17 +346,18 @@ impl Children {
     /// the parent's subtree totals, which hold the number and size of its descendants. The caller must subtract the
     /// child from these totals.
     pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
-        let (names, subtree) = self.0.as_deref_mut()?;
-        names.remove(heap, name).then_some(*subtree)
+        let (names, subtree, list_bytes) = self.0.as_deref_mut()?;
+        names.remove(heap, name).then(|| *list_bytes = list_bytes.wrapping_sub(listed_bytes(name)))?;
+        Some(*subtree)
     }
 
     /// Returns a second handle to the same child names, without copying them (see [`Map::share`]).
     fn share(&self) -> Self {
-        self.present().map_or_else(Self::default, |(names, subtree)| Self::new(names.share(), *subtree))
+        self.present().map_or_else(Self::default, |(names, subtree, bytes)| Self::new(names.share(), *subtree, *bytes))
     }
 
-    fn present(&self) -> Option<&(Map<ChildName>, SubtreeId)> {
-        self.0.as_deref().filter(|(names, _)| !names.is_empty())
+    fn present(&self) -> Option<&(Map<ChildName>, SubtreeId, u32)> {
+        self.0.as_deref().filter(|(names, ..)| !names.is_empty())
     }
 }
 
@@ -344,7 +367,7 @@ impl Deref for Children {
     #[inline]
     fn deref(&self) -> &Map<ChildName> {
         const NONE: &Map<ChildName> = &Map::new();
-        self.0.as_deref().map_or(NONE, |(names, _)| names)
+        self.0.as_deref().map_or(NONE, |(names, ..)| names)
     }
 }
 

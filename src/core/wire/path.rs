@@ -67,6 +67,19 @@ fn first_bad_name(path: &str) -> Option<(&'static str, usize)> {
     None
 }
 
+/// The longest path, in bytes, that [`abridged`] leaves whole.
+pub const ABRIDGED_BYTES_MAX: usize = 256;
+
+/// A client's path as a report may show it. A long path becomes its nearest short ancestor, followed by `/*`. An invalid one
+/// becomes empty. The prefix of a sequential znode may end with a slash.
+pub fn abridged(path: &str) -> std::borrow::Cow<'_, str> {
+    if path.len() <= ABRIDGED_BYTES_MAX && is_valid(path) {
+        return path.into();
+    }
+    let ancestor = path[..path.floor_char_boundary(ABRIDGED_BYTES_MAX)].rsplit_once('/').map(|(ancestor, _)| ancestor);
+    ancestor.map(|ancestor| format!("{ancestor}/*")).filter(|path| is_valid(path)).unwrap_or_default().into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,12 +10,13 @@
 use crate::pipeline::{self, AclCache};
 use crate::tree::Change;
 use crate::watch::{Burst, Events, Watcher, positions};
+use crate::wire::op::OpCode;
 use crate::wire::watch_event::{EventType, put_event_frame};
 
 use crate::metrics::{Counter, Measure};
 
 use crate::shard::connection::Block;
-use crate::shard::{LENGTH_FIELD_LEN, Shard};
+use crate::shard::{BYTES_PER_REQUEST, LENGTH_FIELD_LEN, Shard};
 
 /// The size of an event's frame without its path.
 const EVENT_BYTES: usize = 32;
@@ -171,6 +172,9 @@ impl Shard {
         let before = connection.output.tail.len();
         put_event_frame(&mut connection.output.tail, change.event, &change.path, change.zxid);
         let len = connection.output.tail.len() - before;
+        if self.sampler.is_due(len, 1) {
+            self.sampler.record(&connection.client, OpCode::NOTIFICATION, &change.path, len, 1);
+        }
         self.turn.bytes += len;
         self.stats.metrics.add(Counter::WatchBytes, (len - LENGTH_FIELD_LEN) as u64);
         self.count_sent(watcher.0);
@@ -190,6 +194,16 @@ impl Shard {
             if let Some(connection) = connection {
                 self.turn.bytes += connection.output.push_events(&block, *events);
                 connection.mark_dirty(&mut self.dirty);
+                let times = events.count_ones() as usize;
+                if times > 0
+                    && self.sampler.is_due(0, times)
+                    && let Some(at) = positions(*events).nth(self.sampler.choose(times))
+                {
+                    let path = &changes[at].path;
+                    // The weight must be the one that was counted, so a very long path counts as a shorter one.
+                    let len = (EVENT_BYTES + path.len()).min(BYTES_PER_REQUEST - 1);
+                    self.sampler.record(&connection.client, OpCode::NOTIFICATION, path, len, times);
+                }
             }
         }
     }

@@ -63,7 +63,11 @@ impl Shard {
         let now = self.clock.now();
         self.check_lease();
         let own = |sub_batch: &SubBatch| sub_batch.replies[usize::from(self.number)].len() as u64;
-        let answers = published.sub_batches.iter().map(own).sum();
+        let answers: u64 = published.sub_batches.iter().map(own).sum();
+        let newest = published.sub_batches.last().map_or(self.version.zxid(), |last| last.version.zxid());
+        if newest.0.saturating_sub(self.version.zxid().0) > answers as i64 {
+            self.clients.note_foreign_write(now);
+        }
         let passed = now.since(published.decided);
         self.stats.stages.record_n(latency::Stage::Publish, passed, answers);
         for (index, sub_batch) in published.sub_batches.iter().enumerate() {
@@ -75,6 +79,8 @@ impl Shard {
             }
         }
         self.memory.release_abandoned_multis();
+        self.clients.release_abandoned();
+        self.schedule.recheck(Resource::Share);
     }
 
     /// Processes a sub-batch: fires its watches, delivers `replies` and runs the queued reads. The work resumes at
@@ -161,9 +167,12 @@ impl Shard {
                     self.stats.metrics.add(Counter::StaleReplies, 1);
                     return;
                 };
-                let Some(Queued::Write { xid, op, received, .. }) = connection.queue.pop() else {
+                let Some(ref write @ Queued::Write { xid, op, received, .. }) = connection.queue.pop() else {
                     panic!("a response arrived for a connection whose first request is not a write");
                 };
+                connection.client.release(write.share_bytes());
+                self.clients.note_answer(&connection.client, now);
+                self.schedule.recheck(Resource::Share);
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
                 let is_ready_next = connection.queue.is_ready_next();
                 self.finish_response(

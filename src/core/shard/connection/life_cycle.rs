@@ -30,10 +30,13 @@ impl Shard {
         identities: Vec<Id<'static>>,
         since: WallTime,
     ) -> ConnectionId {
-        let (identities, times) = (Identities::new(identities), (self.clock.now(), since));
+        self.refresh_limits();
+        let mut client = self.clients.of_address(peer.ip());
+        self.clients.identify(&mut client, &identities);
+        let (who, times) = ((Identities::new(identities), client), (self.clock.now(), since));
         let slot = self.connections.insert(|slot, generation| {
             let id = ConnectionId { shard: self.number, slot, generation };
-            Connection::new(id, (socket, peer), identities, &self.memory, self.options.unsent_pause_bytes, times)
+            Connection::new(id, (socket, peer), who, &self.memory, self.options.unsent_pause_bytes, times)
         });
         self.connections[slot].id
     }
@@ -49,8 +52,9 @@ impl Shard {
                 target: "client",
                 peer = %connection.peer, "the subject of the client's certificate is too long, closing connection"
             );
-            self.abort(id);
+            return self.abort(id);
         }
+        self.clients.identify(&mut connection.client, &connection.identities);
     }
 
     /// Reports that a new connection has sent a four-letter command, which the host answers with [`Self::end_command`].
@@ -107,7 +111,7 @@ impl Shard {
     /// Closes a connection once its output is sent, or after `drain_timeout`.
     pub(crate) fn close_after_output(&mut self, slot: u32) {
         let connection = &mut self.connections[slot];
-        connection.stop(Phase::Closing(Some(self.clock.now() + self.options.drain_timeout)));
+        connection.stop(Phase::Closing(Some(self.clock.now() + self.options.drain_timeout)), &mut self.clients);
         connection.mark_dirty(&mut self.dirty);
     }
 
@@ -136,7 +140,7 @@ impl Shard {
                 self.long_reads.abort(id);
             }
             connection.output = Output::default();
-            connection.stop(Phase::Closed);
+            connection.stop(Phase::Closed, &mut self.clients);
             connection.socket.abort();
             self.closed.push(id.slot);
         }

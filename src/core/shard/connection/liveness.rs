@@ -25,6 +25,16 @@ impl Shard {
         self.forget_closed_waiters();
         self.memory.release_abandoned_multis();
         self.report_watch_bytes();
+        self.clients.tick(now);
+        self.refresh_limits();
+        self.sampler.tick(now);
+    }
+
+    /// Applies the operator's changes of the limits.
+    pub(super) fn refresh_limits(&mut self) {
+        if self.clients.poll_limits(&self.shared.limits) {
+            self.connections.values_mut().for_each(|connection| self.clients.apply_limits(&mut connection.client));
+        }
     }
 
     fn report_liveness(&mut self, slot: u32, now: Instant) {
@@ -69,6 +79,15 @@ impl Shard {
                 self.stats.metrics.add(Counter::SessionlessConnectionsExpired, 1);
                 self.abort(id);
             }
+            Phase::Open if is_on_time && connection.is_unheard(now) => {
+                tracing::info!(
+                    target: "client",
+                    peer = %connection.peer, session = %connection.session,
+                    "nothing has arrived from a limited client for a session timeout, closing connection; the client can \
+                     reconnect and keep its session"
+                );
+                self.abort(id);
+            }
             Phase::Open if connection.socket.is_at_key_limit() => {
                 tracing::info!(
                     target: "client",
@@ -99,8 +118,20 @@ impl Connection {
             // Some clients do not ping while they wait for a response, so silence is excused for one session timeout.
             // If it were excused for longer, a dead client would keep its session and its locks.
             Wait::For(Resource::Lease) => self.poll_new_data() || now.since(self.arrived) <= self.timeout(),
+            Wait::For(Resource::Rate) => {
+                if self.poll_new_data() {
+                    self.unread_changed_at = now;
+                }
+                true
+            }
             Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::LongRead | Wait::For(_) => true,
         }
+    }
+
+    /// Whether a limit delays the requests of a client that has sent nothing for a session timeout. The client may be dead, and
+    /// its backlog must not keep its locks. Or all buffers are full, and it cannot send. Only a live client will reconnect.
+    fn is_unheard(&self, now: Instant) -> bool {
+        self.wait == Wait::For(Resource::Rate) && now.since(self.arrived.max(self.unread_changed_at)) > self.timeout()
     }
 
     /// Whether the socket has received data since the last call.

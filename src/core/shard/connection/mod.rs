@@ -22,6 +22,7 @@ use queue::RequestQueue;
 pub use slots::Slots;
 pub(crate) use wait::{Resource, Wait};
 
+use super::clients::{Client, Clients};
 use super::limits::back_pressure::BackPressure;
 use super::limits::memory::MemoryUsage;
 use super::{ConnectionStats, Interest, Login, Socket};
@@ -99,6 +100,7 @@ pub struct Connection {
     pub(crate) wait: Wait,
     pub(crate) timeout_ms: i32,
     pub(crate) identities: Identities,
+    pub(crate) client: Client,
     /// The host's verdict on the next request.
     pub(crate) login: Option<Box<Login>>,
     pub(crate) dialect: Cell<Dialect>,
@@ -125,6 +127,8 @@ pub struct Connection {
     last_reported: Instant,
     /// The bytes that were unread in the socket at the last check.
     unread: usize,
+    /// When that number last changed while a limit delayed the connection.
+    unread_changed_at: Instant,
     /// The bytes of `input` that count towards the limits.
     read_ahead: usize,
     /// See [`BackPressure::pause_bytes`].
@@ -138,7 +142,7 @@ impl Connection {
     fn new(
         id: ConnectionId,
         (socket, peer): (Rc<dyn Socket>, SocketAddr),
-        identities: Identities,
+        (identities, client): (Identities, Client),
         memory: &Rc<MemoryUsage>,
         pause_bytes: usize,
         (now, since): (Instant, WallTime),
@@ -155,6 +159,7 @@ impl Connection {
             wait: Wait::Input,
             timeout_ms: 0,
             identities,
+            client,
             login: None,
             dialect: Cell::default(),
             translator: None,
@@ -171,6 +176,7 @@ impl Connection {
             is_dirty: false,
             last_reported: now,
             unread: 0,
+            unread_changed_at: now,
             read_ahead: 0,
             pause_bytes,
             buffered: 0,
@@ -233,9 +239,12 @@ impl Connection {
 
     /// Whether the shard keeps reading this connection's requests although it cannot execute them yet.
     fn reads_ahead(&self) -> bool {
-        matches!((&self.phase, self.wait, self.has_input_ended), (Phase::Open, Wait::Client, false))
-            && self.back_pressure().reads_ahead()
-            && self.memory.allows_reading_ahead()
+        let has_space = match self.wait {
+            Wait::Client => self.back_pressure().reads_ahead(),
+            Wait::For(Resource::Rate) => self.back_pressure().has_input_space(),
+            _ => false,
+        };
+        has_space && matches!(self.phase, Phase::Open) && !self.has_input_ended && self.memory.allows_reading_ahead()
     }
 
     /// Whether the client's pings would go unnoticed, because the connection is not open or has too much unsent output.
@@ -271,7 +280,8 @@ impl Connection {
     }
 
     /// Enters one of the last two phases, and frees the requests that will not be answered.
-    fn stop(&mut self, phase: Phase) {
+    fn stop(&mut self, phase: Phase, clients: &mut Clients) {
+        clients.abandon(&mut self.client);
         (self.phase, self.input, self.read_ahead) = (phase, InputBuffer::default(), 0);
         self.queue.abandon();
         self.account_buffers();

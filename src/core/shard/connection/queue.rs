@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 
+use crate::shard::clients::WRITE_BYTES_MIN;
 use crate::shard::limits::memory::MemoryUsage;
 use crate::time::Instant;
 use crate::wire::header::{RequestHeader, Xid};
@@ -57,6 +58,12 @@ impl Queued {
             Self::Read { body, .. } => body.len(),
             Self::Response { frame, .. } => frame.len(),
         }
+    }
+
+    /// The request's contribution to its client's share.
+    #[inline]
+    pub(crate) fn share_bytes(&self) -> usize {
+        if self.is_write() { self.len().max(WRITE_BYTES_MIN) } else { 0 }
     }
 
     /// The request's contribution to [`MemoryUsage::multi_bytes`].

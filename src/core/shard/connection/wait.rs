@@ -30,6 +30,10 @@ pub(crate) enum Resource {
     Multi,
     /// Space among all requests that wait for the replica.
     Space,
+    /// Space in the client's fair share.
+    Share,
+    /// The time at which the client's limit allows another request.
+    Rate,
     /// A valid lease.
     Lease,
     /// The newest version of the tree that any shard had when the request arrived.
@@ -42,6 +46,20 @@ pub(crate) enum Resource {
 
 impl Resource {
     /// In the order in which their queues are served. Those that a request uses up come first.
-    pub(crate) const ALL: [Self; 7] =
-        [Self::LongRead, Self::Multi, Self::Space, Self::Lease, Self::Version, Self::Watches, Self::TurnEnd];
+    pub(crate) const ALL: [Self; 9] = [
+        Self::LongRead,
+        Self::Multi,
+        Self::Space,
+        Self::Share,
+        Self::Rate,
+        Self::Lease,
+        Self::Version,
+        Self::Watches,
+        Self::TurnEnd,
+    ];
+
+    /// Whether each client has its own, so that a connection may pass those of other clients in the queue.
+    pub(crate) const fn is_per_client(self) -> bool {
+        matches!(self, Self::Share | Self::Rate)
+    }
 }

@@ -40,6 +40,12 @@ impl BackPressure {
     /// Whether the shard keeps reading and buffering requests while their execution is paused.
     #[inline]
     pub(crate) const fn reads_ahead(self) -> bool {
-        self.unsent >= self.pause_bytes && self.read_ahead < self.pause_bytes * READ_AHEAD_MULTIPLE
+        self.unsent >= self.pause_bytes && self.has_input_space()
+    }
+
+    /// Whether the buffer for requests that cannot run yet has space.
+    #[inline]
+    pub(crate) const fn has_input_space(self) -> bool {
+        self.read_ahead < self.pause_bytes * READ_AHEAD_MULTIPLE
     }
 }

@@ -16,13 +16,14 @@ use crate::wire::response::put_header_reply;
 
 use crate::metrics::Counter;
 use crate::shard::Shard;
-use crate::shard::connection::{Connection, Phase};
+use crate::shard::connection::{Connection, Phase, Resource, Wait};
 
 impl Connection {
     /// Whether the next request has waited longer than `limit`, and may be rejected for that.
     #[cold]
     pub(crate) fn is_throttled(&self, op: OpCode, now: Instant, limit: Duration) -> bool {
-        !op.class().is_upkeep() && now.since(self.arrived.max(self.excused_until)) > limit
+        let is_exempt = op.class().is_upkeep() || self.wait == Wait::For(Resource::Rate);
+        !is_exempt && now.since(self.arrived.max(self.excused_until)) > limit
     }
 }
 

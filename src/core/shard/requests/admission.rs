@@ -34,6 +34,9 @@ impl Shard {
         if self.postponed.as_mut().is_some_and(|postponed| !postponed.admits(connection.id, &self.watches, op, body)) {
             return Err(Wait::For(Resource::Watches));
         }
+        if connection.client.is_limited() && !op.class().is_upkeep() && !self.is_available(Resource::Rate, slot) {
+            return Err(Wait::For(Resource::Rate));
+        }
         let is_first = connection.queue.is_empty();
         if is_first && read::is_read(op) {
             return if defers_large && is_large(&self.version, op, body) { Err(Wait::Slice) } else { Ok(()) };
@@ -43,6 +46,9 @@ impl Shard {
         // When a write completes, all reads that were queued after it run in one go. So no large read may be queued.
         if connection.queue.is_full() || is_large(&self.version, op, body) {
             Err(Wait::Responses)
+        } else if !self.is_available(Resource::Share, slot) && needs_share(op) && !is_small(body.len()) {
+            // A lone small write passes, so a client behind the same proxy as a flood does not wait in its line.
+            Err(Wait::For(Resource::Share))
         } else if !(is_first && is_login || self.is_available(Resource::Space, slot)) {
             Err(Wait::For(Resource::Space))
         } else if !self.is_available(Resource::Multi, slot) && multi_cost(op, body).is_some_and(|cost| !is_small(cost))
@@ -52,6 +58,11 @@ impl Shard {
             Ok(())
         }
     }
+}
+
+/// Whether the request goes to the replica, and may be delayed.
+const fn needs_share(op: OpCode) -> bool {
+    !op.class().is_read() && !op.class().is_upkeep()
 }
 
 /// Whether the request is a read that may take long, or have a large response.

@@ -67,6 +67,7 @@ impl Shard {
             last_zxid_seen: request.last_zxid_seen,
             enqueued_at: now,
         }));
+        self.count_request(slot, OpCode::CREATE_SESSION, &[], frame.len());
     }
 
     /// Completes a handshake. `opened` has the session, its timeout and its password. It is `None` for an unknown
@@ -80,6 +81,7 @@ impl Shard {
         // The connection may have closed meanwhile, for example because another one took over its session.
         let Some(connection) = self.connections.find(id) else { return };
         let Phase::Connecting { since, is_new_session, has_read_only, .. } = connection.phase else { return };
+        self.clients.note_answer(&connection.client, now);
         let (session, timeout_ms, password) = opened.unwrap_or((SessionId::NONE, 0, [0; PASSWORD_LEN]));
         let read_only = has_read_only.then_some(self.serving_state == ServingState::ReadOnly);
         let protocol_version = connection.translator.as_ref().map_or(0, |translator| translator.version());

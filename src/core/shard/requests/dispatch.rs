@@ -61,10 +61,12 @@ impl Shard {
             self.answer_throttled(slot, header);
         } else if !read::is_read(op) {
             self.write(slot, header, body, received);
+            self.count_request(slot, op, body, 0);
         } else if !connection.queue.is_empty() {
             connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), received });
         } else if op == OpCode::PING {
             self.respond_at_once(slot, RequestHeader { xid: Xid::PING, op }, self.version.zxid(), ErrorCode::OK);
+            self.count_request(slot, op, body, 0);
         } else {
             let answered = self.answer_read(slot, header, body, self.options.read_bytes_at_once, received, received);
             return answered.or_else(|unfinished| self.begin_long_read_or_wait(slot, header, body.len(), unfinished));
@@ -113,6 +115,7 @@ impl Shard {
         if let Some(refusal) = outcome.refusal {
             self.log_refusal(slot, header.op, body, refusal);
         }
+        self.count_request(slot, header.op, body, len);
         self.finish_response(slot, header, self.version.zxid(), len, received, now);
         Ok(cost_of_read(header.op, len))
     }
@@ -142,7 +145,9 @@ impl Shard {
         let after_read = connection.queue.back().is_some_and(|last| !last.is_write());
         let len = body.len() + connection.identities.bytes();
         let cost = multi_cost(header.op, body).map(|cost| cost + connection.identities.bytes());
-        connection.queue.push(Queued::Write { xid: header.xid, op: header.op, len, cost, received: now });
+        let queued = Queued::Write { xid: header.xid, op: header.op, len, cost, received: now };
+        connection.client.hold(queued.share_bytes());
+        connection.queue.push(queued);
         let start = self.outgoing.bodies.len();
         self.outgoing.bodies.extend_from_slice(body);
         self.outgoing.items.push(ShardItem::Write(Write {

@@ -35,6 +35,9 @@ const WITHIN_RESERVE: usize = RESERVE_BYTES_MAX as usize / 2;
 /// Where the body of a request begins in its frame.
 const BODY_START: usize = LENGTH_FIELD_LEN + RequestHeader::LEN;
 
+/// How much of a body is searched for the path that a sample shows.
+const PATH_END_MAX: usize = 4096;
+
 /// The body of a long read's request.
 pub(super) enum Body {
     /// It has this length, and stays at the front of the connection's input. It may be too long to copy. The
@@ -191,6 +194,9 @@ impl Shard {
         if let Some(refusal) = outcome.refusal {
             self.log_refusal(slot, read.header.op, read.body.bytes(self.connections[slot].input.rest()), refusal);
         }
+        let body = read.body.bytes(self.connections[slot].input.rest());
+        let start = body[..body.len().min(PATH_END_MAX)].to_vec();
+        self.count_request(slot, read.header.op, &start, frame.len() + read.body.len() - start.len());
         self.finish_response(slot, read.header, zxid, frame.len(), read.received, self.clock.now());
         let connection = &mut self.connections[slot];
         let place = read.effect.map_or_else(|| connection.output.reserve(), |(_, place)| place);

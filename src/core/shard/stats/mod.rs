@@ -1,17 +1,24 @@
 //! The metrics that each shard collects.
 
 mod read_meter;
+mod sampler;
 mod turn;
 
 pub use read_meter::ReadMeter;
+pub(crate) use sampler::Sampler;
+pub use sampler::{BYTES_PER_REQUEST, Sample, TRAFFIC_SPAN_MAX, Traffic};
 pub(crate) use turn::Turn;
 
-use super::{LENGTH_FIELD_LEN, Shard};
+use std::time::Duration;
+
+use super::{ClientName, LENGTH_FIELD_LEN, Shard};
 use crate::ids::Zxid;
 use crate::latency::{Operations, Stages, Tally};
 use crate::metrics::{Counter, Metrics, ResponseBytes};
 use crate::time::Instant;
 use crate::wire::header::RequestHeader;
+use crate::wire::jute::Reader;
+use crate::wire::multi::MultiHeader;
 use crate::wire::op::{Class, OpCode};
 
 /// A shard's metrics since startup or the last `srst`.
@@ -83,8 +90,46 @@ impl Shard {
         self.turn.answered(slot, op, received, now);
     }
 
+    /// Counts a request towards its client's limits, and offers it to the sampler. `more` is its size besides the header
+    /// and `body`, including the response to a read.
+    #[inline]
+    pub(crate) fn count_request(&mut self, slot: u32, op: OpCode, body: &[u8], more: usize) {
+        let (client, bytes) =
+            (&mut self.connections[slot].client, LENGTH_FIELD_LEN + RequestHeader::LEN + body.len() + more);
+        if client.is_limited() && !matches!(op, OpCode::PING | OpCode::CREATE_SESSION) {
+            client.charge(bytes, self.clock.now());
+        }
+        if self.sampler.is_due(bytes, 1) {
+            // The sampler takes this number for a watch event.
+            let op = if op == OpCode::NOTIFICATION { OpCode::ERROR } else { op };
+            self.sampler.record(client, op, first_path(op, body), bytes, 1);
+        }
+    }
+
+    /// A sample of the requests and watch events of the last `span` of time.
+    pub fn traffic(&self, span: Duration) -> Traffic {
+        self.sampler.traffic(span, self.clock.now())
+    }
+
+    /// Whether this client is connected, or was sampled in the last minute.
+    pub fn knows(&self, name: &ClientName) -> bool {
+        let is_sampled = |period: &[Sample]| period.iter().any(|own| own.client == *name || own.address == *name);
+        self.connections.values().any(|connection| connection.client.has_name(name))
+            || self.traffic(TRAFFIC_SPAN_MAX).periods.iter().any(|period| is_sampled(period))
+    }
+
     /// Resets the counters of every connection (`crst`).
     pub fn reset_connection_stats(&mut self) {
         self.connections.values_mut().for_each(|connection| connection.stats = ConnectionStats::default());
     }
+}
+
+/// The path of a request, or of the first operation of a `multi`. It may be invalid.
+#[cold]
+fn first_path(op: OpCode, body: &[u8]) -> &str {
+    let mut reader = Reader::new(body);
+    if matches!(op, OpCode::MULTI | OpCode::MULTI_READ) && MultiHeader::decode(&mut reader).is_err() {
+        return "";
+    }
+    reader.buffer().ok().flatten().and_then(|path| str::from_utf8(path).ok()).unwrap_or_default()
 }

@@ -210,3 +210,24 @@ fn parts_that_do_not_form_a_tree_fail_to_load() {
     let unknown = load(&[&["/"]], AclId(3)).err();
     assert_eq!(unknown, Some(LoadError::UnknownAcl("/".into())));
 }
+
+#[test]
+fn nearly_full_znodes_are_listed_after_every_change_a_load_and_a_rewind() {
+    let (mut tree, long) = (Tree::new(OPTIONS), format!("/list/{}", "x".repeat(LIST_BYTES_HIGH - 9)));
+    let apply = |tree: &mut Tree, op, txn: Txn<'_>| {
+        tree.apply(&header(op, tree.view().zxid().0 + 1), &txn, &mut Vec::new());
+        check(tree.view());
+        tree.view().nearly_full().count()
+    };
+    let creates = [("/list", -1), (&long, -1), ("/list/a", -1), ("/count", -1), ("/count/a", SEQUENCE_HIGH)];
+    let new = |(path, cversion)| create(path, b"", CreateKind::Persistent, cversion);
+    assert_eq!(creates.map(|own| apply(&mut tree, OpCode::CREATE2, new(own))), [0, 0, 1, 1, 2]);
+    let version = tree.create_version();
+    let loaded = reload(&version, &Vec::from_iter(version.iter().map(|znode| &**znode.path()))).unwrap();
+    check(loaded.view());
+    let deletes = ["/list/a", "/count/a", "/count"].map(|path| Txn::Delete { path: path.into() });
+    assert_eq!(deletes.map(|txn| apply(&mut tree, OpCode::DELETE, txn)), [1, 1, 0]);
+    tree.rewind(&version);
+    check(tree.view());
+    assert_eq!([tree.view(), loaded.view()].map(|view| view.nearly_full().count()), [2, 2]);
+}

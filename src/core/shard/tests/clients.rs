@@ -1,0 +1,109 @@
+//! Tests the fair share and the limits.
+
+use super::*;
+
+const SHARE: usize = 4;
+
+/// Clients 0 and 1 have one address, and client 2 has another one.
+fn rig() -> Rig {
+    Rig::with_hosts(&[1, 1, 2], Options { share_bytes: SHARE * WRITE_BYTES_MIN, ..Options::default() })
+}
+
+impl Rig {
+    fn write(&mut self, client: usize, count: usize) {
+        (0..count).for_each(|_| self.request(client, OpCode::SET_DATA, 0));
+    }
+
+    fn limit(&mut self, requests: u64) {
+        let limit = Limit { client: "127.0.0.1".parse().unwrap(), requests: requests.try_into().ok(), bytes: None };
+        self.shard.shared.limits.set(limit).unwrap();
+        self.turn(Shard::tick);
+    }
+
+    /// Lets time pass as the host would.
+    fn pass(&mut self, time: Duration) {
+        for step in 1..=time.div_duration_f64(PACE_PERIOD) as u32 {
+            self.time.now.update(|now| now + PACE_PERIOD);
+            self.grant_lease();
+            self.turn(if step % 50 == 0 { Shard::tick } else { Shard::pace });
+        }
+    }
+
+    fn responses(&self, client: usize) -> u64 {
+        self.shard.connections.get(client as u32).map_or(0, |connection| connection.stats.sent - 1)
+    }
+}
+
+#[test]
+fn the_connections_of_a_client_take_turns_in_its_share_and_others_pass() {
+    let mut rig = rig();
+    rig.write(0, 20);
+    assert_eq!(rig.forwarded(), [0; SHARE]);
+    rig.write(1, 20);
+    rig.write(2, 2);
+    assert_eq!(rig.forwarded(), [1, 2, 2], "a lone small write passes, and so does another client");
+    rig.reply(0, ReplyKind::Answer(0..20));
+    assert!(rig.forwarded().is_empty(), "the lone write counts too");
+    for next in [0, 1, 0] {
+        rig.reply(0, ReplyKind::Answer(0..20));
+        assert_eq!(rig.forwarded(), [next]);
+    }
+}
+
+#[test]
+fn a_client_that_is_alone_has_no_share() {
+    let mut rig = rig();
+    rig.time.now.update(|now| now + Duration::from_secs(61));
+    rig.grant_lease();
+    rig.shard.clients.tick(rig.time.now());
+    rig.write(2, 20);
+    rig.reply(2, ReplyKind::Answer(0..20));
+    rig.write(2, 1);
+    assert_eq!(rig.forwarded().len(), 21);
+    rig.write(0, 1);
+    rig.reply(0, ReplyKind::Answer(0..20));
+    rig.write(2, 1);
+    assert_eq!(rig.forwarded(), [0], "a second client has written");
+}
+
+#[test]
+fn a_client_regains_nothing_by_closing_a_connection() {
+    let mut rig = rig();
+    rig.write(0, SHARE);
+    let id = rig.clients[0].0;
+    rig.turn(|shard| shard.end_of_input(id));
+    rig.request(1, OpCode::SET_DATA, 500_000);
+    assert_eq!(rig.forwarded(), [0; SHARE]);
+    rig.reply(0, ReplyKind::Answer(0..20));
+    assert_eq!(rig.forwarded(), [1], "one request may exceed the share");
+}
+
+#[test]
+fn a_limit_holds_for_all_connections_of_a_client_until_it_is_removed() {
+    let mut rig = rig();
+    rig.limit(100);
+    (0..3).for_each(|client| (0..500).for_each(|_| rig.request(client, OpCode::EXISTS, 1)));
+    rig.pass(Duration::from_secs(4));
+    let [first, second, other] = [0, 1, 2].map(|client| rig.responses(client));
+    assert!((395..=415).contains(&(first + second)) && first.abs_diff(second) < 20, "{first} and {second}");
+    assert_eq!(other, 500);
+    rig.limit(0);
+    rig.pass(PACE_PERIOD);
+    assert_eq!([rig.responses(0), rig.responses(1)], [500, 500]);
+    assert!(!rig.shard.is_pacing());
+}
+
+#[test]
+fn each_limited_connection_gets_a_response_every_second_while_its_client_lives() {
+    let mut rig = rig();
+    rig.limit(1);
+    (0..2).for_each(|client| (0..100).for_each(|_| rig.request(client, OpCode::EXISTS, 1)));
+    for second in 0..15 {
+        rig.answered();
+        rig.request(0, OpCode::PING, 0);
+        rig.pass(Duration::from_secs(1) + PACE_PERIOD);
+        let answered = rig.answered();
+        assert!(answered.contains(&0) && (second > 8 || answered.contains(&1)), "{answered:?} in second {second}");
+    }
+    assert!(rig.shard.connection(rig.clients[1].0).is_none(), "a backlog must not keep a dead client's session");
+}
