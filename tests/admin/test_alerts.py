@@ -71,6 +71,8 @@ CASES = {
     "ZooDigestMismatch": (alone(warning="tree_differed"), alone(), ()),
     "ZooDataDamaged": (alone(warning="data_damaged"), lambda minute: alone(warning="data_damaged" if minute > 8 else None), ()),
     "ZooScrubLate": (alone(warning="scrub_late"), alone(), ()),
+    "ZooSequenceHigh": (alone(warning="sequence_high", **{'zoo_nearly_full_ratio{warning="sequence_high",path="/a"}': 0.8}), alone(), ()),
+    "ZooListLong": (alone(warning="list_long", **{'zoo_nearly_full_ratio{warning="list_long",path="/a"}': 0.8}), alone(), ()),
     "ZooBackupLate": (alone(warning="backup_late"), lambda minute: alone(warning="backup_late" if minute % 2 else None), ()),
     "ZooDiskSpaceLow": (lambda minute: alone(warning="disk_low" if minute % 2 else "disk_full"), alone(), ()),
     "ZooDiskStalls": (alone(warning="disk_slow"), alone(), ()),

@@ -155,7 +155,7 @@ def compare_http(release, apache, ours):
         if method == "POST" and not has_backup_commands(release):
             continue
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        newer = b"shed_connections" if has_backup_commands(release) else b"shed_connections|snapshot|restore"
+        newer = b"limit|top|shed_connections" + (b"" if has_backup_commands(release) else b"|snapshot|restore")
         body = re.sub(rb'<a href="/commands/(%b)".*\n<br/>\n' % newer, b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)
@@ -164,7 +164,7 @@ def compare_http(release, apache, ours):
         if method == "OPTIONS" and has_backup_commands(release):
             assert theirs.headers["Allow"] == mine.headers["Allow"]
     listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
-    assert len(listed) == 29 and set(listed) - set(NAMES) == {"shed_connections"}
+    assert len(listed) == 31 and set(listed) - set(NAMES) == {"limit", "shed_connections", "top"}
     # Apache 3.9 throws a NullPointerException.
     assert command(ours, "ruok", "POST").status == 405
     assert fetch(ours, "/commandsruok").status == 404

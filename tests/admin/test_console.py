@@ -123,6 +123,55 @@ def watched(browser, *servers, expected=r"$^"):
 
 
 @pytest.mark.chromium
+def test_top(browser, new_ensemble):
+    """The view adds up all members, hides what the user may not read, and sets and removes a limit."""
+    ensemble = new_ensemble(config=KEYS | {"DigestAuthenticationProvider.superDigest": digest_id("super:secret")})
+    members = list(ensemble.members.values())
+    for member in members:
+        member.keys.update(admin_keys())
+    members[0].keys["admin.console.members"] = f"2=http://{members[1].host}:{members[1].keys['admin.serverPort']}"
+    ensemble.start()
+    wait_started(members[0])
+    owner = connect(members[0])
+    create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
+    create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
+    clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
+    with watched(browser, members[0], expected="commands/limit"):
+        browser.open(url(members[0], "#top"))
+        browser.click("button", "1 min")
+        for client, path in zip(clients, ("/private/inner/hidden", f"/{ATTACK}")):
+            client.ask_all(Op.EXISTS, [path_watch(path, False)] * (3000 if client is clients[0] else 2000))
+        browser.wait_text("[aria-label='Who does what'] tr", ATTACK)
+        browser.wait_text("[aria-label='Who does what'] tbody tr:first-child", "/private/inner/*")
+        browser.wait_text(".notice", "missing: 3.")
+        assert "hidden" not in browser.text("main") and not browser.run("window.attacked")
+
+        def limit(rate):
+            browser.click("[aria-label=Clients] tbody tr:first-child button", "Limit")
+            browser.fill("[name=requests]", rate)
+            browser.press("Enter")
+        limit("5k")
+        browser.wait_text("dialog .problem", "Not authorized")
+        browser.press("Escape")
+        browser.click("button", "Log in")
+        browser.type("super")
+        browser.fill("[name=password]", "secret")
+        browser.press("Enter")
+        browser.wait_text("td", "/private/inner/hidden")
+        limit("fast")
+        browser.wait_text("dialog .problem", "is not a rate")
+        browser.fill("[name=requests]", "5k")
+        browser.press("Enter")
+        browser.wait_text("[aria-label=Limits] tr", "5,000")
+        assert fetch(members[0], "/health/ready").json()["limits"] == [{"server": 1, "client": "ip:127.0.0.2", "requests": 5000, "bytes": None}]
+        shoot(browser, "top", ("light", "dark"))
+        browser.click("[aria-label=Limits] button", "Remove")
+        browser.click("dialog button", "Remove")
+        browser.wait_gone("[aria-label=Limits]")
+        assert fetch(members[0], "/health/ready").json()["limits"] == []
+
+
+@pytest.mark.chromium
 def test_views(browser, start_console):
     """The status views show what the clients did, by mouse and by keyboard, and on a narrow screen."""
     server = start_console()

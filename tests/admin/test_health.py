@@ -11,8 +11,8 @@ from tests.admin.stalls import SHORT_TICKS, blocked_recovery, frozen
 from tests.lib.client import Client
 from tests.lib.commands import private_loopback, status, zoo_server
 from tests.lib.frames import Op, set_data_body
-from tests.lib.servers import free_port, zoo_binary
-from tests.lib.wait import wait_for
+from tests.lib.servers import free_port, spawn_child, zoo_binary
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.lib.web import admin_address, admin_keys, fetch
 
 # A busy machine must cause neither an election nor a warning about the disk.
@@ -41,9 +41,9 @@ def expect(server, state, **fields):
     return body
 
 
-def wait_status(verdict, *addresses):
+def wait_status(verdict, *addresses, **options):
     """Waits until `zoo-server status` gives this verdict, and returns its output."""
-    return wait_for(verdict, lambda: (output := status(*addresses))["verdict"] == verdict and output, every=0.1)
+    return wait_for(verdict, lambda: (output := status(*addresses, **options))["verdict"] == verdict and output, every=0.1)
 
 
 def column(output, key):
@@ -151,6 +151,43 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
         assert wait_status("unavailable", *addresses)["reason"].startswith("no quorum; 2 of 4 servers responded")
 
 
+def can_stop(identity, *words):
+    return zoo_server("status", "--timeout", "30000", "--can-stop", str(identity), *words).returncode
+
+
+def test_status_finds_the_other_members(patient_ensemble):
+    """One address is enough, also with the default whitelist. Without a way to ask the others, the verdict is `unknown`."""
+    ensemble = patient_ensemble(["zoo"] * 4, observers={4})
+    members = list(ensemble.members.values())
+    for member in members[:3]:
+        member.keys["admin.console.members"] = ",".join(f"{one.identity}=http://{admin_address(one)}" for one in members)
+    leader = ensemble[ensemble.start()]
+    one, other = [member for member in members[:3] if member is not leader]
+    output = wait_status("healthy", admin_address(one))
+    assert {server["id"] for server in output["others"]} == {1, 2, 3, 4} - {one.identity}, output
+    for address in (admin_address(ensemble[4]), one.address):
+        assert status(address)["verdict"] == "unknown" and status(address, options=["--alone"])["verdict"] == "healthy"
+    assert [can_stop(identity, admin_address(one)) for identity in (1, 2, 3, 4, 5)] == [0, 0, 0, 0, 2]
+    assert can_stop(leader.identity, one.address) == 4
+
+    ensemble.kill(4)
+    assert "is unreachable" in status(admin_address(leader))["reason"]
+    ensemble.kill(other.identity)
+    assert [can_stop(member.identity, admin_address(one)) for member in (leader, one, other, ensemble[4])] == [1, 1, 0, 0]
+    assert can_stop(one.identity, "--wait", "1s", admin_address(one)) == 1
+    other.keys["4lw.commands.whitelist"] = "srvr"
+    waiting = spawn_child([zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", admin_address(one)], text=True,
+                          stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    assert "must not stop" in waiting.stderr.readline()
+    ensemble.spawn([other.identity, 4])
+    assert "can stop: a quorum remains" in waiting.communicate(timeout=WAIT_SECONDS_MAX)[0] and waiting.returncode == 0
+    assert column(wait_status("healthy", *(member.address for member in members)), "id") == [1, 2, 3, 4]
+    # The leader still counts a paused member.
+    ensemble.pause(other.identity)
+    assert zoo_server("status", "--can-stop", str(one.identity), admin_address(leader)).returncode != 0
+    ensemble.resume(other.identity)
+
+
 def test_special_modes(patient_ensemble):
     """With leaderServes=no and in read-only mode, a member is ready only if the probe allows that state."""
     ensemble = patient_ensemble(["zoo"] * 3, **{"leaderServes": "no", "readonlymode.enabled": "true"})
@@ -188,7 +225,7 @@ def test_status_of_apache(patient_ensemble):
     apache.class_path += ":/usr/share/java/servlet-api.jar"
     ensemble.start(seconds_max=120)
     for address in (apache.address, admin_address(apache)):
-        output = wait_status("healthy", address)
+        output = wait_status("healthy", address, options=["--alone"])
         assert (column(output, "id"), column(output, "role"), output["voters"]) == ([2], [apache.mode()], 2), output
         assert apache.mode() != "leader" or column(output, "synced_voters") == [2], output
     ensemble.kill(1)

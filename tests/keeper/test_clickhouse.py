@@ -13,11 +13,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests import TEST_ENV
+from tests.hostile.test_floods import KEYS as FLOOD_KEYS, flooding
 from tests.keeper.clickhouse import ClickHouse, QueryFailed
 from tests.lib.client import Client
+from tests.lib.commands import zoo_server
 from tests.lib.compare import same_everywhere
 from tests.lib.keeper import DEFAULT_FLAGS, WRITE_FLAGS, advertised, wait_advertised
 from tests.lib.wait import wait_for
+from tests.lib.web import admin_address, admin_keys
 
 pytestmark = pytest.mark.full
 
@@ -189,3 +192,21 @@ def test_rolling_replacement_in_both_directions(new_ensemble, clickhouse):
                 progress()
             assert all(house.flags() >= expected for house in houses)
     same_everywhere(ensemble)
+
+
+def test_a_limit_ends_no_session(start_server, clickhouse):
+    """ClickHouse has the flood's address, so it shares the flood's fair share, and then its limit."""
+    server = start_server(admin_keys() | FLOOD_KEYS)
+    house, other = clickhouse([server]), Client(server, source="127.0.0.2", timeout_ms=600_000)
+    with flooding([server], "--connections 32 --outstanding 100"):
+        sessions, keys = operations(server)["createSession"], 0
+        for is_limited in (False, True):
+            words = ["127.0.0.1", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret"]
+            assert not is_limited or zoo_server("limit", *words).returncode == 0
+            end = time.monotonic() + 45
+            while time.monotonic() < end:
+                other.set("/", b"")
+                house(f"INSERT INTO t SELECT number, 1 FROM numbers({keys}, 100)")
+                keys += 100
+        assert house("SELECT sum(v) FROM t") == str(keys)
+    assert operations(server)["createSession"] == sessions and not LOST.search(house.log())

@@ -48,8 +48,10 @@ class Disorder(Exception):
 
 class Client:
     def __init__(self, server, port=None, *, timeout_ms=SESSION_MS, session=0, password=bytes(16), last_zxid=0, next_xid=1,
-                 connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX, tls=None, receive_buffer=None):
-        """`server` is a `Server`, or a host with `port`. `tls` is an `ssl.SSLContext`, and selects the secure port."""
+                 connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX, tls=None, receive_buffer=None,
+                 source=None, read_only=False):
+        """`server` is a `Server`, or a host with `port`. `tls` is an `ssl.SSLContext`, and selects the secure port. `source`
+        is the client's own address."""
         self.answer_seconds = answer_seconds
         self.asked_ms = timeout_ms
         self.is_on_apache = getattr(server, "kind", None) == "apache"
@@ -61,7 +63,7 @@ class Client:
         self.last_zxid = last_zxid          # the newest zxid this session has seen
         port = port or (server.secure_port if tls else server.port)
         try:
-            self.socket = Socket(getattr(server, "host", server), port, timeout=connect_seconds)
+            self.socket = Socket(getattr(server, "host", server), port, timeout=connect_seconds, source=source)
             if receive_buffer:
                 self.socket.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
             if tls:
@@ -69,7 +71,7 @@ class Client:
         except OSError as error:
             raise Gone(repr(error)) from None
         self.socket.send(frame(connect_request(last_zxid=last_zxid, timeout=timeout_ms, session=session, password=password,
-                                               read_only=False)))
+                                               read_only=read_only)))
         answer = self.socket.receive(connect_seconds)
         if answer in (CLOSED, SILENT) or len(answer) < 36:
             self.socket.close()

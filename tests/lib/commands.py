@@ -7,7 +7,7 @@ import subprocess
 
 from tests.lib.servers import launched, zoo_binary
 
-EXIT_CODES = {"healthy": 0, "degraded": 1, "unavailable": 3}
+EXIT_CODES = {"healthy": 0, "degraded": 1, "unavailable": 3, "unknown": 4}
 
 
 def zoo_server(*arguments, launch=(), **options):

@@ -358,12 +358,12 @@ def session_password(session):
 class Socket:
     """A TCP connection that is read frame by frame."""
 
-    def __init__(self, host, port, timeout=5.0):
+    def __init__(self, host, port, timeout=5.0, source=None):
         # Grows in place. Otherwise each chunk of a large frame would copy the whole buffer.
         self.pending = bytearray()
         self.ended = False
         try:
-            self.sock = socket.create_connection((host, port), timeout=timeout)
+            self.sock = socket.create_connection((host, port), timeout=timeout, source_address=source and (source, 0))
             self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except (ConnectionResetError, BrokenPipeError):
             # The server accepted and closed the connection before `connect` returned. Some kernels report that here.

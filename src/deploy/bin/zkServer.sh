@@ -43,6 +43,17 @@ running_pid() {
     echo "$pid"
 }
 
+# Prints the id of a server that has locked the data directory, such as one from `start-foreground`.
+locking_pid() {
+    local lock=$data_dir/zoo-1/.zoo-server.lock pid file
+    pid=$(cat "$lock" 2>/dev/null)
+    [[ $pid =~ ^[1-9][0-9]*$ && $(tr '\0' ' ' 2>/dev/null <"/proc/$pid/cmdline") =~ zoo-server\ run\  ]] || return
+    for file in "/proc/$pid/fd/"*; do
+        [[ $file -ef $lock ]] && echo "$pid" && return
+    done
+    return 1
+}
+
 # Many containers have no process that reaps children, so a zombie without other threads counts as ended.
 has_ended() {
     ! kill -0 "$1" 2>/dev/null || [[ $(cat "/proc/$1/status" 2>/dev/null) == *$'State:\tZ'*$'Threads:\t1\n'* ]]
@@ -83,11 +94,12 @@ start() {
 stop() {
     local pid deadline=$((SECONDS + STOP_SECONDS_MAX))
     echo -n "Stopping zookeeper ... "
-    if [[ ! -f $ZOOPIDFILE ]]; then
+    pid=$(running_pid || locking_pid)
+    if [[ -z $pid && ! -f $ZOOPIDFILE ]]; then
         echo "no zookeeper to stop (could not find file $ZOOPIDFILE)"
         return
     fi
-    if pid=$(running_pid); then
+    if [[ -n $pid ]]; then
         kill "$pid" || fail "cannot stop process $pid; run this command as the server's user"
         until has_ended "$pid"; do
             ((SECONDS < deadline)) || fail "process $pid still runs after $STOP_SECONDS_MAX s; see $output"
@@ -106,7 +118,7 @@ reported() {
 status() {
     local report address mode
     # Apache takes the TLS settings of this command from the server's flags, too.
-    report=$(JVMFLAGS="$SERVER_JVMFLAGS $JVMFLAGS" zoo-server status --config "$ZOOCFG" --timeout 5000 --json)
+    report=$(JVMFLAGS="$SERVER_JVMFLAGS $JVMFLAGS" zoo-server status --alone --config "$ZOOCFG" --timeout 5000 --json)
     [[ -n $report ]] || exit 1
     address=$(reported address)
     echo "Client port found: ${address##*:}. Client address: ${address%:*}."

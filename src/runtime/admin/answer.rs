@@ -363,7 +363,7 @@ fn srvr(out: &mut String, status: &Status, with_clients: bool) {
         let [last, min, max] = leader.proposal_sizes();
         put(out, format_args!("Proposal sizes last/min/max: {last}/{min}/{max}\n"));
     }
-    out.extend(status.health.as_ref().and_then(Health::to_srvr));
+    out.extend(status.health.as_ref().map(Health::to_srvr));
 }
 
 /// Averages microsecond values and formats the result in milliseconds.

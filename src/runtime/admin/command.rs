@@ -1,5 +1,5 @@
 //! The commands of Apache's AdminServer (`Commands`): their names, and the fields `command` and `error` that their JSON
-//! responses share.
+//! responses share. `top` and `limit` are our own.
 
 use super::four_letter::FourLetterCommand;
 use super::json::{Fields, Json};
@@ -59,6 +59,7 @@ commands! {
     IsReadOnly = "is_read_only" | "isro", Isro;
     LastSnapshot = "last_snapshot" | "lsnp", Dirs;
     Leader = "leader" | "lead", Srvr;
+    Limit = "limit", Isro;
     Monitor = "monitor" | "mntr", Mntr;
     ObserverConnectionStatReset = "observer_connection_stat_reset" | "orst", Srvr;
     Observers = "observers" | "obsr", Srvr;
@@ -71,6 +72,7 @@ commands! {
     StatReset = "stat_reset" | "srst", Srst;
     Stats = "stats" | "stat", Stat;
     SystemProperties = "system_properties" | "sysp", Conf;
+    Top = "top", Gtmk;
     VotingView = "voting_view", Conf;
     WatchSummary = "watch_summary" | "wchs", Wchs;
     Watches = "watches" | "wchc", Wchc;
@@ -89,9 +91,11 @@ impl Command {
             self,
             Self::Environment
                 | Self::GetTraceMask
+                | Self::Limit
                 | Self::Restore
                 | Self::SetTraceMask
                 | Self::SystemProperties
+                | Self::Top
                 | Self::ZabState
         )
     }
@@ -101,6 +105,7 @@ impl Command {
         matches!(
             self,
             Self::ConnectionStatReset
+                | Self::Limit
                 | Self::ObserverConnectionStatReset
                 | Self::Restore
                 | Self::SetTraceMask

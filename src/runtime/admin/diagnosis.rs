@@ -14,6 +14,7 @@ pub struct Diagnosis {
     /// The member's trust state.
     pub trust: Trust,
     /// The voters whose votes are missing or do not count.
+    #[serde(deserialize_with = "wire::list::<_, _, MEMBERS_MAX>")]
     pub waits_for: Vec<ServerId>,
     /// `None` if the member has a leader and is up to date.
     #[serde(flatten)]
@@ -94,6 +95,8 @@ impl Diagnosis {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
+
     use super::*;
     use crate::admin::srvr::TEXT_CHARS_MAX;
 
@@ -103,9 +106,7 @@ mod tests {
             Some(Explanation { wait: Wait::Election, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
         let waiting = Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2), ServerId(3)], explanation };
         for diagnosis in [waiting, Diagnosis::default()] {
-            let mut object = json!({ "reason": "the state's reason" });
-            Diagnosis::add_to_json(Some(&diagnosis), &mut object);
-            assert_eq!(Diagnosis::from_json(&object).as_ref(), Some(&diagnosis));
+            assert_eq!(from_value::<Diagnosis>(json!(diagnosis)).unwrap(), diagnosis);
             assert_eq!(Diagnosis::from_mntr(&diagnosis.to_mntr()), Some(diagnosis));
         }
     }
@@ -115,8 +116,8 @@ mod tests {
         let long = "x".repeat(10_000);
         let object =
             json!({ "trust": "empty", "waits_for": vec![1; 10_000], "wait": "new", "reason": long, "remedy": long });
-        let Diagnosis { waits_for, explanation, .. } = Diagnosis::from_json(&object).unwrap();
+        let Diagnosis { waits_for, explanation, .. } = from_value(object).unwrap();
         assert_eq!((waits_for.len(), explanation.unwrap().remedy.len()), (MEMBERS_MAX, TEXT_CHARS_MAX));
-        assert_eq!(Diagnosis::from_json(&json!({ "trust": "blind" })), None);
+        assert!(from_value::<Diagnosis>(json!({ "trust": "blind", "waits_for": [] })).is_err());
     }
 }

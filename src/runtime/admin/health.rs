@@ -5,6 +5,7 @@
 //! judgments of several servers.
 
 mod formats;
+mod named;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -14,12 +15,16 @@ use serde::{Deserialize, Serialize};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::replica::message::ServingState;
 
+pub use self::named::{LimitStatus, NearlyFull};
 pub use self::state::{Level, State};
 pub use self::warning::{LAG_MAX, Space, Warning};
 use super::backup::BackupStatus;
 use super::diagnosis::{Diagnosis, Explanation};
 use super::scrub::ScrubStatus;
 use super::wire;
+
+/// A server reports at most this many limits or nearly full znodes. More are not read.
+const NAMED_MAX: usize = 64;
 
 /// The health of one server. A field is `None` if it is unknown or does not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +60,12 @@ pub struct Health {
     /// Problems that need an operator, whether or not the server is ready.
     #[serde(rename = "warning_names", default, deserialize_with = "Warning::deserialize_all")]
     pub warnings: Vec<Warning>,
+    /// The znodes behind two of the warnings.
+    #[serde(default, deserialize_with = "wire::list::<_, _, NAMED_MAX>")]
+    pub nearly_full: Vec<NearlyFull>,
+    /// The limits on clients. They are the operator's decision, and therefore no warning.
+    #[serde(default, deserialize_with = "wire::list::<_, _, NAMED_MAX>")]
+    pub limits: Vec<LimitStatus>,
     /// On a member: its trust state, and why it waits.
     #[serde(flatten)]
     pub diagnosis: Option<Diagnosis>,
@@ -77,8 +88,18 @@ impl Health {
             backup: None,
             scrub: None,
             warnings: Vec::new(),
+            nearly_full: Vec::new(),
+            limits: Vec::new(),
             diagnosis: None,
         }
+    }
+
+    /// Removes the names of clients and znodes.
+    #[must_use]
+    pub fn without_names(mut self) -> Self {
+        self.nearly_full.iter_mut().for_each(|znode| znode.path = None);
+        self.limits.iter_mut().for_each(|limit| limit.client = None);
+        self
     }
 
     /// The member's own explanation. `None` in a state that has another cause, such as a hanging disk.

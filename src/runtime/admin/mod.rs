@@ -34,6 +34,7 @@ pub mod report;
 pub mod scrub;
 pub mod srvr;
 pub mod status;
+pub mod top;
 pub mod verdict;
 pub mod version;
 pub mod wire;

@@ -1,14 +1,17 @@
 //! Judges an ensemble by the health of its servers, for `zoo-server status` and the web console.
 //!
 //! The two callers know different things. The console has the configuration and evidence about every member, while
-//! `status` has only the responses of the addresses that it was given. More knowledge makes the wording more precise.
+//! `status` has only the responses of the addresses that it was given or has found. More knowledge makes the wording more precise.
 //! The rules for the level are the same.
 
 mod outage;
 mod problems;
 mod server;
+mod stop;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
@@ -16,6 +19,7 @@ use zoo_core::replica::message::ServingState;
 use self::problems::Problem;
 use self::server::names;
 pub use self::server::{Finding, Port, Server};
+pub use self::stop::CanStop;
 use super::health::Level;
 
 /// A summary of the ensemble's health, with advice for each problem.
@@ -23,6 +27,8 @@ use super::health::Level;
 pub struct Verdict {
     /// Whether clients can write, and whether anything needs an operator.
     pub level: Level,
+    /// False if nothing is known to be wrong, but a member may be down. Such a verdict must not count as healthy.
+    pub is_certain: bool,
     /// One or two words, such as "No quorum".
     pub title: &'static str,
     /// Why the ensemble has this level. Each reason is a clause in lower case. There is at least one.
@@ -82,6 +88,11 @@ impl Ensemble<'_> {
         self.leader()?.health()?.synced_voters
     }
 
+    /// Whether the leader has reported that all voters are in sync with it.
+    fn has_all_voters(&self) -> bool {
+        self.synced_voters().zip(self.voters()).is_some_and(|(synced, voters)| synced >= voters)
+    }
+
     fn is_standalone(&self) -> bool {
         self.membership.is_none() && self.working().all(|server| server.role() == Some(ServingState::Standalone))
     }
@@ -92,41 +103,48 @@ impl Ensemble<'_> {
             all => all.iter().map(Problem::advice).collect(),
         };
         let reasons = problems.into_iter().map(|problem| problem.reason).collect();
-        Verdict { level, title, reasons, detail: detail.to_owned(), advice, voters: self.voters() }
+        Verdict { level, is_certain: true, title, reasons, detail: detail.to_owned(), advice, voters: self.voters() }
     }
 
     fn healthy(&self) -> Verdict {
-        let unknown = || self.servers.iter().filter(|server| server.finding == Finding::Unknown);
-        let (title, reason, advice) = if unknown().next().is_some() {
-            let advice = "Open the leader's console, or set admin.console.members to tell this server where to ask.";
-            let reason = format!("the ensemble has a leader, but the role of {} is unknown", names(unknown(), "and"));
-            ("Serving", reason, vec![advice.to_owned()])
-        } else {
-            ("Healthy", self.all_serving(), Vec::new())
-        };
-        let (detail, voters) = (self.tolerance(), self.voters());
-        Verdict { level: Level::Healthy, title, reasons: vec![reason], detail, advice, voters }
+        let (detail, voters, doubt) = (self.tolerance(), self.voters(), self.doubt());
+        let (is_certain, title) = (doubt.is_none(), if doubt.is_none() { "Healthy" } else { "Serving" });
+        let advice = doubt.iter().map(|_| match self.membership {
+            Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
+            None => "Name the admin ports of all members, or add --alone to judge only the servers that you name.",
+        });
+        let advice = advice.map(str::to_owned).collect();
+        let reasons = vec![doubt.unwrap_or_else(|| self.all_serving())];
+        Verdict { level: Level::Healthy, is_certain, title, reasons, detail, advice, voters }
+    }
+
+    /// Why a member may be down, although all that were asked are healthy.
+    fn doubt(&self) -> Option<String> {
+        let is_unknown = |own: &&Server| own.finding == Finding::Unknown && !(own.is_voter && self.has_all_voters());
+        if self.servers.iter().any(|server| is_unknown(&server)) {
+            let unknown = names(self.servers.iter().filter(is_unknown), "and");
+            return Some(format!("the ensemble has a leader, but the role of {unknown} is unknown"));
+        }
+        let votes = |server: &&Server| matches!(server.role(), Some(ServingState::Leading | ServingState::Following));
+        let asked =
+            self.working().filter(votes).filter_map(|server| server.health()?.id).collect::<BTreeSet<_>>().len();
+        match self.voters() {
+            _ if self.membership.is_some() || self.is_standalone() || self.has_all_voters() => None,
+            Some(voters) if asked as u64 >= voters => None,
+            Some(voters) => {
+                Some(format!("the ensemble has a quorum, but only {asked} of its {voters} voters were asked"))
+            }
+            None => Some("the ensemble has a quorum, but its other members could not be found".to_owned()),
+        }
     }
 
     fn all_serving(&self) -> String {
-        let asked = self
-            .working()
-            .filter(|server| matches!(server.role(), Some(ServingState::Leading | ServingState::Following)))
-            .count();
         match (self.membership.map(|_| self.servers.len()), self.voters()) {
-            _ if self.is_standalone() => "the server serves clients".to_owned(),
+            (None, Some(voters)) if !self.is_standalone() => format!("{voters} of {voters} voters are in the quorum"),
+            (None, _) => "the server serves clients".to_owned(),
             (Some(1), _) => "the only server is in service".to_owned(),
             (Some(2), _) => "both servers are in service".to_owned(),
             (Some(count), _) => format!("all {count} servers are in service"),
-            (None, Some(voters)) if self.synced_voters().is_some() || asked as u64 >= voters => {
-                format!("{voters} of {voters} voters are in the quorum")
-            }
-            (None, Some(voters)) => {
-                format!("the ensemble has a quorum; only {asked} of its {voters} voters were asked")
-            }
-            (None, None) => {
-                "the ensemble has a quorum; ask the admin ports for warnings and the number of voters".to_owned()
-            }
         }
     }
 

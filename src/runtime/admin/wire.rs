@@ -28,18 +28,23 @@ pub fn optional_text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String
     Ok(Option::<String>::deserialize(from)?.as_deref().map(shortened))
 }
 
+/// Reads a list, and keeps at most `MAX` items.
+pub fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(from: D) -> Result<Vec<T>, D::Error> {
+    Ok(Vec::deserialize(from)?.into_iter().take(MAX).collect())
+}
+
 /// Defines a module that writes a value as a plainer one, and reads it back.
 macro_rules! written_as {
     ($($name:ident: $value:ty => $plain:ty, $write:expr, $read:expr;)*) => {$(
         pub(super) mod $name {
             use super::*;
 
-            pub fn serialize<S: Serializer>(value: &$value, to: S) -> Result<S::Ok, S::Error> {
+            pub(crate) fn serialize<S: Serializer>(value: &$value, to: S) -> Result<S::Ok, S::Error> {
                 let write: fn($value) -> $plain = $write;
                 write(*value).serialize(to)
             }
 
-            pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<$value, D::Error> {
+            pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<$value, D::Error> {
                 let read: fn($plain) -> $value = $read;
                 Deserialize::deserialize(from).map(read)
             }

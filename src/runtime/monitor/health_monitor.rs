@@ -18,7 +18,7 @@ use crate::rt::backend::Choice;
 use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
 use crate::admin::backup::BackupStatus;
-use crate::admin::health::{Health, LAG_MAX, State, Warning};
+use crate::admin::health::{Health, LAG_MAX, NearlyFull, State, Warning};
 use crate::admin::scrub::ScrubStatus;
 
 /// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
@@ -42,6 +42,7 @@ pub(crate) struct HealthMonitor {
     replica: Mutex<Arc<Published>>,
     /// The state of the archive, and when it was published.
     backup: Mutex<Option<(BackupStatus, Instant)>>,
+    nearly_full: Mutex<Vec<NearlyFull>>,
     disk: Arc<DiskActivity>,
     io: Choice,
     id: Option<ServerId>,
@@ -94,6 +95,7 @@ impl HealthMonitor {
             id: condition.ensemble.is_some().then_some(id),
             replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now })),
             backup: Mutex::default(),
+            nearly_full: Mutex::default(),
             disk,
             io,
             leader_serves: options.leader_serves,
@@ -127,6 +129,11 @@ impl HealthMonitor {
         *self.backup.lock().unwrap_or_else(PoisonError::into_inner) = Some((status, now));
     }
 
+    /// Publishes the znodes that approach a limit, unless a health check is reading them. A shard must not wait for that.
+    pub(crate) fn try_publish_nearly_full(&self, znodes: Vec<NearlyFull>) {
+        _ = self.nearly_full.try_lock().map(|mut published| *published = znodes);
+    }
+
     /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
     /// ensemble member may serve clients (see `shard::lease`).
     pub(crate) fn health(&self, lease: Instant, now: Instant) -> Health {
@@ -155,6 +162,7 @@ impl HealthMonitor {
             disk: self.disk.space(),
             backup: backup.map(|(status, published)| status.aged(now.since(published))),
             scrub: self.disk.scrub(now),
+            nearly_full: self.nearly_full.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             diagnosis: ensemble.map(diagnose),
             ..Health::new(state)
         };
@@ -177,6 +185,7 @@ impl HealthMonitor {
             Warning::BackupLate => health.backup.as_ref().is_some_and(BackupStatus::is_late),
             Warning::DataDamaged => health.scrub.is_some_and(|scrub| scrub.unrepaired > 0),
             Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
+            Warning::SequenceHigh | Warning::ListLong => health.nearly_full.iter().any(|own| own.warning == *warning),
             Warning::Unknown => false,
         };
         Warning::ALL.into_iter().filter(applies).collect()

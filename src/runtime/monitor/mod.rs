@@ -8,6 +8,7 @@
 //! | `recorded` | merges the measurements of all threads, and derives Apache's other metrics |
 //! | `status_reports`, `summary` | merge an answer into a status, or into the console's sample |
 //! | [`listings`], `list_query`, `watch_list` | lists of connections and watches, and their memory limit |
+//! | [`top`] | who causes the load, and what fills the tree |
 //! | `health_monitor`, `diagnosis` | judge the server's health, and explain why a member waits |
 //! | [`disk_monitor`], `space_monitor` | warn of a slow or hanging disk, and measure its free space |
 //! | `info` | what is fixed at startup |
@@ -25,6 +26,7 @@ pub(crate) mod recorded;
 pub(crate) mod space_monitor;
 pub(crate) mod status_reports;
 mod summary;
+pub mod top;
 mod watch_list;
 
 pub use info::ServerInfo;

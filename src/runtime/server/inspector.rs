@@ -1,6 +1,7 @@
 //! Lets the operator interfaces (admin commands, metrics, health checks and web console) query a running server from
 //! other threads.
 
+mod clients;
 mod console;
 
 use std::sync::atomic::Ordering;
@@ -62,6 +63,12 @@ impl Inspector {
 
     /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
     pub fn health(&self) -> Health {
+        self.health_with_names().without_names()
+    }
+
+    /// Like [`Self::health`], for a reader who may see the tree. It names the limited clients, and the nearly full znodes as far
+    /// as everybody may read them.
+    pub fn health_with_names(&self) -> Health {
         let health = self.shared.health();
         if self.shards[0].is_closed() { Health { state: State::Stopping, ..health } } else { health }
     }

@@ -463,6 +463,9 @@ impl Server {
         let health_monitor =
             HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
+        for limit in &options.shard.core.limits {
+            shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
+        }
         let memory = Memory::find().with_folders([&options.log_folder, &options.snapshot_folder]);
         shared.listings.fit_into(memory.usage());
         let mut server = Self {

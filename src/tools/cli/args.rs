@@ -1,6 +1,7 @@
 //! Defines the subcommands, flags and help texts of `zoo-server`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use zoo_core::ids::Zxid;
@@ -9,11 +10,13 @@ use super::backup::BackupCommand;
 use super::bench::BenchArgs;
 use super::certs::CertsArgs;
 use super::client_tls::TlsArgs;
+use super::limit::LimitArgs;
 use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
 use super::sessions::SessionArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
+use super::top::TopArgs;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -23,6 +26,7 @@ Examples:
   zoo-server run -D clientPort=0 --check    print the effective configuration and exit
   zoo-server shell -server localhost:2181 ls /
   zoo-server status zk1,zk2,zk3             roles and health of an ensemble
+  zoo-server top zk1                        who causes the load
   zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
   zoo-server backup list s3://bucket/zk     what an archive can restore
   zoo-server log verify data                check the transaction log for damage and gaps
@@ -35,7 +39,7 @@ Exit codes:
   1  failure at runtime, or a command found a problem
   2  invalid command line or configuration
   3  the data folder cannot be used; for `status`, no quorum or no response
-  4  the admin port cannot be opened";
+  4  the admin port cannot be opened; for `status`, it cannot tell";
 
 /// A coordination server that every ZooKeeper client can use unchanged.
 #[derive(Clone, Debug, Parser)]
@@ -57,6 +61,10 @@ pub(super) enum Command {
     Shell(ShellArgs),
     /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
     Status(StatusArgs),
+    /// Show which clients, paths and operations cause the load, and which subtrees fill the tree.
+    Top(TopArgs),
+    /// Limit the requests or bytes per second of one client, in an emergency.
+    Limit(LimitArgs),
     /// Move the leadership to another member, without an election. Clients keep their connections.
     Transfer(TransferArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
@@ -94,22 +102,24 @@ pub(super) enum Command {
 
 const STATUS_AFTER_HELP: &str = "\
 Examples:
-  zoo-server status                                the server on this machine
+  zoo-server status                                the ensemble of the server on this machine
   zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
-  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which report more details
+  zoo-server status zk1:8080                       an admin port, which reports more details
   zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
+  zoo-server status --can-stop 2 --wait && systemctl restart zoo-server
 
 Exit codes:
-  0  healthy
-  1  degraded: clients can write, but a server is down, not ready or has a warning
+  0  healthy; with --can-stop: yes
+  1  degraded: clients can write, but a server is down, not ready or has a warning; with --can-stop: no
   2  invalid command line
-  3  unavailable: clients cannot write, or no server responds";
+  3  unavailable: clients cannot write, or no server responds
+  4  unknown: a member cannot be found or asked, so it may be down";
 
 /// Options of `status`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = STATUS_AFTER_HELP)]
 pub(super) struct StatusArgs {
-    /// The client ports or admin ports to query. A host without a port means port 2181. Without arguments, queries
+    /// The client ports or admin ports to query. The other members are found and queried too. A host without a port means port 2181. Without arguments, queries
     /// 127.0.0.1:8080, and falls back to 127.0.0.1:2181 if port 8080 returns no status.
     #[arg(value_name = "HOST:PORT,...")]
     pub(super) servers: Vec<String>,
@@ -118,16 +128,34 @@ pub(super) struct StatusArgs {
     #[arg(long, value_name = "ZOO_CFG", conflicts_with = "servers")]
     pub(super) config: Option<PathBuf>,
 
+    /// Judge only the named servers, and do not look for other members.
+    #[arg(long, conflicts_with = "can_stop")]
+    pub(super) alone: bool,
+
+    /// Answer whether the ensemble keeps its quorum without the member that has this id.
+    #[arg(long, value_name = "ID")]
+    pub(super) can_stop: Option<i64>,
+
+    /// Repeat until the exit code would be 0. Give up after 5 minutes, or after TIME, such as 90s.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
+    #[arg(value_parser = parse_wait)]
+    pub(super) wait: Option<Duration>,
+
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub(super) json: bool,
 
-    /// How long to wait for all servers, in milliseconds.
+    /// How long to wait for each round of responses, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) timeout: u32,
 
     #[command(flatten)]
     pub(super) tls: TlsArgs,
+}
+
+/// A number without a unit means seconds.
+pub(super) fn parse_wait(text: &str) -> Result<Duration, humantime::DurationError> {
+    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
 const TRANSFER_AFTER_HELP: &str = "\

@@ -14,6 +14,7 @@ use zoo_core::storage::snapshot::snapshot_name;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::live_folder::LiveFolder;
 
+use super::logging::print_error;
 use crate::config::{self, APACHE_FOLDER};
 
 /// A file of the log.
@@ -92,6 +93,12 @@ impl Target {
         // Use this server's subfolder (`zoo-1`) if it has data, and otherwise try Apache's (`version-2`). A subfolder
         // can exist without data, because a failed start may leave an empty one behind.
         let inner = [config::folder(path), path.join(APACHE_FOLDER)].into_iter().find(|inner| has_data(inner));
+        if inner.as_ref().is_some_and(|inner| !inner.ends_with(APACHE_FOLDER)) && has_data(&path.join(APACHE_FOLDER)) {
+            print_error(format_args!(
+                "zoo-server: skipping Apache's files; to read them, name {}",
+                path.join(APACHE_FOLDER).display()
+            ));
+        }
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }
 

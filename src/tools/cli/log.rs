@@ -11,6 +11,7 @@ use zoo_core::storage::apache;
 use zoo_core::storage::dump::{self, LogItem};
 use zoo_core::storage::log::LogIndex;
 use zoo_core::storage::recovery;
+use zoo_core::storage::startup::HAS_LOG;
 use zoo_core::wire::txn::TxnRecord;
 use zoo_runtime::rt::live_folder::LiveFolder;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
@@ -32,10 +33,9 @@ pub(super) fn run(command: &LogCommand) -> ExitCode {
 /// Flushes the output, reports any error and returns the exit code.
 pub(super) fn finish(result: Result<bool, Problem>, out: &mut impl Write) -> ExitCode {
     let flushed = out.flush();
-    match result {
-        Ok(true) if flushed.is_ok() => ExitCode::SUCCESS,
-        // The command found damage, or the program that reads its output closed the pipe.
-        Ok(_) => ExitCode::from(EXIT_FAILED),
+    match result.and_then(|is_valid| Ok(flushed.map(|()| is_valid)?)) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) => {
             print_error(format_args!("zoo-server: standard output: {error}"));
@@ -194,7 +194,7 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
     // The log may have gaps even if each file is intact: a file may be missing or truncated.
     if target.file.is_none() {
         let is_own = matches!(logs[0], LogFile::Own(_));
-        let verified = if is_own { verify_own(&mut disk) } else { verify_apache(&target.folder) };
+        let verified = if is_own { verify_own(&target.folder, &mut disk) } else { verify_apache(&target.folder) };
         is_valid &= verified.is_ok();
         if args.json {
             let problem = verified.as_ref().err();
@@ -284,7 +284,7 @@ impl fmt::Display for Verified {
 /// Verifies a log in this server's format, in two steps. The first step reads the whole log as recovery does. It checks
 /// the file `log.marker`, and checks that each segment continues the previous one. The second step rebuilds the tree,
 /// and compares the tree's digest with the digest stored in each record.
-fn verify_own(disk: &mut LiveFolder) -> Result<Verified, String> {
+fn verify_own(folder: &Path, disk: &mut LiveFolder) -> Result<Verified, String> {
     let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut replay = index.replay(from).map_err(|error| error.to_string())?;
@@ -303,6 +303,9 @@ fn verify_own(disk: &mut LiveFolder) -> Result<Verified, String> {
     // present, as can happen in a separate dataLogDir.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;
     let is_digest_checked = from == Zxid::ZERO || snapshots.iter().any(|&zxid| zxid >= from);
+    if !is_digest_checked && folder.join(HAS_LOG).exists() {
+        return Err(format!("it begins after {from}, and no snapshot holds the transactions before that"));
+    }
     if is_digest_checked {
         let how = recovery::Options { is_member: false, ..recovery::Options::default() };
         let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(|error| error.to_string())?;

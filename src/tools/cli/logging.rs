@@ -192,10 +192,25 @@ impl Write for Line {
     }
 }
 
-/// Writes to standard output, and adds no newline. Errors are ignored, because a closed output must not stop the server.
+/// The first error of a write to standard output.
+static LOST_OUTPUT: OnceLock<io::Error> = OnceLock::new();
+
+/// Writes to standard output, and adds no newline. An error is only noted, because a closed output must not stop the server.
 pub(super) fn print_text(text: &str) {
     let mut out = io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    note_output(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
+}
+
+/// Notes the result of a write to standard output. A reader that has closed its pipe wants no more, so nothing is lost.
+pub(super) fn note_output(result: io::Result<()>) {
+    if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
+        _ = LOST_OUTPUT.set(error);
+    }
+}
+
+/// Why the command's output is incomplete, if it is.
+pub(super) fn lost_output() -> Option<&'static io::Error> {
+    LOST_OUTPUT.get()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod backup;
 mod bench;
 mod certs;
 mod client_tls;
+mod columns;
 mod configure;
 mod dashboard;
 mod describe;
@@ -14,6 +15,7 @@ mod failure;
 mod fault;
 mod folder;
 mod generate;
+mod limit;
 mod log;
 mod log_args;
 mod log_limit;
@@ -33,7 +35,9 @@ mod snapshot;
 mod status;
 mod summary;
 mod supervisor;
+mod survey;
 mod takeover;
+mod top;
 mod transfer;
 mod unprotected;
 
@@ -62,7 +66,13 @@ pub fn main(fault_injection: FaultInjection) -> ExitCode {
         logging::flush();
         return ExitCode::from(EXIT_CONFIG);
     }
-    let code = run_command(cli.command.unwrap_or_else(|| Command::Run(RunArgs::default())), fault_injection);
+    let command = cli.command.unwrap_or_else(|| Command::Run(RunArgs::default()));
+    let is_server = matches!(&command, Command::Run(args) if !args.check);
+    let mut code = run_command(command, fault_injection);
+    if let Some(error) = logging::lost_output().filter(|_| !is_server) {
+        print_error(format_args!("zoo-server: standard output: {error}"));
+        code = if code == ExitCode::SUCCESS { ExitCode::from(EXIT_FAILED) } else { code };
+    }
     logging::flush();
     code
 }
@@ -88,7 +98,9 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
     match command {
         Command::Run(args) => run::run(&args),
         Command::Shell(args) => shell::run(&args),
-        Command::Status(args) => status::run(&args),
+        Command::Status(args) => takeover::ended(status::run(&args)),
+        Command::Top(args) => takeover::ended(top::run(&args)),
+        Command::Limit(args) => takeover::ended(limit::run(&args)),
         Command::Transfer(args) => transfer::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),

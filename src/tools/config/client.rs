@@ -6,6 +6,7 @@ use super::error::{ConfigError, Location};
 use super::listen::Listen;
 use super::notices::NoticeKind;
 use super::settings::Settings;
+use super::sharing;
 use super::throttling::Throttling;
 
 /// Client port and connection limits.
@@ -31,6 +32,12 @@ pub struct ClientConfig {
     /// `zoo.keeperExtensions`: whether clients may use ClickHouse Keeper's operations.
     pub keeper_extensions: bool,
     pub(super) throttling: Throttling,
+    /// `zoo.fairShare`, in bytes.
+    pub(super) share_bytes: usize,
+    /// `zoo.limit.N`.
+    pub(super) limits: Vec<zoo_core::shard::Limit>,
+    /// `zoo.clientMaxBuffer`.
+    pub(super) buffer_bytes: usize,
 }
 
 impl ClientConfig {
@@ -71,6 +78,9 @@ impl ClientConfig {
             four_letter_whitelist: Whitelist::parse(commands.as_deref(), read_only_mode),
             keeper_extensions: settings.boolean("zoo.keeperExtensions", true)?,
             throttling: Throttling::read(settings),
+            share_bytes: sharing::share_bytes(settings)?,
+            limits: sharing::limits(settings)?,
+            buffer_bytes: sharing::client_buffer_bytes(settings, request_len_max)?,
         })
     }
 }

@@ -142,6 +142,7 @@ impl Config {
                 sasl_ids: self.security.sasl.ids.clone(),
                 tls: self.security.tls.as_ref().map(|tls| tls.acceptor.clone()),
                 names: self.security.tls.as_ref().map(|tls| tls.client_names).unwrap_or_default(),
+                buffer_bytes: self.client.buffer_bytes,
             },
             has_panic_paths: false,
         }
@@ -255,6 +256,9 @@ impl Config {
             throttled_op_wait: self.client.throttling.op_wait,
             connection_throttle: (self.client.throttling.connections)
                 .map(|options| Arc::new(ConnectionThrottle::new(options, start.now, start.random[2]))),
+            share_bytes: self.client.share_bytes,
+            limits: self.client.limits.clone(),
+            client_buffer_bytes: self.client.buffer_bytes,
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),

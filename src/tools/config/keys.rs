@@ -41,7 +41,7 @@ pub(super) fn effect(key: &str) -> Effect {
             };
         }
     }
-    let families = ["server.", "group", "weight", "authProvider.", "superUser."];
+    let families = ["server.", "group", "weight", "authProvider.", "superUser.", "zoo.limit."];
     if key == "superUser" || families.iter().any(|family| key.starts_with(family)) {
         return Effect::Applied;
     }
@@ -254,7 +254,9 @@ pub(super) const APPLIED: &[&str] = &[
     "zoo.backup.interval",
     "zoo.backup.keep",
     "zoo.backup.store",
+    "zoo.clientMaxBuffer",
     "zoo.failover",
+    "zoo.fairShare",
     "zoo.io",
     "zoo.keeperExtensions",
     "zoo.log.core",
@@ -478,7 +480,8 @@ mod tests {
 
     /// These keys have an effect, but `APPLIED` does not list them. The function `effect` handles them as special
     /// cases.
-    const FAMILIES: &[&str] = &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N"];
+    const FAMILIES: &[&str] =
+        &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N", "zoo.limit.N"];
 
     /// The first column of every table in the configuration guide.
     fn documented_keys() -> Vec<&'static str> {

@@ -62,6 +62,7 @@ mod secret;
 mod security;
 mod session;
 mod settings;
+mod sharing;
 mod spelling;
 mod storage;
 mod stores;

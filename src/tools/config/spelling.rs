@@ -3,7 +3,7 @@
 use super::keys::known_keys;
 
 /// Keys with a numeric suffix.
-const NUMBERED: &[&str] = &["server", "authProvider", "superUser", "group", "weight"];
+const NUMBERED: &[&str] = &["server", "authProvider", "superUser", "group", "weight", "zoo.limit"];
 
 /// Returns the known key that the operator probably meant by `key`. A key still matches if it has the wrong letter
 /// case, lacks its prefix, or has a few wrong letters.

@@ -7,32 +7,33 @@ use serde_json::{Value, json};
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 
+use super::console::health_for;
 use super::context::Context;
-use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
+use super::exchange::{JSON, Peer, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
 
 /// The states that a readiness request may list in `?allow=` to count them as ready. The operator has chosen the
 /// first two in the configuration. In the others, clients can still read, and may have to delete znodes.
 const ALLOWABLE: [State; 4] = [State::ReadOnly, State::LeaderOnly, State::DiskFull, State::MemoryFull];
 
 /// The liveness probe. It fails only if a restart would help.
-pub(super) fn live(context: &Context, request: &Request) -> Response {
-    respond(context, request, State::is_live, Health::to_json)
+pub(super) fn live(context: &Context, peer: &Peer, request: &Request) -> Response {
+    respond(context, peer, request, State::is_live, Health::to_json)
 }
 
 /// Succeeds only if the server serves clients, or is in a state that the parameter `allow` lists.
-pub(super) fn ready(context: &Context, request: &Request) -> Response {
+pub(super) fn ready(context: &Context, peer: &Peer, request: &Request) -> Response {
     let names = parameter(request, "allow").unwrap_or_default();
     let parse = |name| State::parse(name).filter(|state| ALLOWABLE.contains(state));
     let Some(allowed) = names.split_terminator(',').map(parse).collect::<Option<Vec<_>>>() else {
         let problem = "the parameter allow accepts only read_only, leader_only, disk_full and memory_full";
         return error_text(StatusCode::BAD_REQUEST, problem);
     };
-    respond(context, request, |state| state.is_ready() || allowed.contains(&state), Health::to_json)
+    respond(context, peer, request, |state| state.is_ready() || allowed.contains(&state), Health::to_json)
 }
 
 /// The readiness probe in the format of ClickHouse Keeper.
-pub(super) fn keeper_ready(context: &Context, request: &Request) -> Response {
-    respond(context, request, State::is_ready, |health| {
+pub(super) fn keeper_ready(context: &Context, peer: &Peer, request: &Request) -> Response {
+    respond(context, peer, request, State::is_ready, |health| {
         let details = json!({ "role": health.role.map(ServingState::name), "hasLeader": health.role.is_some() });
         json!({ "status": if health.state.is_ready() { "ok" } else { "fail" }, "details": details })
     })
@@ -40,6 +41,7 @@ pub(super) fn keeper_ready(context: &Context, request: &Request) -> Response {
 
 fn respond(
     context: &Context,
+    peer: &Peer,
     request: &Request,
     passes: impl FnOnce(State) -> bool,
     body: fn(&Health) -> Value,
@@ -47,7 +49,7 @@ fn respond(
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return method_not_allowed("GET, HEAD");
     }
-    let health = context.inspector().map_or(Health::new(State::Starting), |inspector| inspector.health());
+    let health = health_for(context, peer, request.headers()).unwrap_or(Health::new(State::Starting));
     let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     whole(status, JSON, format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")
 }

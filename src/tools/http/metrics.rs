@@ -5,14 +5,17 @@ use std::sync::Arc;
 use hyper::header::{ACCEPT, VARY};
 use hyper::{Method, StatusCode};
 use zoo_runtime::admin::FourLetterCommand;
+use zoo_runtime::admin::health::Health;
 use zoo_runtime::admin::prometheus::{Format, Window};
+use zoo_runtime::monitor::Inspection;
 use zoo_runtime::server::inspector::Unavailable;
 
+use super::console::health_for;
 use super::context::Context;
-use super::exchange::{Request, Response, WithHeader, method_not_allowed, unavailable, whole};
+use super::exchange::{Peer, Request, Response, WithHeader, method_not_allowed, unavailable, whole};
 
 /// Answers a Prometheus scrape. `POST` is allowed because Apache's metrics provider allows it.
-pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Response {
+pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
     if !matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return method_not_allowed("GET, HEAD, POST");
     }
@@ -22,7 +25,11 @@ pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Respons
     let format = Arc::new(Format::negotiate(accept, names.collect()));
     let render = {
         let (context, format) = (context.clone(), format.clone());
-        move |inspection| context.exporter.of_running(inspection, &format)
+        let nearly_full = health_for(&context, peer, request.headers()).map(|own| own.nearly_full).unwrap_or_default();
+        move |mut inspection: Inspection| {
+            inspection.status.health = inspection.status.health.map(|health| Health { nearly_full, ..health });
+            context.exporter.of_running(inspection, &format)
+        }
     };
     let body = match context.inspect(FourLetterCommand::Mntr, render).await {
         Ok(body) => body,

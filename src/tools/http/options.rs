@@ -55,6 +55,8 @@ pub struct ClientRules {
     pub tls: Option<Acceptor>,
     /// What a client's certificate must name.
     pub names: ClientNames,
+    /// The longest response that clients accept (`zoo.clientMaxBuffer`).
+    pub buffer_bytes: usize,
 }
 
 /// Who may run the admin command `snapshot` or `restore`.

@@ -23,10 +23,10 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         inject_panic(context, &path).await;
     }
     match (peer.interface, path.as_str()) {
-        (Interface::Admin, "/health/live") => health::live(context, &request),
-        (Interface::Admin, "/health/ready") => health::ready(context, &request),
-        (Interface::Admin, "/ready") => health::keeper_ready(context, &request),
-        (_, "/metrics") => metrics::respond(context, request).await,
+        (Interface::Admin, "/health/live") => health::live(context, peer, &request),
+        (Interface::Admin, "/health/ready") => health::ready(context, peer, &request),
+        (Interface::Admin, "/ready") => health::keeper_ready(context, peer, &request),
+        (_, "/metrics") => metrics::respond(context, peer, request).await,
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
         (Interface::Admin, path) if let Some(name) = commands::name_in(path, &context.options.command_path) => {
             commands::respond(context, peer, name, request).await

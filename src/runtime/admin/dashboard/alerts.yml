@@ -186,6 +186,29 @@ groups:
           description: >-
             Damage to its data files could go unnoticed until a restart needs them. Read the server's log.
 
+      - alert: ZooSequenceHigh
+        # All members have the same tree. The path is only as long as everybody may read it.
+        expr: max by (job, namespace, path) (zoo_nearly_full_ratio{warning="sequence_high"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The znode {{ $labels.path }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its sequence numbers."
+          description: >-
+            At the end, sequential creates below it fail. Delete the znode and create it again, or move its users to another
+            one. `zoo-server top` gives the whole path.
+
+      - alert: ZooListLong
+        expr: max by (job, namespace, path) (zoo_nearly_full_ratio{warning="list_long"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The children of {{ $labels.path }} in {{ $labels.job }} take {{ $value | humanizePercentage }} of what clients accept."
+          description: >-
+            A client that gets a longer list than its jute.maxbuffer loses its connection. Delete children, or raise that
+            limit and zoo.clientMaxBuffer. `zoo-server top` gives the whole path.
+
       - alert: ZooBackupLate
         expr: zoo:server:warning{warning="backup_late"} == 1
         for: 2m

@@ -5,7 +5,7 @@
 use serde_json::{Value, from_value, json};
 use zoo_core::replica::message::ServingState;
 
-use super::{Health, State, Warning};
+use super::{Health, LimitStatus, NAMED_MAX, State, Warning};
 use crate::admin::backup::BackupStatus;
 use crate::admin::diagnosis::Diagnosis;
 use crate::admin::srvr::{NOT_SERVING, Srvr, field};
@@ -13,6 +13,9 @@ use crate::admin::wire;
 
 /// The label of the line that `srvr` and `stat` add while the server has a fault.
 const SRVR_FAULT: &str = "Health: ";
+
+/// The label of the line that they add while clients are limited.
+const SRVR_LIMITS: &str = "Limits: ";
 
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.
@@ -55,10 +58,12 @@ impl Health {
         self.scrub = from_value(object_of("zk_scrub_", text)).ok();
     }
 
-    /// The last line of `srvr`, which is the only command that a client port allows by default. Without a fault there is
-    /// no such line, so the output is Apache's.
-    pub(in crate::admin) fn to_srvr(&self) -> Option<String> {
-        self.state.is_fault().then(|| format!("{SRVR_FAULT}{}\n", self.state.name()))
+    /// The last lines of `srvr`, which is the only command that a client port allows by default. Without a fault or a limit
+    /// there are none, so the output is Apache's.
+    pub(in crate::admin) fn to_srvr(&self) -> String {
+        let fault = self.state.is_fault().then(|| format!("{SRVR_FAULT}{}\n", self.state.name()));
+        let limits = (!self.limits.is_empty()).then(|| format!("{SRVR_LIMITS}{}\n", self.limits.len()));
+        fault.into_iter().chain(limits).collect()
     }
 
     /// Parses a response to `srvr`. Returns `None` for any other text, such as the message that the command is not
@@ -69,10 +74,12 @@ impl Health {
         }
         let Srvr { mode, zxid, connections, .. } = Srvr::parse(text)?;
         let health = Self::from_mode(mode)?;
+        let limits = field(text, SRVR_LIMITS).and_then(|count| count.parse().ok()).unwrap_or(0);
         Some(Self {
             state: field(text, SRVR_FAULT).map_or(health.state, |name| name.to_owned().into()),
             zxid,
             connections,
+            limits: vec![LimitStatus::default(); NAMED_MAX.min(limits)],
             ..health
         })
     }

@@ -47,6 +47,8 @@ fn complete(state: State) -> Health {
             unrepaired: 23,
         }),
         warnings: Warning::ALL.into(),
+        nearly_full: Vec::new(),
+        limits: Vec::new(),
         diagnosis: Some(Diagnosis::default()),
     }
 }
@@ -94,8 +96,8 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
 fn srvr_shows_a_fault_and_nothing_else() {
     for state in State::ALL {
         let line = complete(state).to_srvr();
-        assert_eq!(line.is_some(), state.is_fault());
-        let read = Health::from_srvr(&format!("Mode: leader\n{}", line.unwrap_or_default())).unwrap();
+        assert_eq!(!line.is_empty(), state.is_fault());
+        let read = Health::from_srvr(&format!("Mode: leader\n{line}")).unwrap();
         assert_eq!(
             (read.state, read.role),
             (if state.is_fault() { state } else { State::Serving }, Some(ServingState::Leading))
@@ -161,4 +163,20 @@ fn the_alert_rules_name_every_warning_and_nothing_unknown() {
     assert_eq!(warnings, all);
     let states = named("{state=");
     assert!(!states.is_empty() && states.iter().all(|name| State::parse(name).is_some()), "{states:?}");
+}
+
+#[test]
+fn names_are_in_the_json_only_until_they_are_removed() {
+    let health = Health {
+        nearly_full: vec![NearlyFull { warning: Warning::ListLong, path: Some("/secret".into()), used: 3, max: 4 }],
+        limits: vec![LimitStatus {
+            client: Some("sasl:secret".into()),
+            bytes: 5.try_into().ok(),
+            ..LimitStatus::default()
+        }],
+        ..complete(State::Serving)
+    };
+    assert_eq!(parsed(&health.to_json()).as_ref(), Some(&health));
+    assert_eq!(Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap().limits.len(), 1);
+    assert!(!format!("{}{}", health.to_mntr(), health.clone().without_names().to_json()).contains("secret"));
 }

@@ -35,6 +35,10 @@ pub enum Warning {
     DataDamaged,
     /// The scrub [is overdue](crate::admin::scrub::ScrubStatus::is_late).
     ScrubLate,
+    /// A znode has used three quarters of its sequence numbers.
+    SequenceHigh,
+    /// A znode's list of children takes three quarters of what clients accept.
+    ListLong,
     /// A warning of a later release. No server reports it about itself.
     #[serde(other)]
     Unknown,
@@ -42,7 +46,7 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings that a server can report about itself.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::DiskFull,
         Self::DiskLow,
         Self::DiskSlow,
@@ -52,6 +56,8 @@ impl Warning {
         Self::BackupLate,
         Self::DataDamaged,
         Self::ScrubLate,
+        Self::SequenceHigh,
+        Self::ListLong,
     ];
 
     /// Parses the [names](Self::name) that another server has sent. The result has each warning at most once.
@@ -120,6 +126,17 @@ impl Warning {
                 "scrub_late",
                 "the scrub is overdue",
                 "Check the server's log, and whether the disk can read all data files within zoo.scrub.interval.",
+            ),
+            Self::SequenceHigh => (
+                "sequence_high",
+                "a znode is running out of sequence numbers",
+                "`zoo-server top` names the znode. Delete it and create it again, or move its users to another one.",
+            ),
+            Self::ListLong => (
+                "list_long",
+                "a znode's list of children is getting too long for clients",
+                "`zoo-server top` names the znode. Delete children, or raise jute.maxbuffer on the clients and set \
+                 zoo.clientMaxBuffer to that value.",
             ),
             Self::Unknown => (
                 "unknown",

@@ -6,7 +6,7 @@ use zoo_core::wire::trust::Trust;
 use super::family::{Family, Series, Value, counter, gauge};
 use crate::admin::backup::BackupStatus;
 use crate::admin::diagnosis::{Diagnosis, Explanation};
-use crate::admin::health::{Health, State, Warning};
+use crate::admin::health::{Health, NearlyFull, State, Warning};
 use crate::admin::scrub::ScrubStatus;
 
 pub(super) fn families(health: &Health) -> Vec<Family> {
@@ -18,11 +18,26 @@ pub(super) fn families(health: &Health) -> Vec<Family> {
             .by("state", states.map(|state| (state.name(), state == health.state))),
         gauge("zoo_health_warning", "1 for each present warning, 0 for the others.")
             .by("warning", Warning::ALL.map(|warning| (warning.name(), health.warnings.contains(&warning)))),
+        gauge("zoo_client_limits", "The limits that an operator has set on clients.").with(health.limits.len() as u64),
+        of_nearly_full(&health.nearly_full),
     ];
     families.extend(health.diagnosis.iter().flat_map(|diagnosis| of_diagnosis(diagnosis, health.explanation())));
     families.extend(health.backup.iter().flat_map(of_backup));
     families.extend(health.scrub.into_iter().flat_map(of_scrub));
     families
+}
+
+fn of_nearly_full(znodes: &[NearlyFull]) -> Family {
+    let mut family = gauge("zoo_nearly_full_ratio", "How much of a limit a znode has used, from three quarters on.");
+    for znode in znodes {
+        let labels =
+            vec![("warning", znode.warning.name().to_owned()), ("path", znode.path.clone().unwrap_or_default())];
+        // Hidden paths may be equal. The fullest znode comes first.
+        if family.series.iter().all(|series| series.labels != labels) {
+            family.series.push(Series { labels, value: Value::Number(znode.ratio()) });
+        }
+    }
+    family
 }
 
 fn of_diagnosis(diagnosis: &Diagnosis, explanation: Option<&Explanation>) -> [Family; 3] {

@@ -103,6 +103,6 @@ impl Ensemble<'_> {
     fn unavailable(&self, title: &'static str, reason: String, detail: &str, mut advice: Vec<String>) -> Verdict {
         advice.extend(self.servers.iter().filter_map(needing_operator).map(|problem| problem.advice()));
         let (level, voters) = (Level::Unavailable, self.voters());
-        Verdict { level, title, reasons: vec![reason], detail: detail.to_owned(), advice, voters }
+        Verdict { level, is_certain: true, title, reasons: vec![reason], detail: detail.to_owned(), advice, voters }
     }
 }

@@ -40,7 +40,7 @@ pub struct Server {
     pub name: String,
     /// What is known about its health.
     pub finding: Finding,
-    /// The server's id in the membership. This field and the following ones matter only if the membership is known.
+    /// The server's id in the membership. This field and the following ones are set only if the membership is known.
     pub id: Option<ServerId>,
     /// The server's host in the membership.
     pub host: String,

@@ -45,7 +45,7 @@ fn of_members(findings: &[Finding]) -> Verdict {
 /// The verdict of `status`.
 fn of_addresses(findings: &[Finding]) -> String {
     let verdict = Verdict::of(&servers(findings), None);
-    format!("{}: {}", verdict.level.name(), verdict.reasons.join("; "))
+    format!("{}: {}", if verdict.is_certain { verdict.level.name() } else { "unknown" }, verdict.reasons.join("; "))
 }
 
 #[test]
@@ -55,8 +55,11 @@ fn a_verdict_claims_only_what_is_known() {
     assert_eq!(of_addresses(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
     assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
     assert_eq!(
-        of_addresses(&[serving(ServingState::Following), serving(ServingState::Observing)]),
-        "healthy: the ensemble has a quorum; only 1 of its 3 voters were asked"
+        of_addresses(&vec![
+            reported(Health { id: Some(ServerId(1)), ..with(ServingState::Following, State::Serving) });
+            3
+        ]),
+        "unknown: the ensemble has a quorum, but only 1 of its 3 voters were asked"
     );
     assert_eq!(of_addresses(&[leader(3), Finding::Unreachable]), "degraded: server 2 is unreachable");
     assert_eq!(
@@ -176,4 +179,29 @@ fn the_backup_guide_has_the_section_that_the_advice_names() {
     let verdict = of_members(&[reported(Health::new(State::Electing)), Finding::Down, Finding::Down]);
     let section = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
     assert!(include_str!("../../../guide/backup.md").contains(&format!("## {section}\n")));
+}
+
+#[test]
+fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
+    use Finding::{Unknown, Unreachable};
+    let leader = |synced| reported(Health { synced_voters: synced, ..with(ServingState::Leading, State::Serving) });
+    let warning =
+        |warning| reported(Health { warnings: vec![warning], ..with(ServingState::Following, State::Serving) });
+    let follower = || serving(ServingState::Following);
+    for (findings, expected) in [
+        (vec![leader(None), follower(), follower()], "yyy"),
+        (vec![leader(Some(3)), follower(), Unreachable], "nny"),
+        (vec![leader(None), follower(), Unknown], "??y"),
+        (vec![leader(Some(3)), Unknown, Unknown], "yyy"),
+        (vec![leader(None), warning(Warning::ListLong), warning(Warning::DiskFull)], "nny"),
+        (vec![leader(None), follower(), follower(), follower(), Unreachable], "yyyyy"),
+        (vec![leader(None), follower()], "nn"),
+    ] {
+        let answer = |id| match CanStop::of(&servers(&findings), &membership(findings.len()), ServerId(id)) {
+            CanStop::Yes(_) => 'y',
+            CanStop::No(_) => 'n',
+            CanStop::Unknown(_) => '?',
+        };
+        assert_eq!((1..=findings.len() as i64).map(answer).collect::<String>(), expected, "{findings:?}");
+    }
 }

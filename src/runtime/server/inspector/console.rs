@@ -52,20 +52,6 @@ impl Inspector {
         Ok(all)
     }
 
-    /// Closes about `percent` percent of the client connections, and returns their number. Their sessions stay.
-    ///
-    /// # Errors
-    /// If the server is stopping, or if a shard's inbox is full. Other shards may have closed connections by then.
-    pub async fn shed_connections(&self, percent: u8) -> Result<u64, Unavailable> {
-        let mut closed = 0;
-        for shard in self.shards.iter() {
-            let (reply, answer) = oneshot::channel();
-            send(shard, ToShardInbox::ShedConnections(percent, reply))?;
-            closed += answer.await.map_err(|_| Unavailable::Stopping)?;
-        }
-        Ok(closed)
-    }
-
     /// Hands a nonblocking stream socket to the server. The server treats it as a client connection from `peer` that
     /// has already authenticated as `identities`. The connection limits do not apply, so the caller must limit the
     /// number of these connections.
@@ -80,7 +66,7 @@ impl Inspector {
     }
 }
 
-fn send(shard: &Sender<ToShardInbox>, message: ToShardInbox) -> Result<(), Unavailable> {
+pub(super) fn send(shard: &Sender<ToShardInbox>, message: ToShardInbox) -> Result<(), Unavailable> {
     shard.try_send(message).map_err(|error| match error {
         TrySendError::Full(_) => Unavailable::Unresponsive,
         TrySendError::Closed(_) => Unavailable::Stopping,

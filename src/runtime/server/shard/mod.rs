@@ -33,23 +33,23 @@ use zoo_core::metrics::{Counter, Metrics, SharedCounters};
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::shard::{Clock, Connection, Shard, Shared};
+use zoo_core::shard::{Clock, Connection, Limit, PACE_PERIOD, Shard, Shared};
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 use zoo_core::wire::acl::Id;
 
 use crate::admin::FourLetterCommand;
-use crate::admin::health::{Health, State as HealthState};
+use crate::admin::health::{Health, LimitStatus, State as HealthState};
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::monitor::command_waiters::CommandWaiters;
 use crate::monitor::query::{Query, QueryResult};
-use crate::monitor::{ListQuery, ListResult, StatusReports};
+use crate::monitor::{ListQuery, ListResult, StatusReports, top};
+use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Accepted;
 use crate::rt::socket::set_lease;
 use crate::rt::workers::Workers;
-use crate::rt::{clock, process};
 
 use super::guesses::Guesses;
 use super::messages::ToReplicaInbox;
@@ -85,8 +85,8 @@ pub(super) enum ToShardInbox {
     Text(u32, Bytes),
     /// A query of the HTTP interfaces, and the channel for its result.
     Inspect(FourLetterCommand, oneshot::Sender<StatusReports>),
-    /// Close this percentage of the client connections, and report their number.
-    ShedConnections(u8, oneshot::Sender<u64>),
+    /// Other short work of the HTTP interfaces.
+    Run(Box<dyn FnOnce(&mut Shard) + Send>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
@@ -139,17 +139,24 @@ impl SharedState {
         self.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// The server's health. The call waits for no thread.
+    /// The server's health, with the names of clients and znodes. The call waits for no thread.
     pub(super) fn health(&self) -> Health {
         // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
         // between the two steps would count as inactivity. A healthy server could then look unresponsive.
         let now = clock::now();
         let health = self.health_monitor.health(self.core.lease.until(), now);
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
+        let status = |Limit { client, requests, bytes }| LimitStatus {
+            server: health.id,
+            client: Some(client.to_string()),
+            requests,
+            bytes,
+        };
         Health {
             state: if is_stopping { HealthState::Stopping } else { health.state },
             zxid: Some(self.core.newest()),
             connections: Some(self.connections()),
+            limits: self.core.limits.all().into_iter().map(status).collect(),
             ..health
         }
     }
@@ -182,10 +189,11 @@ struct Host {
     /// Helper threads return their results through this.
     own_inbox: Sender<ToShardInbox>,
     is_stopping: Cell<bool>,
-    /// The tasks that wait for the stop, for a batch for the replica, and for deferred work.
+    /// The tasks that wait for the stop, for a batch for the replica, for deferred work, and for a limited client.
     main: Sleeper,
     sender: Sleeper,
     worker: Sleeper,
+    pacer: Sleeper,
     waiters: RefCell<CommandWaiters>,
     /// Queries and their parts, on their way to the replica. The limits on waiters bound their number.
     queries: RefCell<VecDeque<ToReplicaInbox>>,
@@ -250,6 +258,7 @@ pub(super) async fn run(
         main: Sleeper::default(),
         sender: Sleeper::default(),
         worker: Sleeper::default(),
+        pacer: Sleeper::default(),
         waiters: RefCell::default(),
         queries: RefCell::default(),
         handshakes: StalledHandshakes::default(),
@@ -259,6 +268,7 @@ pub(super) async fn run(
     spawn_local(host.clone().tick_loop());
     spawn_local(host.clone().send_loop(to_replica));
     spawn_local(host.clone().work_loop());
+    spawn_local(host.clone().pace_loop());
     host.receive_loop().or(host.main.until(|| host.is_stopping.get())).await;
     host.drain().await;
 }
@@ -284,6 +294,7 @@ impl Host {
         // The sender runs after the connections that are ready now, so their requests join the same batch.
         self.sender.wake_if(shard.has_outgoing() || !self.queries.borrow().is_empty());
         self.worker.wake_if(shard.has_deferred());
+        self.pacer.wake_if(shard.is_pacing());
     }
 
     async fn receive_loop(self: &Rc<Self>) {
@@ -330,9 +341,7 @@ impl Host {
             }
             ToShardInbox::Text(ticket, text) => self.reply_to_waiters(shard, ticket, text),
             ToShardInbox::Inspect(command, reply) => self.inspect(shard, command, reply),
-            ToShardInbox::ShedConnections(percent, reply) => {
-                _ = reply.send(shard.close_some(percent, process::random()))
-            }
+            ToShardInbox::Run(work) => work(shard),
         }
     }
 
@@ -362,12 +371,32 @@ impl Host {
         }
     }
 
+    async fn pace_loop(self: Rc<Self>) {
+        loop {
+            self.pacer.until(|| self.shard.borrow().is_pacing()).await;
+            sleep(PACE_PERIOD).await;
+            self.turn(Shard::pace);
+        }
+    }
+
     async fn tick_loop(self: Rc<Self>) {
         while !self.is_stopping.get() {
             sleep(self.options.core.tick_period()).await;
             self.shared.health_monitor.note_shard(self.number, clock::now());
             self.turn(Shard::tick);
+            if self.number == 0 {
+                self.report_nearly_full(self.shard.borrow().version());
+            }
         }
+    }
+
+    /// Health checks need no login, so they show only what everybody may read.
+    fn report_nearly_full(&self, version: &Version) {
+        let mut znodes = top::nearly_full(version, self.options.core.client_buffer_bytes);
+        for path in znodes.iter_mut().filter_map(|znode| znode.path.as_mut()) {
+            *path = top::visible(version, &[], &self.options.core.auth, path);
+        }
+        self.shared.health_monitor.try_publish_nearly_full(znodes);
     }
 
     /// Waits up to `drain_timeout` for the remaining output to be sent, then closes all connections.

@@ -254,7 +254,7 @@ impl Host {
             ..Status::default()
         };
         if matches!(command, FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Mntr) {
-            status.health = Some(shared.health());
+            status.health = Some(shared.health().without_names());
         }
         if admin::needs(command).monitor {
             status.monitor = MonitorStatus {

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::connection::Op;
 use super::record::Faults;
 use super::stages::{self, ServerStages};
+use crate::cli::columns::{grouped, size};
 
 /// Identifies the format of the JSON result file.
 pub(super) const FORMAT: &str = "zoo-bench-1";
@@ -246,19 +247,6 @@ fn percentile_file(histogram: &Histogram<u64>) -> String {
     text
 }
 
-/// Adds thousands separators: 1234567 becomes 1,234,567.
-pub(super) fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 /// Formats nanoseconds in a suitable unit.
 pub(super) fn time(ns: u64) -> String {
     let (value, unit) = match ns {
@@ -275,13 +263,7 @@ pub(super) fn time(ns: u64) -> String {
 }
 
 fn bytes(per_second: f64) -> String {
-    let (value, unit) = match per_second {
-        ..1e3 => (per_second, "B/s"),
-        ..1e6 => (per_second / 1e3, "kB/s"),
-        ..1e9 => (per_second / 1e6, "MB/s"),
-        _ => (per_second / 1e9, "GB/s"),
-    };
-    format!("{value:.1} {unit}")
+    format!("{}/s", size(per_second))
 }
 
 #[cfg(test)]

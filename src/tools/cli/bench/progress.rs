@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::outcome::{SecondStats, grouped, time, us};
+use super::outcome::{SecondStats, time, us};
 use super::record::{Second, histogram};
+use crate::cli::columns::grouped;
 
 /// Interval between progress lines when standard error is not a terminal.
 const LOG_PERIOD: Duration = Duration::from_secs(10);

@@ -23,7 +23,7 @@ use super::args::{LoadArgs, Workload};
 use super::churn::Churn;
 use super::connection::Op;
 use super::control::Control;
-use super::outcome::{Outcome, grouped};
+use super::outcome::Outcome;
 use super::progress::{self, Screen, Timeline};
 use super::recipe::{Election, Lock};
 use super::record::{Faults, Recorder, histogram};
@@ -35,6 +35,8 @@ use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
 use crate::cli::client_tls::TlsArgs;
+use crate::cli::columns::grouped;
+use crate::cli::logging::print_text;
 
 /// The number of file descriptors that this process needs in addition to those of its connections.
 const FILES_SPARE: u64 = 100;
@@ -96,7 +98,7 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
     let Some(outcome) = outcome? else {
         return Ok(true);
     };
-    print!("{}", outcome.to_table());
+    print_text(&outcome.to_table());
     if let Some(file) = &args.json {
         let text = format!("{:#}\n", outcome.to_json());
         fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
@@ -106,6 +108,9 @@ pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
         written.map_err(|error| format!("cannot write {}.hgrm: {error}", prefix.display()))?;
     }
     removed?;
+    if outcome.operations == 0 && outcome.faults.count() == 0 {
+        return Err("no operation was measured".to_owned().into());
+    }
     Ok(outcome.faults.count() == 0)
 }
 

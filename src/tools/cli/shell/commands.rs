@@ -234,8 +234,22 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 }
 
 fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
-    let entries = print::parse_acl(text, |complaint| context.screen.print_error(complaint));
-    AclList::from_entries(entries.iter())
+    let mut is_valid = true;
+    let entries = print::parse_acl(text, |complaint| {
+        is_valid = false;
+        context.screen.print_error(complaint);
+    });
+    // The server refuses an empty ACL. zkCli sends the valid part, which can lock the owner out.
+    AclList::from_entries(entries.iter().take(if is_valid { usize::MAX } else { 0 }))
+}
+
+/// The version in `-v`, or in the word after the first `count` ones, as in ZooKeeper 3.4. zkCli ignores that word.
+fn expected_version(parsed: &Parsed, count: usize) -> Result<Option<i32>, Failure> {
+    match (parsed.number("v")?, &parsed.words[count..]) {
+        (version, []) => Ok(version),
+        (None, [word]) if let Ok(version) = word.parse() => Ok(Some(version)),
+        (_, [word, ..]) => Err(format!("Unexpected argument: {word}. Put quotes around a text with spaces.").into()),
+    }
 }
 
 fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
@@ -244,8 +258,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
             .screen
             .print_error("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
-    let version = parsed.number("v")?;
-    context.client.delete(&parsed.words[0], version)?;
+    context.client.delete(&parsed.words[0], expected_version(parsed, 1)?)?;
     Ok(Answer::default())
 }
 
@@ -371,8 +384,7 @@ fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     } else {
         text.to_vec()
     };
-    let version = parsed.number("v")?;
-    let stat = context.client.set(path, data, version)?;
+    let stat = context.client.set(path, data, expected_version(parsed, 2)?)?;
     Ok(Answer::of(path).stat(&stat, parsed.has("s")))
 }
 

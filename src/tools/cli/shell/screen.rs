@@ -15,6 +15,7 @@ use serde_json::json;
 use zoo_runtime::client::Event;
 
 use super::print;
+use crate::cli::logging::note_output;
 
 /// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
 ///
@@ -80,8 +81,7 @@ impl Screen {
     /// Prints a command's answer, or one part of a long answer.
     pub(super) fn answer(&self, text: &[u8]) {
         let mut out = lock(&self.out);
-        let _ = out.write_all(text);
-        let _ = out.flush();
+        note_output(out.write_all(text).and_then(|()| out.flush()));
     }
 
     /// Prints an error message to standard error.

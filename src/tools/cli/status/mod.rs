@@ -1,48 +1,123 @@
 //! `zoo-server status`: queries each server's health, and reports whether the ensemble as a whole is healthy.
 
-mod ask;
 mod print;
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
+use zoo_core::ids::ServerId;
+use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::Level;
-use zoo_runtime::admin::verdict::Verdict;
-use zoo_runtime::client::{ConnectString, HostPort};
+use zoo_runtime::admin::verdict::{CanStop, Verdict};
+use zoo_runtime::client::HostPort;
+use zoo_runtime::tls::Connector;
 
-use self::ask::Answer;
-use super::args::StatusArgs;
+use super::args::{StatusArgs, parse_wait};
 use super::client_tls::TlsArgs;
+use super::columns::printable;
+use super::failure::Failure;
 use super::logging::{print_error, print_text};
+use super::survey::{Survey, parse_hosts};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::config::{self, ClientPort};
 
 /// The exit code if clients cannot write, or if no server responds.
 const EXIT_UNAVAILABLE: u8 = 3;
 
+/// The exit code if the answer depends on members that cannot be asked.
+const EXIT_UNKNOWN: u8 = 4;
+
 /// The default ports of a local server. The admin port comes first, because it reports more.
 const LOCAL_PORTS: &str = "127.0.0.1:8080,127.0.0.1:2181";
 
-pub(super) fn run(args: &StatusArgs) -> ExitCode {
-    let answers = match collect(args) {
-        Ok(answers) => answers,
-        Err(problem) => {
-            print_error(format_args!("zoo-server: {problem}"));
-            return ExitCode::from(EXIT_CONFIG);
-        }
-    };
-    let verdict = Verdict::of(&answers.iter().map(Answer::to_server).collect::<Vec<_>>(), None);
-    print_text(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
-    ExitCode::from(match verdict.level {
-        Level::Healthy => 0,
-        Level::Degraded => EXIT_FAILED,
-        Level::Unavailable => EXIT_UNAVAILABLE,
-    })
+const WAIT_PERIOD: Duration = Duration::from_millis(500);
+
+/// What one round of questions has shown.
+struct Outcome {
+    survey: Survey,
+    verdict: Verdict,
+    /// The answer to `--can-stop`.
+    stop: Option<(ServerId, CanStop)>,
 }
 
-/// Asks the server that `file` configures. The kind of its port decides whether to use TLS, as in `zkServer.sh status`.
-fn ask_configured(file: &Path, tls: &TlsArgs, timeout: Duration) -> Result<Vec<Answer>, String> {
+impl Outcome {
+    const fn code(&self) -> u8 {
+        match (&self.stop, self.verdict.level) {
+            (_, Level::Unavailable) => EXIT_UNAVAILABLE,
+            (Some((_, CanStop::Yes(_))), _) => 0,
+            (Some((_, CanStop::No(_))), _) | (None, Level::Degraded) => EXIT_FAILED,
+            (None, Level::Healthy) if self.verdict.is_certain => 0,
+            _ => EXIT_UNKNOWN,
+        }
+    }
+}
+
+pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
+    let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
+    // `--wait 90s zk1` and `--wait zk1` must both work, so clap takes the time for a server.
+    let args = &mut args.clone();
+    if args.wait.is_some()
+        && let Some(at) = args.servers.iter().position(|word| parse_wait(word).is_ok())
+    {
+        args.wait = parse_wait(&args.servers.remove(at)).ok();
+    }
+    let (hosts, tls) = addresses(args).map_err(invalid)?;
+    let (begun, mut shown) = (Instant::now(), String::new());
+    loop {
+        let outcome = judge(args, &hosts, tls.clone()).map_err(invalid)?;
+        if outcome.code() == 0 || args.wait.is_none_or(|wait| begun.elapsed() >= wait) {
+            print_text(&if args.json { print::json(&outcome) } else { print::table(&outcome) });
+            return Ok(ExitCode::from(outcome.code()));
+        }
+        let progress = printable(&[format!("waiting: {}", print::conclusion(&outcome).join("; "))]);
+        if std::mem::replace(&mut shown, progress) != shown {
+            print_error(shown.trim_end());
+        }
+        thread::sleep(WAIT_PERIOD);
+    }
+}
+
+fn judge(args: &StatusArgs, hosts: &[HostPort], tls: Option<Connector>) -> Result<Outcome, String> {
+    let mut survey = Survey::of(hosts, tls, Duration::from_millis(args.timeout.into()));
+    if args.servers.is_empty()
+        && let Some(first) = survey.answers.iter().position(|answer| answer.health().is_some())
+    {
+        survey.answers = vec![survey.answers.swap_remove(first)];
+    }
+    // If the named servers are out of service, the answer is about them. Otherwise a script would take it for "degraded".
+    if !args.alone && (args.can_stop.is_some() || Verdict::of(&survey.servers(), None).level != Level::Unavailable) {
+        survey.complete();
+    }
+    let servers = survey.servers();
+    let mut verdict = Verdict::of(&servers, None);
+    if args.alone && !verdict.is_certain {
+        let reasons = vec!["the named servers are in service; others were not asked".to_owned()];
+        verdict = Verdict { is_certain: true, reasons, advice: Vec::new(), ..verdict };
+    }
+    let is_standalone =
+        servers.iter().any(|own| own.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
+    let stop = |id: ServerId| match &survey.membership {
+        Some(all) if !all.members.contains_key(&id) => Err(format!("--can-stop: the ensemble has no server {}", id.0)),
+        _ if verdict.level == Level::Unavailable => Ok((id, CanStop::No("clients cannot write even now".to_owned()))),
+        _ if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
+        Some(membership) => Ok((id, CanStop::of(&servers, membership, id))),
+        None => Ok((id, CanStop::Unknown("the members could not be found; name an admin port".to_owned()))),
+    };
+    Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
+}
+
+fn addresses(args: &StatusArgs) -> Result<(Vec<HostPort>, Option<Connector>), String> {
+    match &args.config {
+        Some(file) => configured(file, &args.tls),
+        None if args.servers.is_empty() => Ok((parse_hosts(&[LOCAL_PORTS])?, args.tls.connector()?)),
+        None => Ok((parse_hosts(&args.servers)?, args.tls.connector()?)),
+    }
+}
+
+/// The server that `file` configures. The kind of its port decides whether to use TLS, as in `zkServer.sh status`.
+fn configured(file: &Path, tls: &TlsArgs) -> Result<(Vec<HostPort>, Option<Connector>), String> {
     let (listen, connector) = match config::client_port(file).map_err(|error| error.to_string())? {
         ClientPort::Plain(listen) => (listen, None),
         ClientPort::Secure(listen) => (listen, TlsArgs { tls: true, ..tls.clone() }.connector()?),
@@ -52,31 +127,5 @@ fn ask_configured(file: &Path, tls: &TlsArgs, timeout: Duration) -> Result<Vec<A
         Some(host) if host.zone == 0 => host.ip.to_string(),
         Some(host) => format!("{}%{}", host.ip, host.zone),
     };
-    Ok(ask::all(vec![HostPort { host, port: listen.port }], connector.as_ref(), timeout))
-}
-
-fn collect(args: &StatusArgs) -> Result<Vec<Answer>, String> {
-    let timeout = Duration::from_millis(args.timeout.into());
-    if let Some(file) = &args.config {
-        return ask_configured(file, &args.tls, timeout);
-    }
-    let lists = if args.servers.is_empty() { &[LOCAL_PORTS.to_owned()][..] } else { &args.servers };
-    let mut hosts = Vec::new();
-    for list in lists {
-        if list.contains("://") {
-            return Err(format!("{list}: expected HOST:PORT, not a URL; use --tls for HTTPS"));
-        }
-        for host in ConnectString::parse(list).map_err(|error| error.kind().to_string())?.hosts {
-            if !hosts.contains(&host) {
-                hosts.push(host);
-            }
-        }
-    }
-    let mut answers = ask::all(hosts, args.tls.connector()?.as_ref(), timeout);
-    if args.servers.is_empty()
-        && let Some(first) = answers.iter().position(|answer| answer.health().is_some())
-    {
-        answers = vec![answers.swap_remove(first)];
-    }
-    Ok(answers)
+    Ok((vec![HostPort { host, port: listen.port }], connector))
 }

@@ -5,52 +5,65 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
-use zoo_runtime::admin::verdict::{Port, Verdict};
+use zoo_runtime::admin::verdict::{CanStop, Port, Verdict};
 
-use super::ask::Answer;
+use super::Outcome;
+use crate::cli::columns::{aligned, printable};
+use crate::cli::survey::Answer;
 
 const HEADINGS: [&str; 9] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "IO", "NOTE"];
-
-/// The state that is printed for a server from which no health report was received.
-const UNREACHABLE: &str = "unreachable";
 
 /// The remedy if a client port gives no reason.
 const NO_REASON: &str = "To see the reason, ask the admin port, or add mntr to 4lw.commands.whitelist. An Apache server \
     gives its reason only in its log.";
 
-/// One row for each server, then the backup and the scrub, the remedies and the verdict.
-pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
-    let rows: Vec<_> = std::iter::once(HEADINGS.map(str::to_owned)).chain(answers.iter().map(row)).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let mut lines = Vec::new();
-    for row in &rows {
-        let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
-        lines.push(cells.join("  ").trim_end().to_owned());
-    }
-    let safeguards = safeguards(answers);
-    if !safeguards.is_empty() {
+/// One row for each server, then its details, the remedies and the verdict.
+pub(super) fn table(outcome: &Outcome) -> String {
+    let (answers, verdict) = (&outcome.survey.answers, &outcome.verdict);
+    let rows = std::iter::once(HEADINGS.map(str::to_owned)).chain(answers.iter().map(row));
+    let mut lines = aligned(&rows.map(Vec::from).collect::<Vec<_>>());
+    let details = details(answers);
+    if !details.is_empty() {
         lines.push(String::new());
-        lines.extend(safeguards);
+        lines.extend(details);
     }
-    lines.extend(remedies(answers).into_iter().flat_map(|remedy| [String::new(), remedy]));
-    lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reasons.join("; "))]);
-    // Replace control characters, so that a server cannot send escape sequences to the terminal.
-    lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
+    let advice = verdict.advice.iter().filter(|_| !verdict.is_certain).cloned();
+    lines.extend(remedies(answers).into_iter().chain(advice).flat_map(|remedy| [String::new(), remedy]));
+    lines.extend(std::iter::once(String::new()).chain(conclusion(outcome)));
+    printable(&lines)
 }
 
-/// One line for each server's view of the archive, and one for each server's scrub.
-fn safeguards(answers: &[Answer]) -> Vec<String> {
+/// The verdict, and the answer to `--can-stop`.
+pub(super) fn conclusion(Outcome { verdict, stop, .. }: &Outcome) -> Vec<String> {
+    let stop = stop.iter().map(|(id, stop)| match stop {
+        CanStop::Yes(why) => format!("server {} can stop: {why}", id.0),
+        CanStop::No(why) => format!("server {} must not stop: {why}", id.0),
+        CanStop::Unknown(why) => format!("cannot tell whether server {} can stop: {why}", id.0),
+    });
+    std::iter::once(format!("{}: {}", name(verdict), verdict.reasons.join("; "))).chain(stop).collect()
+}
+
+const fn name(verdict: &Verdict) -> &'static str {
+    if verdict.is_certain { verdict.level.name() } else { "unknown" }
+}
+
+/// One line for each server's view of the archive, its scrub, and each of its limits and nearly full znodes.
+fn details(answers: &[Answer]) -> Vec<String> {
     let reports = || answers.iter().filter_map(|answer| Some((&answer.address, answer.health()?)));
     let backups =
         reports().filter_map(|(address, health)| Some(format!("{address} backup: {}", health.backup.as_ref()?)));
     let scrubs = reports().filter_map(|(address, health)| Some(format!("{address} scrub: {}", health.scrub?)));
-    backups.chain(scrubs).collect()
+    let limits =
+        reports().flat_map(|(address, health)| health.limits.iter().map(move |own| format!("{address} limit: {own}")));
+    let znodes = reports()
+        .flat_map(|(address, health)| health.nearly_full.iter().map(move |own| format!("{address} tree: {own}")));
+    backups.chain(scrubs).chain(limits).chain(znodes).collect()
 }
 
 /// One line for each remedy, with the servers to which it applies.
 fn remedies(answers: &[Answer]) -> Vec<String> {
     let mut servers = BTreeMap::<&str, Vec<String>>::new();
-    for Answer { address, report } in answers {
+    for Answer { address, report, .. } in answers {
         let Ok((port, health)) = report else { continue };
         let has_no_reason = *port == Port::Client && health.state == State::NotServing && health.diagnosis.is_none();
         let mut remedies = Vec::from_iter(if has_no_reason { Some(NO_REASON) } else { health.remedy() });
@@ -75,13 +88,13 @@ fn row(answer: &Answer) -> [String; 9] {
             let warnings = health.warnings.iter().map(|warning| warning.reason().to_owned());
             reason.map(str::to_owned).into_iter().chain(warnings).collect::<Vec<_>>().join("; ")
         }
-        Err(problem) => problem.clone(),
+        Err(miss) => miss.texts().1.to_owned(),
     };
     [
         answer.address.to_string(),
-        cell(health.and_then(|health| health.id).map(|id| id.0)),
+        cell(answer.id.map(|id| id.0)),
         cell(health.and_then(|health| health.role).map(ServingState::name)),
-        health.map_or(UNREACHABLE, |health| health.state.name()).to_owned(),
+        answer.report.as_ref().map_or_else(|miss| miss.texts().0, |(_, health)| health.state.name()).to_owned(),
         cell(health.and_then(|health| health.diagnosis.as_ref()).map(|diagnosis| diagnosis.trust.name())),
         cell(health.and_then(|health| health.zxid)),
         cell(health.and_then(|health| health.connections)),
@@ -91,19 +104,31 @@ fn row(answer: &Answer) -> [String; 9] {
 }
 
 /// Formats the status as one JSON object. Each server's entry has the same keys as the `/health/ready` response, plus
-/// `address`.
-pub(super) fn json(answers: &[Answer], verdict: &Verdict) -> String {
+/// `address`. The members that the operator has not named are in `others`.
+pub(super) fn json(Outcome { survey, verdict, stop }: &Outcome) -> String {
     let server = |answer: &Answer| {
-        let mut object = answer.health().unwrap_or(&Health::new(State::NotServing)).to_json();
-        if let Err(problem) = &answer.report {
-            (object["live"], object["state"], object["reason"]) = (json!(false), json!(UNREACHABLE), json!(problem));
+        let mut object =
+            answer.health().unwrap_or(&Health { id: answer.id, ..Health::new(State::NotServing) }).to_json();
+        if let Err(miss) = &answer.report {
+            (object["live"], object["state"], object["reason"]) =
+                (json!(false), json!(miss.texts().0), json!(miss.texts().1));
         }
         object["address"] = json!(answer.address.to_string());
         object
     };
-    let servers: Vec<_> = answers.iter().map(server).collect();
+    let servers =
+        |is_named| survey.answers.iter().filter(|own| own.is_named == is_named).map(server).collect::<Vec<_>>();
+    let can_stop = stop.as_ref().map(|(id, stop)| {
+        let (answer, reason) = match stop {
+            CanStop::Yes(why) => (Some(true), why),
+            CanStop::No(why) => (Some(false), why),
+            CanStop::Unknown(why) => (None, why),
+        };
+        json!({ "id": id, "answer": answer, "reason": reason })
+    });
     let all = json!({
-        "verdict": verdict.level.name(), "reason": verdict.reasons.join("; "), "voters": verdict.voters, "servers": servers,
+        "verdict": name(verdict), "reason": verdict.reasons.join("; "), "voters": verdict.voters, "servers": servers(true),
+        "others": servers(false), "can_stop": can_stop,
     });
     format!("{all:#}\n")
 }

@@ -1,10 +1,9 @@
 //! Asks servers for their health, through a client port or an admin port. The servers may also be Apache ZooKeeper
 //! servers.
 
-use std::io::{self, ErrorKind};
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
 
 use serde_json::Value;
 use zoo_core::ids::{ServerId, Zxid};
@@ -12,62 +11,31 @@ use zoo_core::quorum::Membership;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
-use zoo_runtime::admin::verdict::{self, Finding, Port};
-use zoo_runtime::client::{self, HostPort};
+use zoo_runtime::admin::verdict::Port;
+use zoo_runtime::client::{self, Client, HostPort};
 use zoo_runtime::tls::Connector;
 
-const TIMED_OUT: &str = "no response in time";
+use super::parse_hosts;
+use crate::http::console::{OwnPorts, Target};
 
-/// What one address reported.
-#[derive(Debug)]
-pub(super) struct Answer {
+pub(super) const TIMED_OUT: &str = "no response in time";
+
+/// What one member knows about its ensemble.
+pub(super) struct View {
+    pub(super) id: Option<ServerId>,
+    pub(super) membership: Membership,
+    /// Where to ask each member, best first.
+    pub(super) ports: BTreeMap<ServerId, Vec<HostPort>>,
+}
+
+pub(super) struct Server {
     pub(super) address: HostPort,
-    /// The kind of port and the server's health, or the reason why the address gave no report.
-    pub(super) report: Result<(Port, Health), String>,
-}
-
-impl Answer {
-    pub(super) fn health(&self) -> Option<&Health> {
-        self.report.as_ref().ok().map(|(_, health)| health)
-    }
-
-    pub(super) fn to_server(&self) -> verdict::Server {
-        let finding =
-            self.report.clone().map_or(Finding::Unreachable, |(port, health)| Finding::Reported(port, health.into()));
-        verdict::Server { name: self.address.to_string(), finding, ..verdict::Server::default() }
-    }
-}
-
-/// Asks all addresses in parallel, and returns within `timeout`.
-pub(super) fn all(addresses: Vec<HostPort>, tls: Option<&Connector>, timeout: Duration) -> Vec<Answer> {
-    let deadline = Instant::now() + timeout;
-    let start = |address: HostPort| {
-        let (sender, receiver) = mpsc::channel();
-        let server = Server { address: address.clone(), tls: tls.cloned(), timeout };
-        // Never join this thread, because it may run past the deadline. The socket timeout does not limit a name
-        // lookup, or a response that trickles in slowly.
-        let started = thread::Builder::new().spawn(move || sender.send(server.ask()).is_ok());
-        (address, started.map(|_| receiver))
-    };
-    let started: Vec<_> = addresses.into_iter().map(start).collect();
-    let finish = |(address, receiver): (HostPort, io::Result<mpsc::Receiver<_>>)| {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let report = receiver
-            .map_err(|error| format!("cannot start a thread: {error}"))
-            .and_then(|receiver| receiver.recv_timeout(left).unwrap_or_else(|_| Err(TIMED_OUT.to_owned())));
-        Answer { address, report }
-    };
-    started.into_iter().map(finish).collect()
-}
-
-struct Server {
-    address: HostPort,
-    tls: Option<Connector>,
-    timeout: Duration,
+    pub(super) tls: Option<Connector>,
+    pub(super) timeout: Duration,
 }
 
 impl Server {
-    fn ask(&self) -> Result<(Port, Health), String> {
+    pub(super) fn ask(&self) -> Result<(Port, Health), String> {
         // The port may be a client port or an HTTP port. Try `srvr` first, because an HTTP request to a client port
         // makes Apache log a warning. Every client port allows `srvr`. An HTTP server rejects it at once, because of
         // the trailing newline.
@@ -109,10 +77,55 @@ impl Server {
         Ok(health)
     }
 
-    /// Sends a GET request, and returns the response body as JSON, or null if it is not JSON. The request uses
-    /// HTTP/1.0, so that the body is not chunked and simply ends when the connection closes.
+    /// Asks for the ensemble's configuration. The argument is the server's report.
+    pub(super) fn ensemble(&self, (port, health): (Port, Health)) -> Option<View> {
+        if port == Port::Admin {
+            let view = self.get("/console/api/members").ok()?;
+            let Some(membership) = view["membership"].as_str() else {
+                // Apache's admin server does not show the members' client ports.
+                let port = self.get("/commands/configuration").ok()?["client_port"].as_u64()?.try_into().ok()?;
+                let address = HostPort { port, ..self.address.clone() };
+                return Self { address, tls: None, timeout: self.timeout }.ensemble((Port::Client, health));
+            };
+            let membership = Membership::parse_text(membership).ok()?;
+            let ports = |id: &ServerId| {
+                let ports = view["ports"][id.0.to_string()].as_array().into_iter().flatten().filter_map(Value::as_str);
+                (*id, parse_hosts(&Vec::from_iter(ports.take(2))).unwrap_or_default())
+            };
+            return Some(View { id: health.id, ports: membership.members.keys().map(ports).collect(), membership });
+        }
+        health.role.filter(|role| *role != ServingState::Standalone)?;
+        let by_conf = health.id.and_then(|id| Some((Some(id), parse_membership(&self.send("conf").ok()?)?)));
+        let (id, membership) = by_conf.or_else(|| self.read_configuration())?;
+        let own = OwnPorts { client: Some(self.address.port), admin: None };
+        let targets = membership.members.values().map(|member| (member.id, Target::of(member, &membership, own, None)));
+        Some(View { id, ports: targets.map(|(id, target)| (id, Vec::from_iter(target.client))).collect(), membership })
+    }
+
+    /// By default, a client port shows the configuration only to a session. The first byte of that session's id is the last
+    /// byte of the server's id.
+    fn read_configuration(&self) -> Option<(Option<ServerId>, Membership)> {
+        let builder = Client::builder(&self.address.to_string()).tls(self.tls.clone()).connect_timeout(Duration::ZERO);
+        let client = builder.request_timeout(self.timeout).connect().ok()?;
+        let (configuration, byte) = (client.config(), (client.session_id().0 >> 56) as u8);
+        client.close();
+        let membership = Membership::parse_text(str::from_utf8(&configuration.ok()?.0?).ok()?).ok()?;
+        let ids: Vec<_> = membership.members.keys().copied().filter(|id| id.0 as u8 == byte).collect();
+        Some((ids.first().copied().filter(|_| ids.len() == 1), membership))
+    }
+
     fn get(&self, path: &str) -> Result<Value, String> {
-        let response = self.send(&format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address))?;
+        self.http(path, None, None)
+    }
+
+    /// Sends a `GET`, or a `POST` with a body. Returns the response body as JSON, or null if it is not JSON. The request uses
+    /// HTTP/1.0, so that the body is not chunked and simply ends when the connection closes.
+    pub(super) fn http(&self, path: &str, authorization: Option<&str>, body: Option<&str>) -> Result<Value, String> {
+        let mut request = format!("{} {path} HTTP/1.0\r\nHost: {}\r\n", body.map_or("GET", |_| "POST"), self.address);
+        request.extend(authorization.map(|value| format!("Authorization: {value}\r\n")));
+        request +=
+            &body.map_or_else(|| "\r\n".to_owned(), |body| format!("Content-Length: {}\r\n\r\n{body}", body.len()));
+        let response = self.send(&request)?;
         Ok(response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default())
     }
 
@@ -136,8 +149,11 @@ impl Server {
 
 fn add_conf(health: &mut Health, text: &str) {
     health.id = field(text, "serverId=").and_then(|id| id.parse().ok()).map(ServerId);
-    let membership = text.split_once("membership: \n").and_then(|(_, lines)| Membership::parse_text(lines).ok());
-    health.voters = membership.map(|membership| membership.participants().count() as u64);
+    health.voters = parse_membership(text).map(|membership| membership.participants().count() as u64);
+}
+
+fn parse_membership(conf: &str) -> Option<Membership> {
+    Membership::parse_text(conf.split_once("membership: \n")?.1).ok()
 }
 
 fn add_mntr(health: &mut Health, text: &str) {

@@ -1,9 +1,9 @@
-//! Decides who may run the commands `snapshot` and `restore`.
+//! Decides who may run the commands `snapshot`, `restore`, `shed_connections` and `limit`.
 
 use std::net::IpAddr;
 
-use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
+use hyper::{HeaderMap, StatusCode};
 use zoo_core::pipeline::{acl, auth};
 use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
@@ -13,7 +13,7 @@ use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};
 use crate::http::access::{self, LoginError, Password};
-use crate::http::console::has_known_host;
+use crate::http::console::{self, has_known_host};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
 use crate::http::options::Access;
@@ -33,11 +33,15 @@ pub(super) async fn authorize(
     let commands = &context.options.commands;
     let access = match command {
         Command::Restore => commands.restore,
-        Command::ShedConnections => Access::RootAcl,
+        Command::ShedConnections | Command::Limit => Access::RootAcl,
         _ => commands.snapshot,
     };
     let options = context.options.clients.auth.clone();
-    let identities = identities(context, headers, peer).await;
+    let identities = if command == Command::Limit && console::is_page(headers) {
+        console::authorize_reader(context, peer, headers, Vec::new()).map_err(Refusal::from)
+    } else {
+        identities(context, headers, peer).await
+    };
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
         AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);
@@ -56,6 +60,14 @@ pub(super) async fn authorize(
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
         audit.finished(false);
+        if matches!(command, Command::ShedConnections | Command::Limit) {
+            let advice = format!(
+                "Not authorized: log in as the super user, or give your identity its own entry with all permissions in the \
+                 ACL of /. If / still has the default ACL, run: zoo-server shell setAcl / world:anyone:cdrwa,ip:{}:cdrwa",
+                peer.address.ip().to_canonical()
+            );
+            return Err(Refusal::Other(StatusCode::FORBIDDEN, advice));
+        }
     }
     result.map(|()| audit)
 }
@@ -68,11 +80,16 @@ pub(super) async fn authorize(
 ///
 /// `ip` is also rejected if the `Host` header does not name this server. Such a request may come from an attacker's web
 /// page that uses DNS rebinding.
-async fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
+pub(super) async fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();
     match words[..] {
         [b"digest", credentials] => Ok(access::log_in(context, peer, Password::Digest(credentials)).await?),
+        [b"sasl", credentials] => {
+            let credentials = str::from_utf8(credentials).ok().and_then(|text| text.split_once(':'));
+            let (user, password) = credentials.ok_or(Refusal::NotAuthenticated)?;
+            Ok(access::log_in(context, peer, Password::Sasl { user, password }).await?)
+        }
         [b"ip"] | [b"ip", _] => {
             let forwarded = forwarded_for(headers).filter(|_| context.options.commands.trusts_forwarded_for);
             let address = forwarded.or_else(|| (!is_proxied(headers)).then(|| peer.address.ip()));

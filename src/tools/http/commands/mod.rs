@@ -4,14 +4,16 @@
 //! |---|---|
 //! | `queries` | the commands that report the status or reset statistics |
 //! | `observers` | the statistics of observers since their last reset |
-//! | `access` | authorizes `snapshot` and `restore` |
+//! | `access` | authorizes the commands that need an administrator |
 //! | `rate_limit` | the interval between two snapshots or restores |
 //! | `snapshot`, `restore` | send and replace the whole tree |
 //! | `shed` | closes client connections |
+//! | `top`, `limit` | find the client that causes the load, and slow it down |
 //! | `reply` | the HTTP responses |
 //! | `state` | what the commands remember between requests |
 
 mod access;
+mod limit;
 mod observers;
 mod queries;
 mod rate_limit;
@@ -20,6 +22,7 @@ mod restore;
 mod shed;
 mod snapshot;
 pub(super) mod state;
+mod top;
 
 use std::sync::Arc;
 
@@ -38,6 +41,8 @@ const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
 /// Extracts the command name from `path`. The name is empty for the index page. Returns `None` if the path is not below
 /// `base`.
 pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
+    // The console and the command line must find these whatever `admin.commandURL` says.
+    let base = if matches!(path, "/commands/top" | "/commands/limit") { "/commands" } else { base };
     let rest = path.strip_prefix(base)?;
     rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
 }
@@ -76,8 +81,12 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
         transfer(context, peer, command, request).await.map_err(adjust)
     } else if command == Command::ShedConnections {
         shed::run(context, peer, request).await
+    } else if command == Command::Limit {
+        limit::run(context, peer, request).await
     } else if request.method() == Method::POST {
         Ok(method_not_allowed("GET, HEAD"))
+    } else if command == Command::Top {
+        top::run(context, peer, request).await
     } else {
         queries::run(context, command, request).await
     }

@@ -78,7 +78,12 @@ fn body(context: &Context, command: Command, inspection: Inspection) -> String {
         Command::ZabState => report::zab_state(status, options.client_address.as_ref()),
         // These commands have no output fields. The two reset commands took effect while the status was collected.
         Command::Ruok | Command::ConnectionStatReset | Command::StatReset => Fields::new(),
-        Command::Restore | Command::SetTraceMask | Command::ShedConnections | Command::Snapshot => {
+        Command::Limit
+        | Command::Restore
+        | Command::SetTraceMask
+        | Command::ShedConnections
+        | Command::Snapshot
+        | Command::Top => {
             panic!("{command:?} has its own handler")
         }
     })

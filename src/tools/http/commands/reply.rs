@@ -8,12 +8,13 @@ use zoo_runtime::monitor::Inspection;
 use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
 
+use crate::http::console::Failure;
 use crate::http::exchange::{JSON, Response, whole};
 
 pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
 
 /// Why a command did not run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     NotServing,
     /// Like `NotServing`, but sent with status 503 instead of 200. It is used for `snapshot` and `restore`, so that a
@@ -36,12 +37,19 @@ pub(super) enum Refusal {
     /// the user's IP address, so the server does not trust that address.
     UnknownHost,
     NotAuthorized,
+    /// Any other reason, with its text.
+    Other(StatusCode, String),
 }
 
 impl Refusal {
+    pub(super) fn invalid(problem: impl ToString) -> Self {
+        Self::Other(StatusCode::BAD_REQUEST, problem.to_string())
+    }
+
     /// The HTTP response for this refusal. `name` is the command's name or alias, as given in the request.
     pub(super) fn response(self, name: &str) -> Response {
-        let (status, error) = match self {
+        let (status, error) = match &self {
+            Self::Other(status, error) => (*status, error.as_str()),
             Self::NotServing => (StatusCode::OK, NOT_SERVING),
             Self::CannotTransfer => (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING),
             Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),
@@ -76,6 +84,12 @@ impl Refusal {
             ),
         };
         refusal(status, name, error)
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        Self::Other(failure.status, failure.message)
     }
 }
 

@@ -12,6 +12,8 @@ pub(in crate::http) struct State {
     pub(super) observers: Baseline,
     pub(super) snapshots: RateLimit,
     pub(super) restores: RateLimit,
+    /// Makes the requests for `top` run one at a time.
+    pub(super) tops: tokio::sync::Mutex<()>,
     /// Executes the `restore` command. It is set once the server has started.
     pub(in crate::http) restorer: OnceLock<Arc<dyn Restorer>>,
 }

@@ -6,12 +6,13 @@
 
 use std::net::IpAddr;
 
-use hyper::StatusCode;
+use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use zoo_core::pipeline::auth;
 use zoo_core::wire::acl::Id;
+use zoo_runtime::admin::health::Health;
 use zoo_runtime::rt::clock;
-use zoo_runtime::server::inspector::ClientPort;
+use zoo_runtime::server::inspector::{ClientPort, Unavailable};
 
 use super::origin;
 use super::reply::{Failure, Reply, ok, read_form};
@@ -29,7 +30,40 @@ const LOGIN_BYTES_MAX: usize = 4096;
 
 /// Returns the user's identities. Fails if the client port would reject a client with these identities.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
-    let identities = identities(context, peer, request)?;
+    admitted(context, identities(context, peer, request.headers())?)
+}
+
+/// Like [`authorize`], for a reader that may be a script, and that has proved these identities in another way.
+pub(in crate::http) fn authorize_reader(
+    context: &Context,
+    peer: &Peer,
+    headers: &HeaderMap,
+    mut proved: Vec<Id<'static>>,
+) -> Result<Vec<Id<'static>>, Failure> {
+    // A request that may come from another site gets the page's checks, which explain the problem.
+    if origin::is_page(headers) || origin::may_be_forged(context, headers) {
+        proved.extend(identities(context, peer, headers)?);
+    } else {
+        check_browsing(context)?;
+        proved.extend(admit(
+            &context.options.clients,
+            &context.inspector()?.client_ports(),
+            peer,
+            is_proxied(headers),
+        )?);
+    }
+    admitted(context, proved)
+}
+
+/// The server's health, with the names of clients and znodes if this reader may see the tree.
+pub(in crate::http) fn health_for(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Health, Unavailable> {
+    let health = context.inspector()?.health_with_names();
+    let has_names = !health.limits.is_empty() || !health.nearly_full.is_empty();
+    let may_read = has_names && authorize_reader(context, peer, headers, Vec::new()).is_ok();
+    Ok(if may_read { health } else { health.without_names() })
+}
+
+fn admitted(context: &Context, identities: Vec<Id<'static>>) -> Result<Vec<Id<'static>>, Failure> {
     if !auth::is_admitted(&identities, &context.options.clients.enforced_schemes) {
         let message = "This server requires clients to authenticate. Log in to see znodes.";
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message));
@@ -39,7 +73,7 @@ pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Re
 
 /// `GET identity`: who the user is, and how the user can log in.
 pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Reply {
-    let (rules, identities) = (&context.options.clients, identities(context, peer, request)?);
+    let (rules, identities) = (&context.options.clients, identities(context, peer, request.headers())?);
     let name = |id: &Id<'_>| match id.id.split_once(':') {
         Some((user, _hash)) if id.scheme == "digest" => json!({ "scheme": id.scheme, "name": user }),
         _ => json!({ "scheme": id.scheme, "name": id.id }),
@@ -55,7 +89,7 @@ pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Rep
 /// Handles `POST login`, whose form has the fields `scheme`, `user` and `password`. If the login succeeds, the response
 /// contains a token.
 pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> Reply {
-    connection_identities(context, peer, &request)?;
+    connection_identities(context, peer, request.headers())?;
     let form = read_form(request, LOGIN_BYTES_MAX).await?;
     let (scheme, user, password) = (form.get("scheme")?, form.get("user")?, form.get("password")?);
     let proved = match scheme.as_str() {
@@ -86,9 +120,9 @@ pub(super) fn logout(context: &Context, request: &Request) -> Reply {
 
 /// The identities that the connection provides (IP address and certificate), plus those of the user's login if the
 /// request has a login token.
-fn identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
-    let mut identities = connection_identities(context, peer, request)?;
-    if let Some(token) = request.headers().get(TOKEN) {
+fn identities(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Vec<Id<'static>>, Failure> {
+    let mut identities = connection_identities(context, peer, headers)?;
+    if let Some(token) = headers.get(TOKEN) {
         let login = lock(&context.console.logins).find(token.as_bytes(), peer.address.ip(), clock::now());
         let expired = || Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_EXPIRED", "Your login has expired.");
         login.ok_or_else(expired)?.into_iter().for_each(|id| auth::add_identity(&mut identities, id));
@@ -96,15 +130,18 @@ fn identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<I
     Ok(identities)
 }
 
-fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
-    if !context.options.console.policy.may_browse {
-        return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
-    }
+fn check_browsing(context: &Context) -> Result<(), Failure> {
+    let disabled = || Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false.");
+    context.options.console.policy.may_browse.then_some(()).ok_or_else(disabled)
+}
+
+fn connection_identities(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Vec<Id<'static>>, Failure> {
+    check_browsing(context)?;
     // Fail early if no status sample is available, so that the user sees the real reason. `origin::check` reads this
     // server's host names from the latest sample. Without a sample, it would report a misleading `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
-    origin::check(context, request.headers())?;
-    admit(&context.options.clients, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
+    origin::check(context, headers)?;
+    admit(&context.options.clients, &context.inspector()?.client_ports(), peer, is_proxied(headers))
 }
 
 /// Applies the rules of the client ports to a connection, and returns its identities. If `is_proxy` is set, the

@@ -30,6 +30,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/requests.js"),
     include_str!("page/clients.js"),
     include_str!("page/dialogs.js"),
+    include_str!("page/top.js"),
     include_str!("page/tree.js"),
     include_str!("page/main.js"),
 );

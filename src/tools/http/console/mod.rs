@@ -12,6 +12,7 @@
 //! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
 //! | `ensemble` | combines all evidence into the state of each member |
 //! | `overview` | the response that the page polls |
+//! | `others` | the load of the other members |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
 //! | `origin`, `access`, `logins` | reject cross-site requests; apply the rules of the client ports; store logins |
 //! | `tree`, `edit` | read znodes and quotas; write through a client connection |
@@ -25,6 +26,7 @@ mod html;
 mod logins;
 mod options;
 mod origin;
+mod others;
 mod overview;
 mod paging;
 mod peers;
@@ -41,12 +43,15 @@ use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
 
-use self::reply::Failure;
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
 
+pub(super) use self::access::{authorize_reader, health_for};
 pub use self::options::{Endpoint, Options, Policy};
-pub(super) use self::origin::{has_known_host, may_be_forged};
+pub(super) use self::origin::{has_known_host, is_page, may_be_forged};
+pub(super) use self::others::others;
+pub(crate) use self::peers::{OwnPorts, Target};
+pub(super) use self::reply::Failure;
 pub(super) use self::sampler::keep_sampling;
 pub(super) use self::state::Console;
 
@@ -68,6 +73,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         None => Ok(html::page()),
         Some("overview") => overview::overview(context, &request).await,
         Some("member") => overview::member(context).await,
+        Some("members") => overview::targets(context).await,
         Some("sessions") => clients::sessions(context, &request).await,
         Some("session") => clients::session(context, &request).await,
         Some("watches") => clients::watches(context, &request).await,

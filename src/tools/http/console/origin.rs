@@ -21,6 +21,11 @@ use crate::http::context::Context;
 
 const OWN_PAGE: &str = "x-zoo-console";
 
+/// Whether the request claims to come from the console's page.
+pub(in crate::http) fn is_page(headers: &HeaderMap) -> bool {
+    headers.contains_key(OWN_PAGE)
+}
+
 /// Whether a page of another origin may have caused this request.
 fn is_cross_site(headers: &HeaderMap) -> bool {
     let is_other = |page: &str| {
@@ -33,7 +38,7 @@ fn is_cross_site(headers: &HeaderMap) -> bool {
         site != "same-origin" && site != "none"
     } else if let Some(origin) = header(headers, ORIGIN.as_str()) {
         is_other(origin)
-    } else if headers.contains_key(OWN_PAGE) {
+    } else if is_page(headers) {
         false
     } else {
         // An image or a link has no `Origin`, and its page can suppress `Referer`.
@@ -61,7 +66,7 @@ pub(in crate::http) fn may_be_forged(context: &Context, headers: &HeaderMap) -> 
 
 /// Rejects a request unless its headers show that it comes from the console's own page and uses a known host name.
 pub(super) fn check(context: &Context, headers: &HeaderMap) -> Result<(), Failure> {
-    if is_cross_site(headers) || !headers.contains_key(OWN_PAGE) {
+    if is_cross_site(headers) || !is_page(headers) {
         return Err(Failure::forbidden("CROSS_SITE", "Only the console's own page may send this request."));
     }
     if has_known_host(context, headers) {

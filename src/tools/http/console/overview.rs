@@ -6,9 +6,8 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{Member, Membership};
 use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
-use zoo_runtime::admin::health::Level;
 use zoo_runtime::admin::verdict::Verdict;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::monitor::ServerSummary;
@@ -67,9 +66,8 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
 
 pub(super) fn verdict(members: &[MemberState], membership: Option<&Membership>) -> Value {
     let verdict = Verdict::of(&members.iter().map(MemberState::to_server).collect::<Vec<_>>(), membership);
-    let is_certain = verdict.level != Level::Healthy || members.iter().all(|it| it.report.role != Presence::Unknown);
     json!({
-        "level": style(is_certain.then_some(verdict.level)),
+        "level": style(verdict.is_certain.then_some(verdict.level)),
         "title": verdict.title,
         "headline": verdict.headline(),
         "detail": verdict.detail,
@@ -106,14 +104,10 @@ async fn members(
     let (own, probed) = (own_report(context, sample)?, peers.results());
     let evidence =
         Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
-    let ports = OwnPorts {
-        client: Some(sample.summary.client_port).filter(|port| *port != 0),
-        admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
-    };
     peers.retain(membership);
     let mut probes = Vec::new();
     for member in membership.members.values().filter(|member| member.id != own_id) {
-        let mut target = Target::of(member, membership, ports, context.options.console.policy.members.get(&member.id));
+        let mut target = target(context, sample, member, membership);
         target.election.take_if(|_| report.contacts.contains(&member.id));
         probes.extend(peers.probe(member.id, target, evidence.committed()));
     }
@@ -127,6 +121,25 @@ async fn members(
     // seem to lag behind the leader.
     let (probed, own) = (peers.results(), own_report(context, sample)?);
     Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
+}
+
+fn target(context: &Context, sample: &Sample, member: &Member, membership: &Membership) -> Target {
+    let ports = OwnPorts {
+        client: Some(sample.summary.client_port).filter(|port| *port != 0),
+        admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
+    };
+    Target::of(member, membership, ports, context.options.console.policy.members.get(&member.id))
+}
+
+/// `GET members`: the configuration, and where to ask each member. The command line finds the ensemble with this.
+pub(super) async fn targets(context: &Context) -> Reply {
+    let sample = sampler::recent(context).await?;
+    let Some((_, membership)) = &sample.summary.ensemble else { return Ok(ok(&json!({}))) };
+    let ports = membership.members.values().map(|member| {
+        let Target { admin, client, .. } = target(context, &sample, member, membership);
+        (member.id.0.to_string(), [admin, client].iter().flatten().map(ToString::to_string).collect::<Value>())
+    });
+    Ok(ok(&json!({ "membership": membership.to_text(), "ports": ports.collect::<Value>() })))
 }
 
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {

@@ -30,16 +30,16 @@ const ELECTION_PROBE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnPorts {
-    pub(super) client: Option<u16>,
-    pub(super) admin: Option<u16>,
+pub(crate) struct OwnPorts {
+    pub(crate) client: Option<u16>,
+    pub(crate) admin: Option<u16>,
 }
 
 /// The addresses at which the console queries one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Target {
-    pub(super) admin: Option<HostPort>,
-    pub(super) client: Option<HostPort>,
+pub(crate) struct Target {
+    pub(crate) admin: Option<HostPort>,
+    pub(crate) client: Option<HostPort>,
     /// The member's election port, used only to test whether the member is running. The console connects to it when
     /// neither the admin port nor the client port returns a report. The field is `None` if this server already has an
     /// election connection to the member, so no test is needed.
@@ -47,7 +47,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn of(member: &Member, all: &Membership, own: OwnPorts, configured: Option<&Endpoint>) -> Self {
+    pub(crate) fn of(member: &Member, all: &Membership, own: OwnPorts, configured: Option<&Endpoint>) -> Self {
         let election = member.addresses.first().map(|address| address.election.clone());
         let host = election.as_ref().filter(|host| !shares_host(member.id, host, all));
         // Guess that the member uses the same ports as this server, unless it shares its host with another member.

@@ -36,16 +36,17 @@ pub(super) enum ProbeError {
 /// Requests a status report from the member at `endpoint`.
 pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, ProbeError> {
     let report = match endpoint {
-        Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr").await?),
-        Endpoint::Admin(address) => {
-            // Use HTTP/1.0, so that the member sends its response without chunked encoding and then closes the
-            // connection.
-            let request = format!("GET /console/api/member HTTP/1.0\r\nHost: {address}\r\n\r\n");
-            let response = exchange(address, &request).await?;
-            response.split_once("\r\n\r\n").and_then(|(_, body)| Report::parse(body))
-        }
+        Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr", RESPONSE_BYTES_MAX).await?),
+        Endpoint::Admin(address) => Report::parse(&get(address, "/console/api/member", RESPONSE_BYTES_MAX).await?),
     };
     report.ok_or(ProbeError::Unintelligible)
+}
+
+/// The body of an admin port's response. HTTP/1.0 makes the member send it without chunked encoding, and then close the
+/// connection.
+pub(super) async fn get(address: &HostPort, path: &str, bytes_max: u64) -> Result<String, ProbeError> {
+    let response = exchange(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"), bytes_max).await?;
+    Ok(response.split_once("\r\n\r\n").ok_or(ProbeError::Unintelligible)?.1.to_owned())
 }
 
 /// Connects to a port.
@@ -58,12 +59,12 @@ pub(super) async fn connect(address: &HostPort) -> Result<TcpStream, ProbeError>
     }
 }
 
-async fn exchange(address: &HostPort, request: &str) -> Result<String, ProbeError> {
+async fn exchange(address: &HostPort, request: &str, bytes_max: u64) -> Result<String, ProbeError> {
     let mut stream = connect(address).await?;
     let mut response = Vec::new();
     let talk = async {
         stream.write_all(request.as_bytes()).await?;
-        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await
+        stream.take(bytes_max).read_to_end(&mut response).await
     };
     // Ignore I/O errors: a TCP reset after the response is harmless, and an incomplete response fails to parse later.
     let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| ProbeError::Silent)?;

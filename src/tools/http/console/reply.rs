@@ -12,10 +12,10 @@ pub(super) type Reply = Result<Response, Failure>;
 
 /// An error response. It has a constant code for the web page to evaluate, and a message to show to the user.
 #[derive(Debug)]
-pub(super) struct Failure {
-    status: StatusCode,
+pub(in crate::http) struct Failure {
+    pub(in crate::http) status: StatusCode,
     pub(super) code: &'static str,
-    message: String,
+    pub(in crate::http) message: String,
 }
 
 impl Failure {

@@ -11,24 +11,29 @@ const RANGE_MS = { live: 60_000, minutes: 300_000, hour: 3_600_000 };
  */
 const TOKEN = "login";
 
-/** Calls an endpoint. Throws an error with the server's `code` and `message`. */
-async function api(name, parameters, { method = "GET", timeout = REQUEST_TIMEOUT_MS } = {}) {
-  const [form, token] = [new URLSearchParams(parameters ?? {}), sessionStorage.getItem(TOKEN)];
+/** Sends a request. Throws an error with the server's `code` and `message`. */
+async function call(url, method, body, timeout = REQUEST_TIMEOUT_MS) {
+  const token = sessionStorage.getItem(TOKEN);
   const headers = { "X-Zoo-Console": "1", ...(token && { "X-Zoo-Login": token }) };
-  const [query, body] = method === "GET" ? [`?${form}`, null] : ["", form];
   let response, answer;
   try {
-    response = await fetch(`console/api/${name}${query}`, { method, headers, body, signal: AbortSignal.timeout(timeout) });
+    response = await fetch(url, { method, headers, body, signal: AbortSignal.timeout(timeout) });
     answer = await response.json();
   } catch {
     throw Object.assign(new Error("This server does not answer."), { code: "OFFLINE" });
   }
   if (answer.code === "LOGIN_EXPIRED") sessionStorage.removeItem(TOKEN);
-  if (!response.ok) throw Object.assign(new Error(answer.message), { code: answer.code });
+  if (!response.ok || answer.error) throw Object.assign(new Error(answer.message ?? answer.error), { code: answer.code });
   return answer;
 }
 
-const post = (name, fields) => api(name, fields, { method: "POST" });
+/** Calls an endpoint of the console. */
+const api = (name, parameters, { timeout } = {}) => call(`console/api/${name}?${new URLSearchParams(parameters ?? {})}`, "GET", null, timeout);
+
+const post = (name, fields) => call(`console/api/${name}`, "POST", new URLSearchParams(fields ?? {}));
+
+/** Runs an admin command. */
+const command = (name, { query = {}, body }) => call(`commands/${name}?${new URLSearchParams(query)}`, body ? "POST" : "GET", body && JSON.stringify(body));
 
 const model = {
   /** The last overview, and the error of the last poll if it failed. */

@@ -7,6 +7,7 @@ const POLL_PERIOD_MS = 1000;
 const VIEWS = new Map([
   ["overview", { title: "Overview", build: overviewView }],
   ["requests", { title: "Requests", build: requestsView }],
+  ["top", { title: "Top", build: topView }],
   ["sessions", { title: "Sessions", build: sessionsView }],
   ["session", { parent: "sessions", build: sessionView }],
   ["watches", { title: "Watches", build: watchesView }],

@@ -1,0 +1,161 @@
+//! The report of `zoo-server top`: who causes the load, and which subtrees fill the tree. `monitor::top` measures it.
+//!
+//! A path that ends with `/*` stands for all paths below it that have no row of their own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use zoo_core::ids::ServerId;
+
+use super::health::{LimitStatus, NearlyFull};
+
+/// A table keeps this many of the heaviest rows by each measure.
+const ROWS_MAX: usize = 25;
+
+/// Estimated rates per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Load {
+    /// Requests, including pings and handshakes.
+    pub requests: f64,
+    /// The bytes of requests, of responses to reads, and of watch events.
+    pub bytes: f64,
+    /// The watch events that clients receive.
+    pub events: f64,
+}
+
+impl Load {
+    /// The fields, in their order.
+    pub const fn measures(self) -> [f64; 3] {
+        [self.requests, self.bytes, self.events]
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.bytes += other.bytes;
+        self.events += other.events;
+    }
+}
+
+/// What the requests of a row have in common. Each table uses only some of the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Key {
+    /// A name that a limit accepts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
+    /// The name of an operation, or `notification` for watch events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// Absent for requests without a path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+}
+
+/// A group of requests and watch events.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Row {
+    /// What the group has in common.
+    #[serde(flatten)]
+    pub key: Key,
+    /// Its load.
+    #[serde(flatten)]
+    pub load: Load,
+    /// The members that have seen it.
+    pub servers: BTreeSet<ServerId>,
+}
+
+/// A part of the tree. The figures are estimates if the tree is large.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Subtree {
+    /// One znode, or the rest of a subtree.
+    pub path: String,
+    /// The number of znodes.
+    pub znodes: u64,
+    /// The size of their data.
+    pub bytes: u64,
+}
+
+/// The load of one or more members. The tables are sorted by requests, and the subtrees by znodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Top {
+    /// The time that the rates cover.
+    pub seconds: f64,
+    /// The members whose load is included. A standalone server has no id.
+    pub servers: BTreeSet<ServerId>,
+    /// The load of all clients.
+    pub total: Load,
+    /// By identity, or by address for a client that has not logged in.
+    pub clients: Vec<Row>,
+    /// By address.
+    pub addresses: Vec<Row>,
+    /// By path.
+    pub paths: Vec<Row>,
+    /// By operation.
+    pub operations: Vec<Row>,
+    /// By client, operation and path together.
+    pub details: Vec<Row>,
+    /// The largest parts of the tree.
+    pub subtrees: Vec<Subtree>,
+    /// The znodes that approach a limit.
+    pub nearly_full: Vec<NearlyFull>,
+    /// The limits that apply.
+    pub limits: Vec<LimitStatus>,
+}
+
+impl Top {
+    /// Adds another member's load. The members have the same tree, so one description of it is enough.
+    pub fn merge(&mut self, mut other: Self) {
+        self.seconds = self.seconds.max(other.seconds);
+        self.total.add(other.total);
+        self.tables().into_iter().zip(other.tables()).for_each(|(own, other)| own.append(other));
+        self.servers.extend(other.servers);
+        self.limits.extend(other.limits);
+        if self.subtrees.is_empty() {
+            (self.subtrees, self.nearly_full) = (other.subtrees, other.nearly_full);
+        }
+        self.tidy();
+    }
+
+    /// Replaces each path by the part of it that the reader may see.
+    pub fn restrict(&mut self, visible: impl Fn(&str) -> String) {
+        let hide = |path: &mut String| *path = visible(path);
+        self.subtrees.iter_mut().map(|subtree| &mut subtree.path).for_each(hide);
+        self.nearly_full.iter_mut().filter_map(|znode| znode.path.as_mut()).for_each(hide);
+        self.tables().into_iter().flatten().filter_map(|row| row.key.path.as_mut()).for_each(hide);
+        self.tidy();
+    }
+
+    /// Joins equal rows, and keeps the heaviest.
+    pub(crate) fn tidy(&mut self) {
+        for table in self.tables() {
+            let mut groups = BTreeMap::<Key, (Load, BTreeSet<ServerId>)>::new();
+            for row in table.drain(..) {
+                let (load, servers) = groups.entry(row.key).or_default();
+                load.add(row.load);
+                servers.extend(row.servers);
+            }
+            let rows = groups.into_iter().map(|(key, (load, servers))| Row { key, load, servers });
+            *table = heaviest(rows.collect(), |row| row.load.measures());
+        }
+        let mut groups = BTreeMap::<String, (u64, u64)>::new();
+        for Subtree { path, znodes, bytes } in self.subtrees.drain(..) {
+            let sums = groups.entry(path).or_default();
+            *sums = (sums.0.saturating_add(znodes), sums.1.saturating_add(bytes));
+        }
+        let subtrees = groups.into_iter().map(|(path, (znodes, bytes))| Subtree { path, znodes, bytes });
+        self.subtrees = heaviest(subtrees.collect(), |own| [own.znodes as f64, own.bytes as f64]);
+    }
+
+    const fn tables(&mut self) -> [&mut Vec<Row>; 5] {
+        [&mut self.clients, &mut self.addresses, &mut self.paths, &mut self.operations, &mut self.details]
+    }
+}
+
+/// The rows that are among the heaviest by any measure, sorted by the first one.
+fn heaviest<T, const N: usize>(rows: Vec<T>, measures: impl Fn(&T) -> [f64; N]) -> Vec<T> {
+    let mut rows: Vec<_> = rows.into_iter().map(|row| (measures(&row), false, row)).collect();
+    for measure in (0..N).rev() {
+        rows.sort_by(|one, other| other.0[measure].total_cmp(&one.0[measure]));
+        rows.iter_mut().take(ROWS_MAX).for_each(|(own, is_kept, _)| *is_kept |= own[measure] > 0.0);
+    }
+    rows.into_iter().filter_map(|(_, is_kept, row)| is_kept.then_some(row)).collect()
+}

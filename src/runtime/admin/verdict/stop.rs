@@ -1,0 +1,53 @@
+//! Decides whether the ensemble goes on without one of its members.
+
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::Membership;
+
+use super::Ensemble;
+use super::server::{Finding, Server, names};
+use crate::admin::health::Warning;
+
+/// Whether a member can be stopped. Each text is a clause in lower case that says why.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CanStop {
+    /// The other voters are in service, and form a quorum.
+    Yes(String),
+    /// They do not.
+    No(String),
+    /// It depends on members that could not be asked.
+    Unknown(String),
+}
+
+impl CanStop {
+    /// Judges the stop of member `id`. `servers` must include every member, with its id.
+    pub fn of(servers: &[Server], membership: &Membership, id: ServerId) -> Self {
+        let is_complete = Ensemble { servers, membership: None }.has_all_voters();
+        let others = || servers.iter().filter(|server| server.is_voter && server.id != Some(id));
+        let is_unknown = |server: &&Server| server.finding == Finding::Unknown && !is_complete;
+        let is_fit = |server: &&Server| match server.health() {
+            Some(health) => health.state.accepts_writes() && !health.warnings.iter().any(threatens_service),
+            None => server.finding == Finding::Unknown && is_complete,
+        };
+        let is_quorum = |with_unknown: bool| {
+            let counted = others().filter(|server| is_fit(server) || with_unknown && is_unknown(server));
+            membership.contains_quorum(counted.filter_map(|server| server.id))
+        };
+        let (unfit, unknown) =
+            (|| others().filter(|own| !is_fit(own) && !is_unknown(own)), others().filter(is_unknown));
+        if is_quorum(false) {
+            Self::Yes(format!("a quorum remains: {}", names(others().filter(is_fit), "and")))
+        } else if is_quorum(true) {
+            Self::Unknown(format!("the state of {} is unknown", names(unknown, "and")))
+        } else if unfit().next().is_some() {
+            Self::No(format!("no quorum would remain without {}; see above", names(unfit(), "and")))
+        } else {
+            Self::No("the ensemble has too few voters to keep its quorum".to_owned())
+        }
+    }
+}
+
+/// Whether a member with this warning may fail to carry the writes. Those about the tree apply to all members alike.
+const fn threatens_service(warning: &Warning) -> bool {
+    use Warning::{BackupLate, DiskLow, ListLong, ScrubLate, SequenceHigh};
+    !matches!(warning, BackupLate | DiskLow | ListLong | ScrubLate | SequenceHigh)
+}

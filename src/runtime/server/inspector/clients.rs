@@ -1,0 +1,57 @@
+//! Lets an operator find the clients that cause the load, and act on them.
+//!
+//! A shard cannot be asked while the server stops, or while its inbox is full. The caller must limit how often it asks.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use zoo_core::shard::{ClientName, Limits, Shard, Traffic};
+
+use super::console::send;
+use super::{Inspector, Unavailable};
+use crate::rt::process;
+use crate::server::shard::ToShardInbox;
+
+impl Inspector {
+    /// Each shard's samples of the last `span` of time.
+    ///
+    /// # Errors
+    /// If a shard cannot be asked.
+    pub async fn traffic(&self, span: Duration) -> Result<Vec<Traffic>, Unavailable> {
+        self.on_shards(move |shard| shard.traffic(span)).await
+    }
+
+    /// Whether the client is connected, or was seen in the last minute.
+    ///
+    /// # Errors
+    /// If a shard cannot be asked.
+    pub async fn knows(&self, client: ClientName) -> Result<bool, Unavailable> {
+        Ok(self.on_shards(move |shard| shard.knows(&client)).await?.contains(&true))
+    }
+
+    /// The limits on clients.
+    pub fn limits(&self) -> &Limits {
+        &self.shared.core.limits
+    }
+
+    /// Closes about `percent` percent of the client connections, and returns their number. Their sessions stay.
+    ///
+    /// # Errors
+    /// If a shard cannot be asked. Other shards may have closed connections by then.
+    pub async fn shed_connections(&self, percent: u8) -> Result<u64, Unavailable> {
+        Ok(self.on_shards(move |shard| shard.close_some(percent, process::random())).await?.into_iter().sum())
+    }
+
+    async fn on_shards<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Shard) -> T + Clone + Send + 'static,
+    ) -> Result<Vec<T>, Unavailable> {
+        let mut results = Vec::new();
+        for shard in self.shards.iter() {
+            let (work, (reply, answer)) = (work.clone(), oneshot::channel());
+            send(shard, ToShardInbox::Run(Box::new(move |shard| _ = reply.send(work(shard)))))?;
+            results.push(answer.await.map_err(|_| Unavailable::Stopping)?);
+        }
+        Ok(results)
+    }
+}

@@ -1,0 +1,40 @@
+//! Formats tables and figures for the terminal.
+
+/// One line for each row, with aligned columns.
+pub(super) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let line = |row: &Vec<String>| {
+        let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Joins lines that hold text from a server. Control characters are replaced, so that it cannot send escape sequences.
+pub(super) fn printable(lines: &[String]) -> String {
+    lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
+}
+
+/// Adds thousands separators: 1234567 becomes 1,234,567.
+pub(super) fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// A number of bytes, in a suitable decimal unit.
+pub(super) fn size(bytes: f64) -> String {
+    let (value, unit) = match bytes {
+        ..1e3 => (bytes, "B"),
+        ..1e6 => (bytes / 1e3, "kB"),
+        ..1e9 => (bytes / 1e6, "MB"),
+        _ => (bytes / 1e9, "GB"),
+    };
+    format!("{value:.1} {unit}")
+}

@@ -1,0 +1,225 @@
+//! Asks the servers that an operator names, and then the other members of their ensemble.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | this file | who is asked, and in which order |
+//! | `ask` | one server's health, and what it knows about the ensemble |
+//! | `admin` | runs an admin command on all members |
+
+pub(super) mod admin;
+mod ask;
+
+use std::collections::BTreeMap;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::Membership;
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::health::Health;
+use zoo_runtime::admin::verdict::{self, Finding, Port};
+use zoo_runtime::client::{ConnectString, HostPort};
+use zoo_runtime::rt::resolver;
+use zoo_runtime::tls::Connector;
+
+use self::ask::{Server, TIMED_OUT};
+
+/// What one address reported.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) address: HostPort,
+    pub(super) id: Option<ServerId>,
+    /// Whether the operator has named the address.
+    pub(super) is_named: bool,
+    /// The kind of port and the server's health.
+    pub(super) report: Result<(Port, Health), Miss>,
+}
+
+/// Why an address gave no report.
+#[derive(Clone, Debug)]
+pub(super) enum Miss {
+    /// The server was asked.
+    Unreachable(String),
+    /// There is no way to ask it from here, so it may be healthy.
+    Unknown(String),
+}
+
+impl Miss {
+    /// A state for scripts, and the reason.
+    pub(super) fn texts(&self) -> (&'static str, &str) {
+        match self {
+            Self::Unreachable(reason) => ("unreachable", reason),
+            Self::Unknown(reason) => ("unknown", reason),
+        }
+    }
+}
+
+impl Answer {
+    pub(super) fn health(&self) -> Option<&Health> {
+        self.report.as_ref().ok().map(|(_, health)| health)
+    }
+}
+
+/// Parses lists of addresses, and drops repeated ones.
+pub(super) fn parse_hosts(lists: &[impl AsRef<str>]) -> Result<Vec<HostPort>, String> {
+    let mut hosts = Vec::new();
+    for list in lists.iter().map(AsRef::as_ref) {
+        if list.contains("://") {
+            return Err(format!("{list}: expected HOST:PORT, not a URL; use --tls for HTTPS"));
+        }
+        for host in ConnectString::parse(list).map_err(|error| error.kind().to_string())?.hosts {
+            if !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
+    }
+    Ok(hosts)
+}
+
+/// The answers of some or all members. Each step asks in parallel, and ends within the timeout.
+pub(super) struct Survey {
+    pub(super) answers: Vec<Answer>,
+    /// If it is known, then each member has an answer with its id.
+    pub(super) membership: Option<Membership>,
+    tls: Option<Connector>,
+    timeout: Duration,
+}
+
+impl Survey {
+    /// Asks these addresses.
+    pub(super) fn of(addresses: &[HostPort], tls: Option<Connector>, timeout: Duration) -> Self {
+        let mut survey = Self { answers: Vec::new(), membership: None, tls, timeout };
+        let reports = survey.in_parallel(addresses.iter().map(|address| (address, Server::ask)));
+        for (address, report) in addresses.iter().cloned().zip(reports) {
+            let id = report.as_ref().ok().and_then(|(_, health)| health.id);
+            survey.answers.push(Answer { address, id, is_named: true, report: report.map_err(Miss::Unreachable) });
+        }
+        survey
+    }
+
+    /// Finds and asks the members that have not answered.
+    pub(super) fn complete(&mut self) {
+        let Some((membership, mut ports)) = self.identify() else { return };
+        let mut jobs = Vec::new();
+        for member in
+            membership.members.values().filter(|own| self.answers.iter().all(|other| other.id != Some(own.id)))
+        {
+            jobs.push((member, ports.remove(&member.id).unwrap_or_default()));
+        }
+        // A name that does not resolve here says nothing about the member.
+        let ask = |server: &Server| match resolver::lookup_blocking(&server.address.host, server.address.port) {
+            Ok(_) => Ok(server.ask().map_err(Miss::Unreachable)),
+            Err(_) => Ok(Err(Miss::Unknown("its name has no address here".to_owned()))),
+        };
+        let is_new = |address: &&HostPort| self.answers.iter().all(|answer| answer.address != **address);
+        let new: Vec<_> = jobs.iter().flat_map(|(_, ports)| ports).filter(is_new).collect();
+        let reports = self.in_parallel(new.iter().map(|address| (*address, ask)));
+        let reports: Vec<_> = new.into_iter().zip(reports).collect();
+        for (member, ports) in &jobs {
+            let mut found = reports.iter().filter(|(address, _)| ports.contains(address)).map(|(address, report)| {
+                let report = report.clone().unwrap_or_else(|problem| Err(Miss::Unreachable(problem)));
+                Answer {
+                    address: (*address).clone(),
+                    id: Some(member.id),
+                    is_named: false,
+                    report: checked(report, member.id),
+                }
+            });
+            let named = self.answers.iter_mut().find(|answer| answer.id.is_none() && ports.contains(&answer.address));
+            if let Some(named) = named {
+                named.id = Some(member.id);
+            } else if let Some(answer) = found.clone().find(|answer| answer.report.is_ok()).or_else(|| found.next()) {
+                self.answers.push(answer);
+            } else {
+                let address = member.addresses.first().map(|own| own.quorum.clone());
+                let address = address.unwrap_or(HostPort { host: String::new(), port: 0 });
+                let report = Err(Miss::Unknown("its client port and its admin port are unknown".to_owned()));
+                self.answers.push(Answer { address, id: Some(member.id), is_named: false, report });
+            }
+        }
+        self.adopt(membership);
+    }
+
+    /// Gives the answers their ids. Returns the configuration, and the ports at which each member may be asked.
+    fn identify(&mut self) -> Option<(Membership, BTreeMap<ServerId, Vec<HostPort>>)> {
+        let jobs = self.answers.iter().map(|answer| {
+            let report = answer.report.clone().ok();
+            (&answer.address, move |server: &Server| {
+                report.and_then(|own| server.ensemble(own)).ok_or_else(String::new)
+            })
+        });
+        let mut views = Vec::new();
+        for (view, answer) in self.in_parallel(jobs).into_iter().zip(&mut self.answers) {
+            let Ok(view) = view else { continue };
+            answer.id = answer.id.or(view.id);
+            // A server outside the quorum may have an old configuration, and an admin port knows more addresses.
+            let rank = answer.report.as_ref().ok().map(|(port, health)| (health.role.is_some(), *port == Port::Admin));
+            views.push(((view.membership.version, rank), view));
+        }
+        views.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, view)| (view.membership, view.ports))
+    }
+
+    /// Adds what a client port does not tell.
+    fn adopt(&mut self, membership: Membership) {
+        for Answer { id, report, .. } in &mut self.answers {
+            if let Ok((_, health)) = report
+                && id.is_some()
+            {
+                (health.id, health.voters) = (*id, health.voters.or(Some(membership.participants().count() as u64)));
+            }
+        }
+        self.membership = Some(membership);
+    }
+
+    /// The answers as a verdict needs them.
+    pub(super) fn servers(&self) -> Vec<verdict::Server> {
+        let server = |Answer { address, id, report, .. }: &Answer| verdict::Server {
+            name: address.to_string(),
+            finding: match report.clone() {
+                Ok((port, health)) => Finding::Reported(port, health.into()),
+                Err(Miss::Unreachable(_)) => Finding::Unreachable,
+                Err(Miss::Unknown(_)) => Finding::Unknown,
+            },
+            id: *id,
+            is_voter: self
+                .membership
+                .iter()
+                .flat_map(|all| all.members.values())
+                .any(|member| Some(member.id) == *id && member.is_participant()),
+            ..verdict::Server::default()
+        };
+        self.answers.iter().map(server).collect()
+    }
+
+    /// Runs each job with the server at its address.
+    fn in_parallel<'a, T: Send + 'static>(
+        &self,
+        jobs: impl Iterator<Item = (&'a HostPort, impl FnOnce(&Server) -> Result<T, String> + Send + 'static)>,
+    ) -> Vec<Result<T, String>> {
+        let deadline = Instant::now() + self.timeout;
+        let mut started = Vec::new();
+        for (address, job) in jobs {
+            let (sender, receiver) = mpsc::channel();
+            let server = Server { address: address.clone(), tls: self.tls.clone(), timeout: self.timeout };
+            // Never join this thread, because it may run past the deadline. The socket timeout does not limit a name
+            // lookup, or a response that trickles in slowly.
+            started.push(thread::Builder::new().spawn(move || sender.send(job(&server)).is_ok()).map(|_| receiver));
+        }
+        let finish = |receiver: std::io::Result<mpsc::Receiver<_>>| {
+            let receiver = receiver.map_err(|error| format!("cannot start a thread: {error}"))?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            receiver.recv_timeout(left).unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
+        };
+        started.into_iter().map(finish).collect()
+    }
+}
+
+/// A guessed port may belong to another server.
+fn checked(report: Result<(Port, Health), Miss>, id: ServerId) -> Result<(Port, Health), Miss> {
+    let (port, health) = report?;
+    if health.id.is_some_and(|own| own != id) || health.role == Some(ServingState::Standalone) {
+        return Err(Miss::Unknown("another server answers at this address".to_owned()));
+    }
+    Ok((port, health))
+}

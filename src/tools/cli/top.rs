@@ -1,0 +1,181 @@
+//! `zoo-server top`: shows which clients, paths and operations cause the load of an ensemble.
+
+use std::io::{self, IsTerminal};
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+use terminal_size::{Height, Width, terminal_size};
+use zoo_runtime::admin::top::{Key, Row, Top};
+use zoo_runtime::admin::wire;
+use zoo_runtime::client::HostPort;
+
+use super::EXIT_FAILED;
+use super::columns::{aligned, grouped, printable, size};
+use super::failure::Failure;
+use super::logging::print_text;
+use super::survey::admin::AdminArgs;
+
+const REFRESH_PERIOD: Duration = Duration::from_secs(2);
+
+/// Moves the cursor home, and erases the screen.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+const AFTER_HELP: &str = "\
+Examples:
+  zoo-server top                    the ensemble of the server on this machine; Ctrl-C ends it
+  zoo-server top zk1 --sort bytes
+  zoo-server top --json | jq -r '.clients[0].client'
+
+The figures are estimates from samples. A path that ends with /* stands for the rest below it. You see a path only as far as you
+may list its ancestors.
+
+Exit code: 0 if all members are included; 1 if one is missing; 2 for bad arguments.";
+
+/// Options of `top`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub(super) struct TopArgs {
+    /// The measure that orders the rows.
+    #[arg(long, value_enum, default_value_t = Sort::Requests)]
+    sort: Sort,
+
+    /// How far to look back.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=60))]
+    seconds: u8,
+
+    /// The most rows in each table.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=25))]
+    rows: u8,
+
+    /// Print once and exit. That is the default unless the output is a terminal.
+    #[arg(long)]
+    once: bool,
+
+    /// Print one JSON object, with all rows.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// In the order of `Load::measures`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Sort {
+    Requests,
+    Bytes,
+    Events,
+}
+
+pub(super) fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
+    let is_live = !args.once && !args.json && io::stdout().is_terminal();
+    loop {
+        let (top, missing) = collect(args)?;
+        if args.json {
+            let missing: Vec<_> =
+                missing.iter().map(|(own, reason)| json!({ "address": own.to_string(), "reason": reason })).collect();
+            print_text(&format!("{:#}\n", wire::merged(json!({ "missing": missing }), &top)));
+        } else if is_live {
+            print_text(&format!(
+                "{CLEAR}{}",
+                printable(&fitted(|rows| lines(&top, &missing, args.sort, rows), args.rows))
+            ));
+            thread::sleep(REFRESH_PERIOD);
+            continue;
+        } else {
+            print_text(&printable(&lines(&top, &missing, args.sort, args.rows.into())));
+        }
+        return Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }));
+    }
+}
+
+/// The load of all members, and the addresses that are missing from it.
+fn collect(args: &TopArgs) -> Result<(Top, Vec<(HostPort, String)>), Failure> {
+    let members = args.admin.members(None)?;
+    let (mut all, mut missing) = (Top::default(), members.missing.clone());
+    let responses = members.run(&members.ports, &format!("top?seconds={}", args.seconds), None);
+    for (port, response) in members.ports.iter().zip(responses) {
+        match response.and_then(|own| serde_json::from_value(own).map_err(|error| error.to_string())) {
+            Ok(top) => all.merge(top),
+            Err(problem) => missing.push((port.clone(), problem)),
+        }
+    }
+    for rows in [&mut all.clients, &mut all.addresses, &mut all.details, &mut all.paths, &mut all.operations] {
+        let weight = |row: &Row| row.load.measures()[args.sort as usize];
+        rows.sort_by(|one, other| weight(other).total_cmp(&weight(one)));
+    }
+    if args.sort == Sort::Bytes {
+        all.subtrees.sort_by_key(|subtree| std::cmp::Reverse(subtree.bytes));
+    }
+    Ok((all, missing))
+}
+
+/// As many rows in each table as the terminal has space for.
+fn fitted(lines: impl Fn(usize) -> Vec<String>, rows: u8) -> Vec<String> {
+    let (width, height) =
+        terminal_size().map_or((usize::MAX, usize::MAX), |(Width(x), Height(y))| (x.into(), y.into()));
+    let needed = |lines: &[String]| lines.iter().map(|line| line.chars().count().div_ceil(width).max(1)).sum::<usize>();
+    let mut lines =
+        (2..=rows.into()).rev().map(&lines).find(|lines| needed(lines) < height).unwrap_or_else(|| lines(1));
+    while needed(&lines) >= height && lines.pop().is_some() {}
+    lines
+}
+
+fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize) -> Vec<String> {
+    let mut lines: Vec<_> = missing.iter().map(|(address, reason)| format!("MISSING {address}: {reason}")).collect();
+    if top.seconds == 0.0 {
+        return lines;
+    }
+    let [requests, bytes, events] = figures(top.total.measures());
+    let servers = if top.servers.len() > 1 { format!("{} servers", top.servers.len()) } else { "1 server".to_owned() };
+    lines.push(format!(
+        "{servers}, last {:.0} s: {requests} requests/s, {bytes}/s, {events} watch events/s",
+        top.seconds
+    ));
+    lines.extend(
+        top.limits
+            .iter()
+            .map(|own| format!("{own}{}", own.server.map(|id| format!(" on server {}", id.0)).unwrap_or_default())),
+    );
+    lines.extend(top.nearly_full.iter().map(|znode| format!("WARNING: {znode}")));
+    let has_users = top.clients.iter().any(|row| row.key.client.as_ref().is_some_and(|name| !name.starts_with("ip:")));
+    let tables = [
+        (&["CLIENT"][..], &top.clients[..]),
+        (&["CLIENT", "OPERATION", "PATH"], &top.details),
+        (&["PATH"], &top.paths),
+        (&["OPERATION"], &top.operations),
+        (&["ADDRESS"], if has_users { &top.addresses } else { &[] }),
+    ];
+    let weight = |row: &Row| row.load.measures()[sort as usize];
+    for (headings, rows) in tables {
+        let rows = rows.iter().filter(|row| weight(row) > 0.0).take(rows_max).map(|row| {
+            let Key { client, operation, path } = row.key.clone();
+            let keys = [client, operation, path].into_iter().flatten().chain([String::new()]).take(headings.len());
+            let share = format!("{:.0} %", 100.0 * weight(row) / top.total.measures()[sort as usize]);
+            let servers = Vec::from_iter(row.servers.iter().map(|id| id.0.to_string())).join(",");
+            keys.chain([share]).chain(figures(row.load.measures())).chain([servers]).collect()
+        });
+        let servers = if top.servers.is_empty() { "" } else { "SERVERS" };
+        lines.extend(table(&[headings, &["SHARE", "REQUESTS/S", "BYTES/S", "EVENTS/S", servers]].concat(), rows));
+    }
+    let subtrees = top.subtrees.iter().take(rows_max);
+    let subtrees = subtrees.map(|own| vec![own.path.clone(), grouped(own.znodes), size(own.bytes as f64)]);
+    lines.extend(table(&["SUBTREE", "ZNODES", "DATA"], subtrees));
+    lines
+}
+
+fn figures([requests, bytes, events]: [f64; 3]) -> [String; 3] {
+    let rate = |rate: f64| if rate > 0.0 && rate < 10.0 { format!("{rate:.1}") } else { grouped(rate.round() as u64) };
+    [rate(requests), size(bytes), rate(events)]
+}
+
+/// An empty line and the table, or nothing if it has no rows.
+fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
+    let headings = headings.iter().map(|&own| own.to_owned()).collect::<Vec<_>>();
+    let columns = headings.len();
+    let all: Vec<_> = std::iter::once(headings).chain(rows.filter(|row| row.len() == columns)).collect();
+    if all.len() == 1 { Vec::new() } else { std::iter::once(String::new()).chain(aligned(&all)).collect() }
+}

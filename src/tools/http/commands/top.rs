@@ -1,0 +1,56 @@
+//! The admin command `top`. It shows paths and identities, so it follows the access rules of the console's tree.
+//!
+//! Its parameters are `seconds`, `tree=false` to leave out the subtrees, and `ensemble=true` to add the members that the
+//! console knows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::AUTHORIZATION;
+use serde_json::json;
+use zoo_core::shard::TRAFFIC_SPAN_MAX;
+use zoo_runtime::admin::command::Command;
+use zoo_runtime::admin::health::State;
+use zoo_runtime::admin::wire;
+use zoo_runtime::monitor::{Inspection, top};
+
+use super::access;
+use super::reply::{self, Refusal};
+use crate::http::console;
+use crate::http::context::Context;
+use crate::http::exchange::{Peer, Request, parameter};
+
+const SECONDS_DEFAULT: u64 = 10;
+
+pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -> reply::Result {
+    let headers = request.headers();
+    let proved =
+        if headers.contains_key(AUTHORIZATION) { access::identities(context, headers, peer).await? } else { vec![] };
+    let identities = console::authorize_reader(context, peer, headers, proved)?;
+    let seconds = parameter(&request, "seconds").map_or(Some(SECONDS_DEFAULT), |text| text.parse().ok());
+    let seconds = seconds.filter(|seconds| (1..=TRAFFIC_SPAN_MAX.as_secs()).contains(seconds));
+    let seconds = seconds.ok_or_else(|| Refusal::invalid("seconds must be a number from 1 to 60"))?;
+    let has = |name, value| parameter(&request, name).is_some_and(|own| own == value);
+    let (others, missing) =
+        if has("ensemble", "true") { console::others(context, seconds).await? } else { Default::default() };
+
+    let _turn = context.commands.tops.lock().await;
+    let (inspector, has_tree) = (context.inspector()?, !has("tree", "false"));
+    let (traffic, health) = (inspector.traffic(Duration::from_secs(seconds)).await?, inspector.health_with_names());
+    let rules = context.options.clients.clone();
+    let render = move |Inspection { version, is_serving, .. }| {
+        let mut all = top::load(&traffic, health.id);
+        all.limits = health.limits;
+        if has_tree {
+            (all.subtrees, all.nearly_full) = (top::subtrees(&version), top::nearly_full(&version, rules.buffer_bytes));
+        }
+        others.into_iter().for_each(|other| all.merge(other));
+        // Otherwise this server's copy of the ACLs may be outdated.
+        let is_current = is_serving && health.state != State::LeaseExpired;
+        all.restrict(
+            |path| if is_current { top::visible(&version, &identities, &rules.auth, path) } else { "/*".into() },
+        );
+        wire::merged(json!({ "command": Command::Top.name(), "error": null, "missing": missing }), &all).to_string()
+    };
+    Ok(reply::ok(context.inspect(Command::Top.four_letter(), render).await?))
+}

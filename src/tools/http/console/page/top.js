@@ -1,0 +1,89 @@
+
+// Who causes the load, and the limits on clients. The admin commands `top` and `limit` do the work.
+
+function limitDialog(client, current, done) {
+  const rate = (name, label, hint) => field(label, h("input", { name, value: current?.[name], autofocus: name === "requests" }), hint);
+  openDialog({
+    title: "Limit this client",
+    action: "Limit",
+    content: [
+      h("p.muted", null, h("span.code", null, client), " · on this server, until it restarts. Requests wait, and none fails."),
+      h("div.pair", null, rate("requests", "Requests per second", "For example 1000 or 5k."), rate("bytes", "Bytes per second", "For example 2M.")),
+    ],
+    submit: ({ requests, bytes }) => command("limit", { body: { client, requests: requests.trim() || null, bytes: bytes.trim() || null } }).then(done),
+  });
+}
+
+const removeLimitDialog = (client, done) =>
+  openDialog({
+    title: "Remove this limit?",
+    action: "Remove",
+    content: h("p.muted", null, h("span.code", null, client), " · on this server."),
+    submit: () => command("limit", { body: { client, remove: true } }).then(done),
+  });
+
+function topView() {
+  let [top, failure, user, sort, seconds] = [null, null, null, "requests", 10];
+  const element = h("div.stack", null, empty("Loading…"));
+  const { reload, refresh } = loader(async () => {
+    user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : null));
+    return command("top", { query: { seconds, ensemble: true } });
+  }, (loaded, error) => (([top, failure] = [loaded, error]), render()));
+
+  const memberOf = (id) => model.state?.members.find((member) => member.id === String(id));
+  const isHere = (id) => id == null || memberOf(id)?.isSelf;
+  const serverLink = (id) => (!isHere(id) && memberOf(id)?.console ? h("a", { href: memberOf(id).console + link("top") }, String(id)) : String(id));
+  const servers = (ids) => ids.map((id, index) => [index > 0 && ", ", serverLink(id)]);
+  const pathCell = ({ path }) => path && h("a.code.wrap", { href: link("tree", { path: path.replace(/\/\*$/, "") || "/" }) }, path);
+  const [CLIENT, OPERATION, PATH] = [
+    { title: "Client", cell: (row) => h("span.code.wrap", null, row.client) },
+    { title: "Operation", cell: (row) => row.operation },
+    { title: "Path", cell: pathCell },
+  ];
+  const limitOf = (client) => top.limits.find((limit) => limit.client === client && isHere(limit.server));
+  const clientColumns = () => [CLIENT, top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, {
+    title: "Action",
+    cell: (row) => (row.servers.length === 0 || row.servers.some(isHere) ? button("Limit", () => limitDialog(row.client, limitOf(row.client), reload)) : null),
+  }].filter(Boolean);
+
+  function loadCard(title, columns, rows) {
+    const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
+    const share = { title: "Share", cell: (row) => h("div.usage", null, `${Math.round((100 * row[sort]) / top.total[sort])} %`, meter(row[sort] / top.total[sort])) };
+    const heaviest = rows.filter((row) => row[sort] > 0).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
+    const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share];
+    return card(title, null, table(title, all, heaviest), heaviest.length === 0 && empty(`There were no ${sort}.`));
+  }
+
+  const limitsCard = () => card("Limits", null, table("Limits", [
+    CLIENT,
+    { title: "Server", cell: (row) => row.server && serverLink(row.server) },
+    { title: "Requests/s", isNumber: true, cell: (row) => count(row.requests) },
+    { title: "Bytes/s", isNumber: true, cell: (row) => count(row.bytes) },
+    { title: "Action", cell: (row) => (isHere(row.server) ? button("Remove", () => removeLimitDialog(row.client, reload)) : null) },
+  ], top.limits));
+
+  const nearlyFullCard = () => card("Nearly full", null, table("Nearly full", [
+    PATH,
+    { title: "Limit", cell: (row) => (row.warning === "sequence_high" ? "sequence numbers" : `list of children (${size(row.max)})`) },
+    { title: "Used", isNumber: true, cell: (row) => `${Math.floor((100 * row.used) / row.max)} %` },
+  ], top.nearly_full));
+
+  function render() {
+    const logIn = user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, reload));
+    if (failure) return patch(element, h("section.card", null, empty(h("p", null, failure.message), logIn)));
+    const periods = choice("Period", [[5, "5 s"], [10, "10 s"], [60, "1 min"]], seconds, (chosen) => ((seconds = chosen), reload()));
+    patch(element,
+      h("div.heading", null, h("h2", null, `${compact(top.total.requests)} requests/s · ${size(top.total.bytes)}/s · ${compact(top.total.events)} events/s`), h("div.actions", null, periods, logIn)),
+      h("div.stack", { hidden: top.missing.length + top.limits.length + top.nearly_full.length === 0 },
+        top.missing.length > 0 && h("p.notice", null, "The load of these servers is missing: ", servers(top.missing), ". Open their consoles, or use zoo-server top."),
+        top.limits.length > 0 && limitsCard(), top.nearly_full.length > 0 && nearlyFullCard()),
+      loadCard("Clients", clientColumns(), top.clients),
+      loadCard("Who does what", [CLIENT, OPERATION, PATH], top.details),
+      loadCard("Paths", [PATH], top.paths), loadCard("Operations", [OPERATION], top.operations),
+      top.clients.some((row) => !row.client.startsWith("ip:")) && loadCard("Addresses", clientColumns(), top.addresses),
+      card("Largest subtrees", null, table("Largest subtrees", [PATH,
+        { title: "Znodes", isNumber: true, cell: (row) => count(row.znodes) }, { title: "Data", isNumber: true, cell: (row) => size(row.bytes) }], top.subtrees)),
+      h("p.footnote", null, "The figures are estimates from samples. A path with /* stands for the rest below it. A limit applies only to this server; zoo-server limit sets it on all."));
+  }
+  return { element, open: reload, update: refresh };
+}
