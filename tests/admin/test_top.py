@@ -116,7 +116,7 @@ def test_a_limit_on_all_members(new_ensemble):
     found = top(members[0])
     assert (found["servers"], found["clients"][0]["client"], found["clients"][0]["servers"]) == ([1, 2, 3], "ip:127.0.0.2", [2, 3]), found
 
-    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
+    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "shell setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
                                (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "Not authorized"),
                                (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"), (["bob", "--requests", "9"], 2, "not the name of a client"),
                                (["127.0.0.2", "--requests", "0"], 2, "not a rate"), (["127.0.0.2"], 2, "--requests"),

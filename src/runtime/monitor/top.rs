@@ -131,7 +131,7 @@ pub fn nearly_full(view: &View, client_buffer_bytes: usize) -> Vec<NearlyFull> {
         let fill = |znode: &zoo_core::tree::Znode| match warning {
             Warning::SequenceHigh => {
                 let used = znode.persisted().cversion;
-                (used >= SEQUENCE_HIGH).then(|| (used as u64, i32::MAX as u64))
+                (used >= SEQUENCE_HIGH).then_some((used as u64, i32::MAX as u64))
             }
             _ => (znode.list_bytes() >= client_buffer_bytes / 4 * 3)
                 .then(|| (znode.list_bytes() as u64, client_buffer_bytes as u64)),

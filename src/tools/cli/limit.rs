@@ -2,6 +2,7 @@
 //!
 //! It first asks each member whether it would accept the change. So a wrong name or missing rights change nothing.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
@@ -60,9 +61,9 @@ pub(super) struct LimitArgs {
 pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     // clap would repeat the text, which may hold a password.
     let client = args.client.parse::<ClientName>().map_err(|error| Failure::new(EXIT_CONFIG, error, None, None))?;
-    let members = args.admin.members(Some("ip"))?;
+    let mut members = args.admin.members(Some("ip"))?;
     let body = |mode: &str| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes, "remove": args.remove, mode: true });
-    let ports = accepting(&members, args, &body("check"))?;
+    let ports = accepting(&mut members, args, &body("check"))?;
     let limit =
         LimitStatus { server: None, client: Some(client.to_string()), requests: args.requests, bytes: args.bytes };
     let result = if args.remove { format!("{client} has no limit any more") } else { limit.to_string() };
@@ -84,36 +85,52 @@ pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }))
 }
 
-/// The admin ports that need the change, if it is valid and all of them accept it.
-fn accepting(members: &Members, args: &LimitArgs, body: &Value) -> Result<Vec<HostPort>, Failure> {
-    let failure = |code, problem: &str, place: Option<&HostPort>, advice| {
-        let problem = printable(&[format!("nothing was changed: {problem}")]);
-        Failure::new(code, problem.trim_end(), place.map(|own| own as _), advice)
-    };
-    let (mut ports, mut is_known) = (Vec::new(), args.force);
+/// The admin ports that need the change, if it is valid and none of them denies the right to it. Adds those that cannot take it
+/// to the missing ones.
+fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Vec<HostPort>, Failure> {
+    let (mut ports, mut denials, mut is_known) = (Vec::new(), Vec::new(), args.force);
     for (port, response) in members.ports.iter().zip(members.run(&members.ports, "limit", Some(body))) {
-        let response = response.map_err(|problem| failure(EXIT_FAILED, &problem, Some(port), None))?;
-        let is_limited = response["was_limited"] == true;
-        is_known |= is_limited || response["known"] == true && !args.remove;
-        ports.extend((is_limited || !args.remove).then(|| port.clone()));
-    }
-    match members.missing.first() {
-        _ if is_known && !ports.is_empty() => Ok(ports),
-        Some((address, reason)) if args.remove || members.ports.is_empty() => Err(failure(
-            EXIT_FAILED,
-            reason,
-            Some(address),
-            Some("name the admin ports (admin.serverPort) of running members"),
-        )),
-        _ if args.remove => Err(failure(
-            EXIT_CONFIG,
-            &format!("{} has no limit", args.client),
-            None,
-            Some("`zoo-server top` lists the limits"),
-        )),
-        _ => {
-            let problem = format!("no member that answers has seen {} in the last minute", args.client);
-            Err(failure(EXIT_CONFIG, &problem, None, Some("copy the name from `zoo-server top`, or add --force")))
+        match response {
+            Ok(response) => {
+                let is_limited = response["was_limited"] == true;
+                is_known |= is_limited || response["known"] == true && !args.remove;
+                ports.extend((is_limited || !args.remove).then(|| port.clone()));
+            }
+            Err(problem) if problem.starts_with("Not auth") => denials.push((port, problem)),
+            Err(problem) => members.missing.push((port.clone(), problem)),
         }
     }
+    let (code, problem, place, advice) = match (denials.first(), members.missing.first()) {
+        (Some((port, problem)), _) => (EXIT_FAILED, problem.clone(), Some(*port), how_to_log_in(&denials)),
+        _ if is_known && !ports.is_empty() => return Ok(ports),
+        (_, Some((address, reason))) if ports.is_empty() => (
+            EXIT_FAILED,
+            reason.clone(),
+            Some(address),
+            "name the admin ports (admin.serverPort) of running members".into(),
+        ),
+        _ if args.remove => {
+            (EXIT_CONFIG, format!("{} has no limit", args.client), None, "`zoo-server top` lists the limits".into())
+        }
+        _ => {
+            let problem = format!("no member that answers has seen {} in the last minute", args.client);
+            (EXIT_CONFIG, problem, None, "copy the name from `zoo-server top`, or add --force".into())
+        }
+    };
+    let [problem, advice] = [format!("nothing was changed: {problem}"), advice].map(|text| printable(&[text]));
+    Err(Failure::new(code, problem.trim_end(), place.map(|own| own as _), Some(advice.trim_end())))
+}
+
+/// Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
+fn how_to_log_in(denials: &[(&HostPort, String)]) -> String {
+    let entries =
+        denials.iter().filter_map(|(_, problem)| problem.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
+    let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
+    if entries.is_empty() {
+        return "check --auth".to_owned();
+    }
+    format!(
+        "add --auth digest:super:PASSWORD. Or add {entries} to the ACL of /. If `getAcl /` shows only world:anyone, run: \
+         zoo-server shell setAcl / world:anyone:cdrwa,{entries}"
+    )
 }

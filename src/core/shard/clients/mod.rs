@@ -43,6 +43,8 @@ type Share = Rc<Cell<usize>>;
 pub(crate) struct Client {
     pub(crate) name: ClientName,
     pub(crate) address: ClientName,
+    /// The names of all its identities. A limit on any of them applies, so another login does not shed it.
+    users: Vec<ClientName>,
     /// The share of the proved identity, or else of the address.
     share: Share,
     /// The share of a `digest` identity.
@@ -95,7 +97,7 @@ impl Client {
     }
 
     pub(crate) fn has_name(&self, name: &ClientName) -> bool {
-        self.name == *name || self.address == *name
+        self.address == *name || self.users.contains(name)
     }
 }
 
@@ -117,7 +119,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// The client of a new connection.
-    pub(crate) fn of_address(&mut self, address: IpAddr) -> Client {
+    pub(crate) fn of_address(&mut self, address: IpAddr, now: Instant) -> Client {
         let address = ClientName::of_address(address);
         let (name, share) = (address.clone(), self.share(address.as_str()));
         let mut client = Client {
@@ -127,7 +129,8 @@ impl Clients {
             claimed: None,
             held: 0,
             buckets: Vec::new(),
-            charged_at: Instant::default(),
+            users: Vec::new(),
+            charged_at: now,
         };
         self.apply_limits(&mut client);
         client
@@ -135,6 +138,8 @@ impl Clients {
 
     /// Names a client after the first of its identities that has a user. It keeps that name.
     pub(crate) fn identify(&mut self, client: &mut Client, identities: &[Id<'_>]) {
+        client.users = identities.iter().filter_map(ClientName::of_identity).collect();
+        self.apply_limits(client);
         let mut named = identities.iter().filter_map(|id| Some((ClientName::of_identity(id)?, id)));
         let Some((name, id)) = (client.name == client.address).then(|| named.next()).flatten() else { return };
         let held = client.held;
@@ -146,7 +151,6 @@ impl Clients {
         }
         client.name = name;
         client.hold(held);
-        self.apply_limits(client);
     }
 
     fn share(&mut self, key: &str) -> Share {

@@ -64,7 +64,7 @@ impl Shard {
         self.check_lease();
         let own = |sub_batch: &SubBatch| sub_batch.replies[usize::from(self.number)].len() as u64;
         let answers: u64 = published.sub_batches.iter().map(own).sum();
-        let newest = published.sub_batches.last().map_or(self.version.zxid(), |last| last.version.zxid());
+        let newest = published.sub_batches.last().map_or_else(|| self.version.zxid(), |last| last.version.zxid());
         if newest.0.saturating_sub(self.version.zxid().0) > answers as i64 {
             self.clients.note_foreign_write(now);
         }
@@ -172,6 +172,10 @@ impl Shard {
                 };
                 connection.client.release(write.share_bytes());
                 self.clients.note_answer(&connection.client, now);
+                if !op.class().is_update() {
+                    // This response has no transaction, so `publish` may have taken another client's for it.
+                    self.clients.note_foreign_write(now);
+                }
                 self.schedule.recheck(Resource::Share);
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
                 let is_ready_next = connection.queue.is_ready_next();

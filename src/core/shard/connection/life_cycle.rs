@@ -31,7 +31,7 @@ impl Shard {
         since: WallTime,
     ) -> ConnectionId {
         self.refresh_limits();
-        let mut client = self.clients.of_address(peer.ip());
+        let mut client = self.clients.of_address(peer.ip(), self.clock.now());
         self.clients.identify(&mut client, &identities);
         let (who, times) = ((Identities::new(identities), client), (self.clock.now(), since));
         let slot = self.connections.insert(|slot, generation| {

@@ -119,9 +119,9 @@ impl Connection {
             // If it were excused for longer, a dead client would keep its session and its locks.
             Wait::For(Resource::Lease) => self.poll_new_data() || now.since(self.arrived) <= self.timeout(),
             Wait::For(Resource::Rate) => {
-                if self.poll_new_data() {
-                    self.unread_changed_at = now;
-                }
+                // Old bytes that move from the socket into the buffer are no sign of life.
+                let total = self.received_bytes + self.socket.unread() as u64;
+                self.heard = (total, if total > self.heard.0 { now } else { self.heard.1 });
                 true
             }
             Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::LongRead | Wait::For(_) => true,
@@ -131,7 +131,7 @@ impl Connection {
     /// Whether a limit delays the requests of a client that has sent nothing for a session timeout. The client may be dead, and
     /// its backlog must not keep its locks. Or all buffers are full, and it cannot send. Only a live client will reconnect.
     fn is_unheard(&self, now: Instant) -> bool {
-        self.wait == Wait::For(Resource::Rate) && now.since(self.arrived.max(self.unread_changed_at)) > self.timeout()
+        self.wait == Wait::For(Resource::Rate) && now.since(self.heard.1) > self.timeout()
     }
 
     /// Whether the socket has received data since the last call.

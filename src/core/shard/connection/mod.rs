@@ -127,8 +127,10 @@ pub struct Connection {
     last_reported: Instant,
     /// The bytes that were unread in the socket at the last check.
     unread: usize,
-    /// When that number last changed while a limit delayed the connection.
-    unread_changed_at: Instant,
+    /// All bytes that were read from the socket.
+    pub(crate) received_bytes: u64,
+    /// While a limit delays the connection: the sum of the last two, and when it last grew.
+    heard: (u64, Instant),
     /// The bytes of `input` that count towards the limits.
     read_ahead: usize,
     /// See [`BackPressure::pause_bytes`].
@@ -176,7 +178,8 @@ impl Connection {
             is_dirty: false,
             last_reported: now,
             unread: 0,
-            unread_changed_at: now,
+            received_bytes: 0,
+            heard: (0, now),
             read_ahead: 0,
             pause_bytes,
             buffered: 0,

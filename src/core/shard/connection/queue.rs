@@ -43,6 +43,8 @@ pub(crate) enum Queued {
         len: usize,
         /// For a `multi` or a recursive delete: like `len`, plus the work on znodes that it does not name.
         cost: Option<usize>,
+        /// Whether it is small, and no earlier request of its connection was unanswered.
+        is_lone: bool,
         received: Instant,
     },
     /// A read that waits for the connection's earlier writes.
@@ -63,7 +65,7 @@ impl Queued {
     /// The request's contribution to its client's share.
     #[inline]
     pub(crate) fn share_bytes(&self) -> usize {
-        if self.is_write() { self.len().max(WRITE_BYTES_MIN) } else { 0 }
+        if let Self::Write { len, is_lone: false, .. } = self { WRITE_BYTES_MIN.max(*len) } else { 0 }
     }
 
     /// The request's contribution to [`MemoryUsage::multi_bytes`].

@@ -47,7 +47,8 @@ impl Shard {
         if connection.queue.is_full() || is_large(&self.version, op, body) {
             Err(Wait::Responses)
         } else if !self.is_available(Resource::Share, slot) && needs_share(op) && !is_small(body.len()) {
-            // A lone small write passes, so a client behind the same proxy as a flood does not wait in its line.
+            // A lone small write passes, so a client behind the same proxy as a flood does not wait in its line. It takes no
+            // part of the share either, or many such writes would keep the line from ever moving.
             Err(Wait::For(Resource::Share))
         } else if !(is_first && is_login || self.is_available(Resource::Space, slot)) {
             Err(Wait::For(Resource::Space))

@@ -145,7 +145,8 @@ impl Shard {
         let after_read = connection.queue.back().is_some_and(|last| !last.is_write());
         let len = body.len() + connection.identities.bytes();
         let cost = multi_cost(header.op, body).map(|cost| cost + connection.identities.bytes());
-        let queued = Queued::Write { xid: header.xid, op: header.op, len, cost, received: now };
+        let is_lone = connection.queue.is_empty() && body.len() < self.options.small_multi_bytes();
+        let queued = Queued::Write { xid: header.xid, op: header.op, len, cost, is_lone, received: now };
         connection.client.hold(queued.share_bytes());
         connection.queue.push(queued);
         let start = self.outgoing.bodies.len();

@@ -55,6 +55,7 @@ impl Shard {
             }
             Login::Failed(reason) => self.fail_sasl(slot, header, &reason),
         }
+        self.count_request(slot, header.op, &[], body.len());
         let connection = &mut self.connections[slot];
         if matches!(connection.phase, Phase::Open) {
             self.clients.identify(&mut connection.client, &connection.identities);

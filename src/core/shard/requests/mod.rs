@@ -66,6 +66,7 @@ impl Shard {
         self.stats.metrics.add(Counter::BytesReceived, bytes.len() as u64);
         let Some(connection) = self.connections.live(id) else { return };
         (connection.last_active, connection.arrived) = (now, now);
+        connection.received_bytes += bytes.len() as u64;
         // A single shard cannot lag behind another.
         if self.shared.shards() > 1 {
             connection.required = self.shared.newest();

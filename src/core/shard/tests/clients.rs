@@ -38,12 +38,12 @@ impl Rig {
 fn the_connections_of_a_client_take_turns_in_its_share_and_others_pass() {
     let mut rig = rig();
     rig.write(0, 20);
-    assert_eq!(rig.forwarded(), [0; SHARE]);
+    assert_eq!(rig.forwarded(), [0; 1 + SHARE]);
     rig.write(1, 20);
     rig.write(2, 2);
     assert_eq!(rig.forwarded(), [1, 2, 2], "a lone small write passes, and so does another client");
     rig.reply(0, ReplyKind::Answer(0..20));
-    assert!(rig.forwarded().is_empty(), "the lone write counts too");
+    assert!(rig.forwarded().is_empty(), "a lone write takes no part of the share");
     for next in [0, 1, 0] {
         rig.reply(0, ReplyKind::Answer(0..20));
         assert_eq!(rig.forwarded(), [next]);
@@ -69,11 +69,11 @@ fn a_client_that_is_alone_has_no_share() {
 #[test]
 fn a_client_regains_nothing_by_closing_a_connection() {
     let mut rig = rig();
-    rig.write(0, SHARE);
+    rig.write(0, 1 + SHARE);
     let id = rig.clients[0].0;
     rig.turn(|shard| shard.end_of_input(id));
     rig.request(1, OpCode::SET_DATA, 500_000);
-    assert_eq!(rig.forwarded(), [0; SHARE]);
+    assert_eq!(rig.forwarded(), [0; 1 + SHARE]);
     rig.reply(0, ReplyKind::Answer(0..20));
     assert_eq!(rig.forwarded(), [1], "one request may exceed the share");
 }
@@ -106,4 +106,13 @@ fn each_limited_connection_gets_a_response_every_second_while_its_client_lives()
         assert!(answered.contains(&0) && (second > 8 || answered.contains(&1)), "{answered:?} in second {second}");
     }
     assert!(rig.shard.connection(rig.clients[1].0).is_none(), "a backlog must not keep a dead client's session");
+}
+
+#[test]
+fn lone_writes_do_not_starve_a_large_one() {
+    let mut rig = Rig::new(2 * SHARE, Options { share_bytes: SHARE * WRITE_BYTES_MIN, ..Options::default() });
+    rig.shard.clients.note_foreign_write(Instant(0));
+    (1..2 * SHARE).for_each(|client| rig.write(client, 1));
+    rig.request(0, OpCode::SET_DATA, 500_000);
+    assert_eq!(rig.forwarded().last(), Some(&0));
 }

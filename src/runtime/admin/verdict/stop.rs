@@ -12,7 +12,7 @@ use crate::admin::health::Warning;
 pub enum CanStop {
     /// The other voters are in service, and form a quorum.
     Yes(String),
-    /// They do not.
+    /// They do not, or the member itself would not come back.
     No(String),
     /// It depends on members that could not be asked.
     Unknown(String),
@@ -34,7 +34,10 @@ impl CanStop {
         };
         let (unfit, unknown) =
             (|| others().filter(|own| !is_fit(own) && !is_unknown(own)), others().filter(is_unknown));
-        if is_quorum(false) {
+        let mut own = servers.iter().filter(|server| server.id == Some(id)).filter_map(Server::health);
+        if own.any(|health| health.warnings.contains(&Warning::DataDamaged)) {
+            Self::No("its files are damaged, so it may not start again".to_owned())
+        } else if is_quorum(false) {
             Self::Yes(format!("a quorum remains: {}", names(others().filter(is_fit), "and")))
         } else if is_quorum(true) {
             Self::Unknown(format!("the state of {} is unknown", names(unknown, "and")))
@@ -46,8 +49,7 @@ impl CanStop {
     }
 }
 
-/// Whether a member with this warning may fail to carry the writes. Those about the tree apply to all members alike.
+/// Whether a member with this warning may be unable to carry the writes.
 const fn threatens_service(warning: &Warning) -> bool {
-    use Warning::{BackupLate, DiskLow, ListLong, ScrubLate, SequenceHigh};
-    !matches!(warning, BackupLate | DiskLow | ListLong | ScrubLate | SequenceHigh)
+    matches!(warning, Warning::DiskFull | Warning::MemoryLow | Warning::Unknown)
 }

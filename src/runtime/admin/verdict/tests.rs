@@ -195,6 +195,7 @@ fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
         (vec![leader(Some(3)), Unknown, Unknown], "yyy"),
         (vec![leader(None), warning(Warning::ListLong), warning(Warning::DiskFull)], "nny"),
         (vec![leader(None), follower(), follower(), follower(), Unreachable], "yyyyy"),
+        (vec![leader(None), follower(), warning(Warning::DataDamaged)], "yyn"),
         (vec![leader(None), follower()], "nn"),
     ] {
         let answer = |id| match CanStop::of(&servers(&findings), &membership(findings.len()), ServerId(id)) {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::ServingState;
-use zoo_runtime::admin::health::Health;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::rt::resolver;
@@ -138,7 +138,36 @@ impl Survey {
                 self.answers.push(Answer { address, id: Some(member.id), is_named: false, report });
             }
         }
+        self.weigh(&membership);
         self.adopt(membership);
+    }
+
+    /// Corrects the answers that cannot mean what they seem to.
+    fn weigh(&mut self, membership: &Membership) {
+        let is_working = |own: &&Answer| own.health().is_some_and(|health| health.state.accepts_writes());
+        let working: Vec<_> = self.answers.iter().filter(is_working).cloned().collect();
+        let leads = |own: &&Answer| own.health().is_some_and(|health| health.role == Some(ServingState::Leading));
+        let epoch = |own: &Answer| Some(own.health()?.zxid?.epoch());
+        let found_leader = working.iter().filter(leads).find(|own| !own.is_named).and_then(epoch);
+        let answering = self.answers.iter().filter(|own| own.report.is_ok()).filter_map(|own| own.id);
+        // A member works only within a quorum. So if no quorum answers, the fault is in the addresses or in the way to them.
+        let is_cut_off = !working.is_empty() && !membership.contains_quorum(answering);
+        let lacks_leader = !working.is_empty() && !working.iter().any(|own| leads(&own));
+        for answer in &mut self.answers {
+            let is_same_leader = leads(&&*answer) && found_leader.is_some() && epoch(answer) == found_leader;
+            match (&mut answer.report, answer.is_named) {
+                (Err(Miss::Unreachable(reason)), false) if is_cut_off => {
+                    answer.report = Err(Miss::Unknown(std::mem::take(reason)));
+                }
+                (Ok((Port::Client, health)), false) if lacks_leader && health.state == State::NotServing => {
+                    answer.report =
+                        Err(Miss::Unknown("it does not serve, which may be due to leaderServes=no".to_owned()));
+                }
+                // A load balancer has passed `srvr` to the leader, and the question for the id to a member that follows it.
+                (Ok((Port::Client, health)), true) if is_same_leader => health.role = Some(ServingState::Following),
+                _ => {}
+            }
+        }
     }
 
     /// Gives the answers their ids. Returns the configuration, and the ports at which each member may be asked.
@@ -166,7 +195,8 @@ impl Survey {
             if let Ok((_, health)) = report
                 && id.is_some()
             {
-                (health.id, health.voters) = (*id, health.voters.or(Some(membership.participants().count() as u64)));
+                (health.id, health.voters) =
+                    (*id, health.voters.or_else(|| Some(membership.participants().count() as u64)));
             }
         }
         self.membership = Some(membership);

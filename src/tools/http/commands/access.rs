@@ -63,7 +63,7 @@ pub(super) async fn authorize(
         if matches!(command, Command::ShedConnections | Command::Limit) {
             let advice = format!(
                 "Not authorized: log in as the super user, or give your identity its own entry with all permissions in the \
-                 ACL of /. If / still has the default ACL, run: zoo-server shell setAcl / world:anyone:cdrwa,ip:{}:cdrwa",
+                 ACL of /, such as ip:{}:cdrwa",
                 peer.address.ip().to_canonical()
             );
             return Err(Refusal::Other(StatusCode::FORBIDDEN, advice));
