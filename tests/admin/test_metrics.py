@@ -106,7 +106,8 @@ def oracle(release, tmp_path_factory):
 
 
 def apache_names(metrics):
-    return {name for name in metrics.types if not name.startswith(("zoo_", "process_"))}
+    """Without the counters of Apache 3.10, which test_operations.py checks."""
+    return {name for name in metrics.types if not name.startswith(("zoo_", "process_", "op_count_", "ttl_node_"))}
 
 
 def differences(shapes, metrics):

@@ -72,13 +72,16 @@ def test_every_operation(new_ensemble, tmp_path):
         (figures, zxid), response = send(row)
         assert response.err == OK and (response.zxid > zxid) == (row.kind in UPDATES), (row, response)
         for name in filter(None, [f"op_{row.label}_latency_cnt", row.counter]):
-            assert int(follower.mntr()[f"zk_{name}"]) == int(figures.get(f"zk_{name}", 0)) + 1, (row, name)
+            assert int(follower.mntr().get(f"zk_{name}", 0)) == int(figures.get(f"zk_{name}", 0)) + (row.kind != "Login"), (row, name)
         # The owner's write is audited after the request, so no line of that can still be on its way.
         assert owner.set("/", b"").err == OK
         wait_for("the write is audited", lambda: logged(follower)[-1].get("znode") == "/")
         assert [line["operation"] for line in logged(follower)[lines:-1]] == AUDITED[row.audited], row
-        if row.kind in (READS | UPDATES) - {"CloseSession", "Ping"}:
+        if row.kind in (READS | UPDATES) - {"Ping", "SetWatches", "Reconfig", "CloseSession"}:
             assert any({row.label, "getData" if row.kind in READS else "setData"} <= names for names in filters), row
+
+    assert owner.delete("/CREATE_TTL/new") == OK
+    assert [follower.mntr()[f"zk_ttl_node_{event}_count"] for event in ("created", "deleted")] == ["1", "1"]
 
     ensemble.kill(*set(ensemble.ids) - {follower.identity})
     ensemble.wait("the member is read-only", lambda: follower.mode() == "read-only")

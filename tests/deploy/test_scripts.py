@@ -145,6 +145,10 @@ def test_start_and_stop(site):
     site.run("zkServer.sh", "status", code=1)
     site.run("zkServer.sh", "begin", code=1)
 
+    foreground = site.spawn("zkServer.sh", "start-foreground")
+    site.wait_for_mode("standalone")
+    assert site.run("zkServer.sh", "stop").stdout.endswith("STOPPED\n") and foreground.wait(60) == 0, "it has no pid file"
+
 
 def test_start_reports_a_failure(site):
     site.configure("clientPort=none")

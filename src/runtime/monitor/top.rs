@@ -71,7 +71,8 @@ pub fn subtrees(view: &View) -> Vec<Subtree> {
     for ((path, measures), end) in paths.iter().zip(heavy_ends(&paths)) {
         add(parts.entry((&path[..end], end < path.len())).or_default(), measures);
     }
-    let scale = view.node_count() as f64 / paths.len() as f64;
+    // Like Apache's, the count has the root twice.
+    let scale = (view.node_count() - 1) as f64 / paths.len() as f64;
     let subtree = |((path, has_rest), sums): ((&str, bool), [f64; 2])| {
         let [znodes, bytes] = sums.map(|sum| (sum * scale).round() as u64);
         Subtree { path: if has_rest { below(path) } else { path.to_owned() }, znodes, bytes }

@@ -36,7 +36,7 @@ function topView() {
   const servers = (ids) => ids.map((id, index) => [index > 0 && ", ", serverLink(id)]);
   const pathCell = ({ path }) => path && h("a.code.wrap", { href: link("tree", { path: path.replace(/\/\*$/, "") || "/" }) }, path);
   const [CLIENT, OPERATION, PATH] = [
-    { title: "Client", cell: (row) => h("span.code.wrap", null, row.client) },
+    { title: "Client", cell: (row) => h("span.code", { class: row.client.length > 40 && "wrap" }, row.client) },
     { title: "Operation", cell: (row) => row.operation },
     { title: "Path", cell: pathCell },
   ];
@@ -69,7 +69,7 @@ function topView() {
   ], top.nearly_full));
 
   function render() {
-    const logIn = user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, reload));
+    const logIn = user?.schemes.length > 0 && button(sessionStorage.getItem(TOKEN) ? "Change login" : "Log in", () => loginDialog(user.schemes, reload));
     if (failure) return patch(element, h("section.card", null, empty(h("p", null, failure.message), logIn)));
     const periods = choice("Period", [[5, "5 s"], [10, "10 s"], [60, "1 min"]], seconds, (chosen) => ((seconds = chosen), reload()));
     patch(element,
