@@ -221,12 +221,14 @@ impl<S: Store> Bench<S> {
     fn new(n: usize) -> Self {
         let keys = shuffled(0..n, 1);
         let fresh = shuffled(n..n + FRESH, 2);
-        let before = ALLOCATED.load(Ordering::Relaxed);
+        let before = ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes();
         let mut store = S::new();
         for key in &keys {
             store.create(key);
         }
-        let bytes = (ALLOCATED.load(Ordering::Relaxed) - before) / n - path(0).len() - DATA_LEN;
+        let bytes = (ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes() - before) / n
+            - path(0).len()
+            - DATA_LEN;
         // Request the keys in a different order than they were created in.
         Self { store, bytes, keys: shuffled(0..n, 3), fresh, next: 0 }
     }

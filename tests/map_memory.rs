@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::thread;
 
-use zoo_core::tree::map::{Entry, Heap, Map, hash_str};
+use zoo_core::tree::map::{Entry, Heap, Map, hash_str, mapped_bytes};
 
 struct Counting;
 
@@ -33,6 +33,10 @@ unsafe impl GlobalAlloc for Counting {
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
+
+fn allocated() -> isize {
+    ALLOCATED.load(Ordering::SeqCst) + mapped_bytes().cast_signed()
+}
 
 #[derive(Clone)]
 struct File {
@@ -81,7 +85,7 @@ fn edit_with_versions_alive(pins_go_first: bool) {
             heap.reclaim();
         }
     }
-    let allocated = ALLOCATED.load(Ordering::SeqCst);
+    let allocated = allocated();
     assert!(allocated > (map.len() * 100) as isize, "{allocated} bytes for {} files", map.len());
     map.clear(&mut heap);
     if pins_go_first {
@@ -99,9 +103,9 @@ fn all_memory_is_freed() {
     // Warm up, so that the permanent allocations of the test harness and the threads are not counted.
     edit_with_versions_alive(false);
     for pins_go_first in [true, false] {
-        let before = ALLOCATED.load(Ordering::SeqCst);
+        let before = allocated();
         edit_with_versions_alive(pins_go_first);
-        let after = ALLOCATED.load(Ordering::SeqCst);
+        let after = allocated();
         // Allow a small difference, because the test harness may allocate to print a line meanwhile.
         assert!((after - before).abs() < 4096, "{} bytes are left", after - before);
     }

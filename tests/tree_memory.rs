@@ -68,7 +68,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     for parent in 0..ZNODES / siblings {
         create(&mut tree, 1, &format!("/parent{parent}"));
     }
-    let before = ALLOCATED.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes();
     let mut payload = 0;
     let mut versions = VecDeque::new();
     for n in 0..ZNODES {
@@ -84,7 +84,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     }
     drop(versions);
     assert!(tree.reclaim(usize::MAX));
-    (ALLOCATED.load(Ordering::Relaxed) - before - payload) / ZNODES
+    (ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes() - before - payload) / ZNODES
 }
 
 #[test]

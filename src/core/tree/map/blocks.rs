@@ -27,11 +27,12 @@
 
 use std::alloc::Layout;
 use std::cell::UnsafeCell;
+use std::mem::ManuallyDrop;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use super::pool::{HUGE_PAGE_LEN, chunk, system};
+use super::chunk::{Chunk, HUGE_PAGE_LEN, system};
 use super::recycle;
 
 /// Block sizes are multiples of a word.
@@ -195,7 +196,7 @@ impl Own {
         self.rest = left.unwrap_or_else(|| {
             let len = self.chunks_len.clamp(CHUNK_LEN_MIN, HUGE_PAGE_LEN);
             self.chunks_len += len;
-            Rest { start: chunk(len).0.as_ptr(), len }
+            Rest { start: ManuallyDrop::new(Chunk::new(len)).start().as_ptr(), len }
         });
     }
 

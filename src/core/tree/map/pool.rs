@@ -22,10 +22,11 @@
 //!
 //! To let valgrind and the address sanitizer see each node, build with `--cfg zoo_map_unpooled`.
 
-use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::alloc::{Layout, dealloc};
 use std::ptr::{self, NonNull};
 
 use super::cache::prefetch;
+use super::chunk::{Chunk, HUGE_PAGE_LEN, system};
 use super::fanout::BRANCH_LEN;
 
 /// The size of the largest node that the pool serves. Larger nodes, such as buckets of colliding keys or entries of
@@ -38,8 +39,6 @@ const CLASSES: usize = POOLED_MAX / STEP + 1;
 /// small tree therefore uses little memory, and a large one has few chunks.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
-/// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
-pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
 /// The bit in `Pool::non_empty` for the free list of branch-sized blocks. The pool never splits these blocks for
 /// smaller nodes, because new branches will soon need them. Each batch of writes allocates as many branches as it
@@ -63,7 +62,8 @@ pub(super) struct Pool {
     rest_len: usize,
     /// The unused ends of chunks that this pool took over from other pools in `absorb`.
     other_rests: Vec<(NonNull<u8>, usize)>,
-    chunks: Vec<(NonNull<u8>, Layout)>,
+    /// The owner frees all nodes before it drops the pool, and these with it.
+    chunks: Vec<Chunk>,
     chunks_len: usize,
 }
 
@@ -179,10 +179,10 @@ impl Pool {
             return;
         }
         let len = self.chunks_len.clamp(CHUNK_LEN_MIN, CHUNK_LEN_MAX);
-        let (chunk, layout) = chunk(len);
-        self.chunks.push((chunk, layout));
+        let chunk = Chunk::new(len);
+        (self.rest, self.rest_len) = (chunk.start().as_ptr(), len);
+        self.chunks.push(chunk);
         self.chunks_len += len;
-        (self.rest, self.rest_len) = (chunk.as_ptr(), len);
     }
 
     /// Takes over another pool's memory, with all nodes that are in it.
@@ -213,37 +213,6 @@ impl Pool {
     pub(super) fn leak(&mut self) {
         std::mem::forget(std::mem::replace(self, Self::new()));
     }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        for &(chunk, layout) in &self.chunks {
-            // SAFETY: allocated by `system` with this layout. The owner frees all nodes before it drops the pool.
-            unsafe { dealloc(chunk.as_ptr(), layout) };
-        }
-    }
-}
-
-/// Allocates a chunk. Also returns the layout needed to free it.
-pub(super) fn chunk(len: usize) -> (NonNull<u8>, Layout) {
-    let huge = len == HUGE_PAGE_LEN;
-    let align = if huge { HUGE_PAGE_LEN } else { 64 };
-    let layout = Layout::from_size_align(len, align).expect("a chunk's length and alignment are in range");
-    let chunk = system(layout);
-    if huge {
-        // Ask for huge pages. A lookup visits scattered nodes, so with small pages, page table walks cost as much as
-        // loading the nodes (measured: a third of a write's time). This is only a hint, so failure is harmless.
-        // SAFETY: the range is exactly this allocation, and the advice does not change its contents.
-        unsafe { libc::madvise(chunk.as_ptr().cast(), len, libc::MADV_HUGEPAGE) };
-    }
-    (chunk, layout)
-}
-
-/// Allocates from the system allocator.
-pub(super) fn system(layout: Layout) -> NonNull<u8> {
-    // SAFETY: `alloc` requires a nonzero size. The map module allocates only nodes, shared bytes and chunks, and none
-    // of them is empty. A node holds at least a version number, and shared bytes hold at least a reference count.
-    NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 
 #[cfg(test)]

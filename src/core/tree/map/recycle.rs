@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::ptr::{self, NonNull};
 
 use super::cache::prefetch;
-use super::pool::system;
+use super::chunk::system;
 
 /// Lengths are rounded up to a whole word, as the system allocator would do anyway.
 const STEP: usize = size_of::<usize>();
