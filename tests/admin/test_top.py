@@ -1,4 +1,4 @@
-"""`zoo-server top` and `limit`, the fair share, and the warning about long lists. tests/hostile/test_floods.py measures them."""
+"""`zoo-server top` and `limit`, the fair share, and the warning about long lists. tests.admin.test_floods.py measures them."""
 
 import json
 import os

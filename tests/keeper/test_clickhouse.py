@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests import TEST_ENV
-from tests.hostile.test_floods import KEYS as FLOOD_KEYS, flooding
+from tests.admin.test_floods import KEYS as FLOOD_KEYS, flooding
 from tests.keeper.clickhouse import ClickHouse, QueryFailed
 from tests.lib.client import Client
 from tests.lib.commands import zoo_server

@@ -155,7 +155,7 @@ fn limits(plan: &Plan) -> (Options, usize) {
         options.unsent_pause_bytes = sometimes(100, options.unsent_pause_bytes);
         socket_bytes = sometimes(3_000, socket_bytes);
         options.read_bytes_at_once = sometimes(16, options.read_bytes_at_once);
-        options.share_bytes = sometimes(2_000, options.share_bytes);
+        options.share_bytes = sometimes(1_000, options.share_bytes);
         // The clock stands still during a turn, so only a slice of no time ever ends.
         options.time_slice = Duration::ZERO;
     }

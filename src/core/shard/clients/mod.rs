@@ -28,7 +28,7 @@ use crate::time::Instant;
 use crate::wire::acl::Id;
 
 /// A shorter write counts as this many bytes of a share.
-pub const WRITE_BYTES_MIN: usize = 1024;
+pub const WRITE_BYTES_MIN: usize = 512;
 
 /// How long the shares apply after a second client has written.
 const CONTEST: Duration = Duration::from_mins(1);

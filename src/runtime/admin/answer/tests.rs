@@ -312,6 +312,7 @@ fn mntr_uses_apaches_names_only() {
     let ours = [
         "zk_stage_",
         "zk_op_",
+        "zk_ttl_node_",
         "zk_audit_",
         "zk_lost_data_files_count",
         "zk_write_slowdown_count",
