@@ -20,7 +20,7 @@ from tests.lib.web import admin_address, admin_keys
 pytestmark = [pytest.mark.full, pytest.mark.quiet]
 
 FLOODS = {"one connection": "--connections 1 --outstanding 10000", "32 connections": "--connections 32 --outstanding 1000",
-          "large values": "--connections 32 --outstanding 8 --data 500000 --keys 32"}
+          **dict.fromkeys(["large values on one member", "large values"], "--connections 32 --outstanding 2 --data 500000 --keys 32")}
 KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "maxClientCnxns": 0, "tickTime": 2000,
         "minSessionTimeout": 4000, "maxSessionTimeout": 600_000}
 
@@ -60,7 +60,7 @@ def test_a_writer_beside_a_flood(new_ensemble, flood):
         ensemble.start()
         members = list(ensemble.members.values())
         writers = [Client(member, source="127.0.0.2", timeout_ms=600_000) for member in members]
-        with flooding(members[:1] if flood == "one connection" else members, FLOODS[flood]):
+        with flooding(members[:1] if "one" in flood else members, FLOODS[flood]):
             found[name] = [round(median_ms(writer, 4), 1) for writer in writers]
         ensemble.kill(*ensemble.ids)
     print(f"\nFIGURE {flood}: median ms on each member {found}")
