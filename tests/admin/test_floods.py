@@ -107,3 +107,15 @@ def test_a_limit_holds_and_ends_no_session(start_server, cleanup, tmp_path):
         rate = (writes(server) - before) / (time.monotonic() - begun)
     print(f"\nFIGURE limited to 1000: {rate:.0f} writes/s")
     assert 900 < rate < 1100 and [len(holder.changes) for holder in holders] == [1] * 4 and server.mntr()["zk_stale_sessions_expired"] == "0"
+
+
+@pytest.mark.kazoo
+def test_kazoo_keeps_its_connection_behind_a_backlog(start_server):
+    from kazoo.client import KazooClient
+    server = start_server(KEYS | {"zoo.limit.1": "127.0.0.1 requests=2"})
+    client, changes = KazooClient(server.address, timeout=6), []
+    client.start()
+    client.add_listener(changes.append)
+    results = [client.exists_async("/") for _ in range(40)]
+    assert all(result.get(timeout=60) for result in results) and not changes
+    client.stop()

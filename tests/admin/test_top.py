@@ -116,8 +116,8 @@ def test_a_limit_on_all_members(new_ensemble):
     found = top(members[0])
     assert (found["servers"], found["clients"][0]["client"], found["clients"][0]["servers"]) == ([1, 2, 3], "ip:127.0.0.2", [2, 3]), found
 
-    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "shell setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
-                               (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "Not authorized"),
+    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "-server 127.0.0.1:2181 setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
+                               (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "check the credentials"),
                                (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"), (["bob", "--requests", "9"], 2, "not the name of a client"),
                                (["127.0.0.2", "--requests", "0"], 2, "not a rate"), (["127.0.0.2"], 2, "--requests"),
                                (["127.0.0.2", "--remove", *SUPER], 2, "has no limit")]:
@@ -155,7 +155,7 @@ def test_a_removed_limit_frees_the_backlog(start_admin):
 
 
 @pytest.mark.parametrize("setting", ["zoo.limit.1=bob requests=5", "zoo.limit.1=sasl:bob", "zoo.limit.1=sasl:bob request=5 bytes=5",
-                                     "zoo.limit.1=::1 bytes=5MB", "zoo.fairShare=-1", "zoo.clientMaxBuffer=1M"])
+                                     "zoo.limit.1=::1 bytes=5MiB", "zoo.fairShare=-1", "zoo.clientMaxBuffer=1M"])
 def test_invalid_settings_are_refused(tmp_path, setting):
     done = zoo_server("run", "--check", "-D", setting, cwd=tmp_path)
     assert done.returncode == 2 and setting.split("=")[0] in done.stderr, done

@@ -157,7 +157,10 @@ impl Shard {
             Resource::Share => self.clients.is_within_share(&self.connections[slot].client, self.options.share_bytes),
             Resource::Rate => {
                 let connection = &self.connections[slot];
-                connection.client.is_within_rate(self.clock.now(), connection.timeout())
+                // A client that has hung up needs no sign of life, and must not get a free request with each new connection.
+                let (client, now) = (&connection.client, self.clock.now());
+                client.is_within_rate(now)
+                    || !connection.has_input_ended && client.is_overdue(now, connection.timeout())
             }
             Resource::TurnEnd => true,
         }

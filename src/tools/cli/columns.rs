@@ -12,7 +12,9 @@ pub(super) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
 
 /// Joins lines that hold text from a server. Control characters are replaced, so that it cannot send escape sequences.
 pub(super) fn printable(lines: &[String]) -> String {
-    lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
+    // The others would reverse the direction of the text.
+    let is_unsafe = |own: char| own.is_control() || matches!(own, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    lines.iter().map(|line| line.replace(is_unsafe, "?") + "\n").collect()
 }
 
 /// Adds thousands separators: 1234567 becomes 1,234,567.

@@ -24,7 +24,8 @@ Examples:
   zoo-server limit sasl:kafka zk1 --bytes 2M --auth digest:super:PASSWORD
   zoo-server limit ip:10.0.0.7 --remove
 
-The client's requests wait, and none fails. The limit applies on each member separately, until that member restarts.
+The client's requests wait, and the server rejects none. The limit replaces an earlier one of that client. It applies on each
+member separately, until that member restarts.
 `zoo-server status` and `zoo-server top` show it.
 
 You must be the super user, or have your own entry with all permissions in the ACL of /. Without --auth, your address counts.
@@ -101,7 +102,10 @@ fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Ve
         }
     }
     let (code, problem, place, advice) = match (denials.first(), members.missing.first()) {
-        (Some((port, problem)), _) => (EXIT_FAILED, problem.clone(), Some(*port), how_to_log_in(&denials)),
+        (Some((port, problem)), _) => {
+            let problem = problem.split(": log in").next().unwrap_or_default().to_owned();
+            (EXIT_FAILED, problem, Some(*port), how_to_log_in(members, &denials))
+        }
         _ if is_known && !ports.is_empty() => return Ok(ports),
         (_, Some((address, reason))) if ports.is_empty() => (
             EXIT_FAILED,
@@ -122,15 +126,18 @@ fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Ve
 }
 
 /// Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
-fn how_to_log_in(denials: &[(&HostPort, String)]) -> String {
+fn how_to_log_in(members: &Members, denials: &[(&HostPort, String)]) -> String {
     let entries =
         denials.iter().filter_map(|(_, problem)| problem.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
     let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
-    if entries.is_empty() {
-        return "check --auth".to_owned();
+    if entries.is_empty() || members.authorization.as_deref() != Some("ip") {
+        return "check the credentials. They must be the super user's, or have all permissions in the ACL of /. Without --auth \
+                and ZOO_AUTH, your address counts"
+            .to_owned();
     }
     format!(
-        "add --auth digest:super:PASSWORD. Or add {entries} to the ACL of /. If `getAcl /` shows only world:anyone, run: \
-         zoo-server shell setAcl / world:anyone:cdrwa,{entries}"
+        "add {entries} to the ACL of /, or log in as the super user with --auth. Only if `getAcl /` shows nothing but \
+         world:anyone, run: zoo-server shell -server {} setAcl / world:anyone:cdrwa,{entries}",
+        HostPort { port: 2181, ..denials[0].0.clone() }
     )
 }

@@ -20,6 +20,9 @@ use super::survey::admin::AdminArgs;
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
 
+/// A smaller share may rest on a single sample.
+const SHARE_MIN: f64 = 0.005;
+
 /// Moves the cursor home, and erases the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
@@ -127,6 +130,9 @@ fn fitted(lines: impl Fn(usize) -> Vec<String>, rows: u8) -> Vec<String> {
 fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize) -> Vec<String> {
     let mut lines: Vec<_> = missing.iter().map(|(address, reason)| format!("MISSING {address}: {reason}")).collect();
     if top.seconds == 0.0 {
+        lines.push(
+            "Name the admin port (admin.serverPort) of a running member. If it needs a login, add --auth.".to_owned(),
+        );
         return lines;
     }
     let [requests, bytes, events] = figures(top.total.measures());
@@ -151,13 +157,17 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
     ];
     let weight = |row: &Row| row.load.measures()[sort as usize];
     for (headings, rows) in tables {
-        let rows = rows.iter().filter(|row| weight(row) > 0.0).take(rows_max).map(|row| {
-            let Key { client, operation, path } = row.key.clone();
-            let keys = [client, operation, path].into_iter().flatten().chain([String::new()]).take(headings.len());
-            let share = format!("{:.0} %", 100.0 * weight(row) / top.total.measures()[sort as usize]);
-            let servers = Vec::from_iter(row.servers.iter().map(|id| id.0.to_string())).join(",");
-            keys.chain([share]).chain(figures(row.load.measures())).chain([servers]).collect()
-        });
+        let rows = rows
+            .iter()
+            .filter(|row| weight(row) > top.total.measures()[sort as usize] * SHARE_MIN)
+            .take(rows_max)
+            .map(|row| {
+                let Key { client, operation, path } = row.key.clone();
+                let keys = [client, operation, path].into_iter().flatten().chain([String::new()]).take(headings.len());
+                let share = format!("{:.0} %", 100.0 * weight(row) / top.total.measures()[sort as usize]);
+                let servers = Vec::from_iter(row.servers.iter().map(|id| id.0.to_string())).join(",");
+                keys.chain([share]).chain(figures(row.load.measures())).chain([servers]).collect()
+            });
         let servers = if top.servers.is_empty() { "" } else { "SERVERS" };
         lines.extend(table(&[headings, &["SHARE", "REQUESTS/S", "BYTES/S", "EVENTS/S", servers]].concat(), rows));
     }

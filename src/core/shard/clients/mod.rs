@@ -7,8 +7,8 @@
 //! have only [`Options::share_bytes`](super::Options::share_bytes) of them unanswered on a shard. This applies only while
 //! others write too, so a client that is alone may use the whole server.
 //!
-//! **A limit** is the operator's decision (see [`Limits`]). Pings wait behind the delayed requests, so each connection still gets
-//! a response every second.
+//! **A limit** is the operator's decision (see [`Limits`]). Each connection still gets a response every second, so that its client
+//! keeps it open.
 
 mod name;
 mod rate;
@@ -84,10 +84,14 @@ impl Client {
         !self.buckets.is_empty()
     }
 
-    /// Whether the limits let the next request run. `timeout` is that of the session.
-    pub(crate) fn is_within_rate(&self, now: Instant, timeout: Duration) -> bool {
+    /// Whether the limits let the next request run.
+    pub(crate) fn is_within_rate(&self, now: Instant) -> bool {
         self.buckets.iter().all(|bucket| bucket.is_open(now))
-            || now.since(self.charged_at) >= DELAY_MAX.min(timeout / 4)
+    }
+
+    /// Whether the next request must run in spite of the limits. `timeout` is that of the session.
+    pub(crate) fn is_overdue(&self, now: Instant, timeout: Duration) -> bool {
+        now.since(self.charged_at) >= DELAY_MAX.min(timeout / 4)
     }
 
     #[cold]

@@ -20,6 +20,10 @@ impl Shard {
             if self.connections.get(slot).is_some_and(|connection| !matches!(connection.phase, Phase::Closed)) {
                 self.report_liveness(slot, now);
                 self.check_deadlines(slot, now, is_on_time);
+                let connection = &self.connections[slot];
+                if connection.wait == Wait::For(Resource::Rate) && matches!(connection.phase, Phase::Open) {
+                    self.answer_early_ping(slot);
+                }
             }
         }
         self.forget_closed_waiters();

@@ -25,6 +25,7 @@ pub(crate) use wait::{Resource, Wait};
 use super::clients::{Client, Clients};
 use super::limits::back_pressure::BackPressure;
 use super::limits::memory::MemoryUsage;
+use super::requests::EarlyPings;
 use super::{ConnectionStats, Interest, Login, Socket};
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::read::Dialect;
@@ -101,6 +102,7 @@ pub struct Connection {
     pub(crate) timeout_ms: i32,
     pub(crate) identities: Identities,
     pub(crate) client: Client,
+    pub(crate) early_pings: EarlyPings,
     /// The host's verdict on the next request.
     pub(crate) login: Option<Box<Login>>,
     pub(crate) dialect: Cell<Dialect>,
@@ -162,6 +164,7 @@ impl Connection {
             timeout_ms: 0,
             identities,
             client,
+            early_pings: EarlyPings::default(),
             login: None,
             dialect: Cell::default(),
             translator: None,

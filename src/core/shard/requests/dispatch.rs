@@ -53,6 +53,8 @@ impl Shard {
         self.stats.packets_received += 1;
         if !auth::is_admitted(&connection.identities, &self.options.enforced_schemes) {
             self.reject_unauthenticated(slot, header);
+        } else if op == OpCode::PING && connection.early_pings.answered > 0 {
+            connection.early_pings.answered -= 1;
         } else if self
             .options
             .throttled_op_wait

@@ -3,6 +3,7 @@
 mod admission;
 mod connect;
 mod dispatch;
+mod early_ping;
 mod login;
 mod long_read;
 mod prefetch;
@@ -12,6 +13,8 @@ use std::mem;
 
 pub(crate) use long_read::LongReads;
 use prefetch::prefetch;
+
+pub(crate) use early_ping::EarlyPings;
 
 use super::connection::{Identities, Phase, Resource, Wait};
 use super::{LENGTH_FIELD_LEN, Options, Shard};
@@ -78,6 +81,7 @@ impl Shard {
                 return self.hang_up(id.slot);
             }
         };
+        connection.early_pings.unsearched += bytes.len();
         if connection.wait == Wait::Input {
             return self.run_requests(id.slot, &bytes, now);
         }

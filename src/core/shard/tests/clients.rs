@@ -100,7 +100,7 @@ fn each_limited_connection_gets_a_response_every_second_while_its_client_lives()
     (0..2).for_each(|client| (0..100).for_each(|_| rig.request(client, OpCode::EXISTS, 1)));
     for second in 0..15 {
         rig.answered();
-        rig.request(0, OpCode::PING, 0);
+        rig.request(0, OpCode::EXISTS, 1);
         rig.pass(Duration::from_secs(1) + PACE_PERIOD);
         let answered = rig.answered();
         assert!(answered.contains(&0) && (second > 8 || answered.contains(&1)), "{answered:?} in second {second}");
@@ -115,4 +115,22 @@ fn lone_writes_do_not_starve_a_large_one() {
     (1..2 * SHARE).for_each(|client| rig.write(client, 1));
     rig.request(0, OpCode::SET_DATA, 500_000);
     assert_eq!(rig.forwarded().last(), Some(&0));
+}
+
+#[test]
+fn a_ping_overtakes_a_limited_backlog_and_is_answered_once() {
+    let mut rig = rig();
+    rig.limit(10);
+    for _ in 0..2 {
+        (0..40).for_each(|_| rig.request(0, OpCode::EXISTS, 1));
+        rig.request(0, OpCode::PING, 0);
+    }
+    let pings = |rig: &Rig| {
+        rig.clients[0].1.sent.borrow().windows(8).filter(|own| *own == b"\0\0\0\x10\xff\xff\xff\xfe").count()
+    };
+    rig.pass(Duration::from_secs(1));
+    assert_eq!(pings(&rig), 2);
+    rig.pass(Duration::from_secs(9));
+    rig.request(0, OpCode::PING, 0);
+    assert_eq!((pings(&rig), rig.responses(0)), (3, 83));
 }

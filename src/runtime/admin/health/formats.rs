@@ -17,6 +17,10 @@ const SRVR_FAULT: &str = "Health: ";
 /// The label of the line that they add while clients are limited.
 const SRVR_LIMITS: &str = "Limits: ";
 
+/// The label of the line that they add for the warnings that decide whether a member can stop.
+const SRVR_WARNINGS: &str = "Warnings: ";
+const GRAVE: [Warning; 3] = [Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged];
+
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.
     pub fn to_json(&self) -> Value {
@@ -51,19 +55,22 @@ impl Health {
     /// Adds what a response to `mntr` says about the health. Apache's response has none of these lines.
     pub fn add_mntr(&mut self, text: &str) {
         self.state = field(text, "zk_health_state\t").map_or(self.state, |name| name.to_owned().into());
-        self.warnings =
-            Warning::parse_all(field(text, "zk_health_warnings\t").unwrap_or_default().split_terminator(','));
+        if let Some(names) = field(text, "zk_health_warnings\t") {
+            self.warnings = Warning::parse_all(names.split_terminator(','));
+        }
         self.diagnosis = Diagnosis::from_mntr(text);
         self.backup = from_value(object_of("zk_backup_", text)).ok();
         self.scrub = from_value(object_of("zk_scrub_", text)).ok();
     }
 
-    /// The last lines of `srvr`, which is the only command that a client port allows by default. Without a fault or a limit
-    /// there are none, so the output is Apache's.
+    /// The last lines of `srvr`, which is the only command that a client port allows by default. Without a fault, a grave
+    /// warning or a limit there are none, so the output is Apache's.
     pub(in crate::admin) fn to_srvr(&self) -> String {
         let fault = self.state.is_fault().then(|| format!("{SRVR_FAULT}{}\n", self.state.name()));
         let limits = (!self.limits.is_empty()).then(|| format!("{SRVR_LIMITS}{}\n", self.limits.len()));
-        fault.into_iter().chain(limits).collect()
+        let grave: Vec<_> = GRAVE.iter().filter(|own| self.warnings.contains(own)).map(|own| own.name()).collect();
+        let warnings = (!grave.is_empty()).then(|| format!("{SRVR_WARNINGS}{}\n", grave.join(",")));
+        warnings.into_iter().chain(limits).chain(fault).collect()
     }
 
     /// Parses a response to `srvr`. Returns `None` for any other text, such as the message that the command is not
@@ -79,6 +86,7 @@ impl Health {
             state: field(text, SRVR_FAULT).map_or(health.state, |name| name.to_owned().into()),
             zxid,
             connections,
+            warnings: Warning::parse_all(field(text, SRVR_WARNINGS).unwrap_or_default().split_terminator(',')),
             limits: vec![LimitStatus::default(); NAMED_MAX.min(limits)],
             ..health
         })

@@ -25,7 +25,7 @@ pub struct LimitStatus {
 
 impl fmt::Display for LimitStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is limited", self.client.as_deref().unwrap_or("a client"))?;
+        write!(f, "{} is limited", self.client.as_deref().unwrap_or("a client that `zoo-server top` names"))?;
         let rates = [(self.requests, "requests"), (self.bytes, "bytes")];
         let rates = rates.into_iter().filter_map(|(rate, unit)| Some((rate?, unit)));
         rates.zip(["to", "and"]).try_for_each(|((rate, unit), word)| write!(f, " {word} {rate} {unit}/s"))

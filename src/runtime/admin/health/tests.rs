@@ -95,7 +95,7 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
 #[test]
 fn srvr_shows_a_fault_and_nothing_else() {
     for state in State::ALL {
-        let line = complete(state).to_srvr();
+        let line = Health { warnings: vec![Warning::DiskLow], ..complete(state) }.to_srvr();
         assert_eq!(!line.is_empty(), state.is_fault());
         let read = Health::from_srvr(&format!("Mode: leader\n{line}")).unwrap();
         assert_eq!(
@@ -177,6 +177,11 @@ fn names_are_in_the_json_only_until_they_are_removed() {
         ..complete(State::Serving)
     };
     assert_eq!(parsed(&health.to_json()).as_ref(), Some(&health));
-    assert_eq!(Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap().limits.len(), 1);
+    let mut read = Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap();
+    read.add_mntr("mntr is not executed because it is not in the whitelist.");
+    assert_eq!(
+        (read.limits.len(), read.warnings),
+        (1, vec![Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged])
+    );
     assert!(!format!("{}{}", health.to_mntr(), health.clone().without_names().to_json()).contains("secret"));
 }

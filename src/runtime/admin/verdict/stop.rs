@@ -42,7 +42,7 @@ impl CanStop {
         } else if is_quorum(true) {
             Self::Unknown(format!("the state of {} is unknown", names(unknown, "and")))
         } else if unfit().next().is_some() {
-            Self::No(format!("no quorum would remain without {}; see above", names(unfit(), "and")))
+            Self::No(format!("the quorum would depend on {}", names(unfit(), "and")))
         } else {
             Self::No("the ensemble has too few voters to keep its quorum".to_owned())
         }

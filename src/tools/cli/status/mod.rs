@@ -86,9 +86,13 @@ fn judge(args: &StatusArgs, hosts: &[HostPort], tls: Option<Connector>) -> Resul
     {
         survey.answers = vec![survey.answers.swap_remove(first)];
     }
-    // If the named servers are out of service, the answer is about them. Otherwise a script would take it for "degraded".
-    if !args.alone && (args.can_stop.is_some() || Verdict::of(&survey.servers(), None).level != Level::Unavailable) {
+    if !args.alone {
+        let named = survey.answers.clone();
         survey.complete();
+        // If nothing works, the named servers' own reasons say more than a list of members that could not be asked.
+        if args.can_stop.is_none() && Verdict::of(&survey.servers(), None).level == Level::Unavailable {
+            survey.answers = named;
+        }
     }
     let servers = survey.servers();
     let mut verdict = Verdict::of(&servers, None);

@@ -40,7 +40,7 @@ pub(in crate::cli) struct AdminArgs {
 /// The members of an ensemble, and the operator's credentials.
 pub(in crate::cli) struct Members {
     survey: Survey,
-    authorization: Option<String>,
+    pub(in crate::cli) authorization: Option<String>,
     /// The admin ports that answer, one for each member.
     pub(in crate::cli) ports: Vec<HostPort>,
     /// The other addresses, each with the reason.
@@ -67,9 +67,10 @@ impl AdminArgs {
                     ids.push(id);
                     ports.push(address);
                 }
-                Ok((Port::Client, _)) => {
-                    missing.push((address, "this is a client port; name the admin port".to_owned()))
-                }
+                Ok((Port::Client, _)) => missing.push((
+                    address,
+                    "only a client port answers; name its admin port, unless it is Apache's server".to_owned(),
+                )),
                 Err(miss) => missing.push((address, miss.texts().1.to_owned())),
             }
         }

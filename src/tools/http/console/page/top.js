@@ -1,13 +1,16 @@
 
 // Who causes the load, and the limits on clients. The admin commands `top` and `limit` do the work.
 
+/** A smaller share may rest on a single sample. */
+const SHARE_MIN = 0.005;
+
 function limitDialog(client, current, done) {
   const rate = (name, label, hint) => field(label, h("input", { name, value: current?.[name], autofocus: name === "requests" }), hint);
   openDialog({
     title: "Limit this client",
     action: "Limit",
     content: [
-      h("p.muted", null, h("span.code", null, client), " · on this server, until it restarts. Requests wait, and none fails."),
+      h("p.muted", null, h("span.code", null, client), " · on this server, until it restarts. Requests wait, and none is rejected."),
       h("div.pair", null, rate("requests", "Requests per second", "For example 1000 or 5k."), rate("bytes", "Bytes per second", "For example 2M.")),
     ],
     submit: ({ requests, bytes }) => command("limit", { body: { client, requests: requests.trim() || null, bytes: bytes.trim() || null } }).then(done),
@@ -49,9 +52,9 @@ function topView() {
   function loadCard(title, columns, rows) {
     const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
     const share = { title: "Share", cell: (row) => h("div.usage", null, `${Math.round((100 * row[sort]) / top.total[sort])} %`, meter(row[sort] / top.total[sort])) };
-    const heaviest = rows.filter((row) => row[sort] > 0).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
+    const heaviest = rows.filter((row) => row[sort] > top.total[sort] * SHARE_MIN).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
     const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share];
-    return card(title, null, table(title, all, heaviest), heaviest.length === 0 && empty(`There were no ${sort}.`));
+    return card(title, null, table(title, all, heaviest), heaviest.length === 0 && empty("Nothing stands out."));
   }
 
   const limitsCard = () => card("Limits", null, table("Limits", [

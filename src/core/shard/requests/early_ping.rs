@@ -1,0 +1,40 @@
+//! Answers a ping that waits behind the requests that a limit delays.
+//!
+//! kazoo drops its connection if a ping is overdue, although other responses arrive. A ping has its own xid, so clients accept
+//! its response at any time. It is still answered only once.
+
+use crate::shard::{LENGTH_FIELD_LEN, Shard};
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::{RequestHeader, Xid};
+use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
+
+/// How far a connection's input was searched for pings.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyPings {
+    /// The bytes at the end of the input that were not searched. A larger number means the whole input.
+    pub(super) unsearched: usize,
+    /// This many pings at the front of the input have their response.
+    pub(super) answered: usize,
+}
+
+impl Shard {
+    /// Answers the next such ping, if there is one. Each byte is searched only once.
+    pub(crate) fn answer_early_ping(&mut self, slot: u32) {
+        let connection = &mut self.connections[slot];
+        if connection.translator.is_some() || self.postponed.is_some() || !self.lease.covers(self.clock.now()) {
+            return;
+        }
+        let (input, pings) = (connection.input.rest(), &mut connection.early_pings);
+        pings.unsearched = pings.unsearched.min(input.len());
+        let mut frames = Reader::new(&input[input.len() - pings.unsearched..]);
+        while let Ok(Some(frame)) = frames.buffer() {
+            pings.unsearched -= LENGTH_FIELD_LEN + frame.len();
+            if RequestHeader::decode(&mut Reader::new(frame)).is_ok_and(|header| header.op == OpCode::PING) {
+                pings.answered += 1;
+                let header = RequestHeader { xid: Xid::PING, op: OpCode::PING };
+                return self.respond_at_once(slot, header, self.version.zxid(), ErrorCode::OK);
+            }
+        }
+    }
+}
