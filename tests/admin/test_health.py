@@ -175,7 +175,7 @@ def test_status_finds_the_other_members(patient_ensemble):
     ensemble.kill(other.identity)
     assert [can_stop(member.identity, admin_address(one)) for member in (leader, one, other, ensemble[4])] == [1, 1, 0, 0]
     assert can_stop(one.identity, "--wait", "1s", admin_address(one)) == 1
-    other.keys["4lw.commands.whitelist"] = "srvr"
+    other.keys["4lw.commands.whitelist"] = "srvr"       # so only a session tells its id
     waiting = spawn_child([zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", admin_address(one)], text=True,
                           stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     assert "must not stop" in waiting.stderr.readline()
@@ -184,7 +184,8 @@ def test_status_finds_the_other_members(patient_ensemble):
     assert column(wait_status("healthy", *(member.address for member in members)), "id") == [1, 2, 3, 4]
     # The leader still counts a paused member.
     ensemble.pause(other.identity)
-    assert zoo_server("status", "--can-stop", str(one.identity), admin_address(leader)).returncode != 0
+    for addresses in ([admin_address(leader)], [member.address for member in members]):
+        assert zoo_server("status", "--can-stop", str(one.identity), *addresses).returncode != 0
     ensemble.resume(other.identity)
 
 

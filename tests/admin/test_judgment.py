@@ -40,8 +40,8 @@ def levels(server):
     assert (probe.status == 503) == (probe.json()["level"] == "unavailable"), probe
     return {
         "probe": probe.json()["level"],
-        "admin port": status(admin_address(server))["verdict"],
-        "client port": status(server.address)["verdict"],
+        "admin port": status(admin_address(server), options=["--alone"])["verdict"],
+        "client port": status(server.address, options=["--alone"])["verdict"],
         "mntr": LEVELS[int(server.mntr()["zk_health_level"])],
         "console": console and LEVELS[COLORS.index(next(card["level"] for card in console["members"] if card["isSelf"]))],
         "metrics": LEVELS[int(metric)],

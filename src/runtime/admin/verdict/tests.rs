@@ -205,4 +205,7 @@ fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
         };
         assert_eq!((1..=findings.len() as i64).map(answer).collect::<String>(), expected, "{findings:?}");
     }
+    let mut with_silent_address = servers(&[leader(Some(3)), follower(), Unknown]);
+    with_silent_address.push(Server { finding: Unreachable, ..Server::default() });
+    assert!(matches!(CanStop::of(&with_silent_address, &membership(3), ServerId(2)), CanStop::Unknown(_)));
 }

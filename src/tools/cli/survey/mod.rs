@@ -126,7 +126,12 @@ impl Survey {
                     report: checked(report, member.id),
                 }
             });
-            let named = self.answers.iter_mut().find(|answer| answer.id.is_none() && ports.contains(&answer.address));
+            // If the only missing member has no known port, a named address that is out of service is taken for its own.
+            let is_own = |answer: &Answer| match &ports[..] {
+                [] => jobs.len() == 1 && answer.health().is_none_or(|health| !health.state.accepts_writes()),
+                ports => ports.contains(&answer.address),
+            };
+            let named = self.answers.iter_mut().find(|answer| answer.id.is_none() && is_own(answer));
             if let Some(named) = named {
                 named.id = Some(member.id);
             } else if let Some(answer) = found.clone().find(|answer| answer.report.is_ok()).or_else(|| found.next()) {
