@@ -110,12 +110,12 @@ def test_a_limit_holds_and_ends_no_session(start_server, cleanup, tmp_path):
 
 
 @pytest.mark.kazoo
-def test_kazoo_keeps_its_connection_behind_a_backlog(start_server):
+def test_kazoo_keeps_its_connection_behind_a_backlog(start_server, cleanup):
     from kazoo.client import KazooClient
     server = start_server(KEYS | {"zoo.limit.1": "127.0.0.1 requests=2"})
     client, changes = KazooClient(server.address, timeout=6), []
     client.start()
+    cleanup.callback(client.stop)
     client.add_listener(changes.append)
     results = [client.exists_async("/") for _ in range(40)]
     assert all(result.get(timeout=60) for result in results) and not changes
-    client.stop()
