@@ -87,6 +87,10 @@ CASES = {
     "ZooFileDescriptorsHigh": (*(alone(process_open_fds=used, process_max_fds=100) for used in (81, 80)), ()),
     "ZooConnectionsRejected": (lambda minute: alone(connection_rejected=minute), lambda minute: alone(connection_rejected=minute // 11), ()),
     "ZooCertificateExpiresSoon": (*(alone(zoo_certificate_expiry_timestamp_seconds=days * 86400) for days in (13, 15)), ()),
+    "ZooRevocationListExpiresSoon": (alone(warning="revocation_list_expiring"), alone(), ()),
+    "ZooTicketExpiresSoon": (alone(warning="ticket_expiring"), alone(), ()),
+    "ZooCredentialsRejected": (alone(warning="credentials_rejected"), alone(), ()),
+    "ZooReloadRefused": (alone(warning="reload_refused"), lambda minute: alone(warning="reload_refused" if minute > 9 else None), ()),
     "ZooAuditRecordsDropped": (lambda minute: alone(zoo_audit_dropped_total=minute // 11), alone(zoo_audit_dropped_total=1), ()),
 }
 

@@ -132,7 +132,7 @@ def test_an_edit_of_a_read_only_member_list_wins(new_ensemble):
     ensemble = new_ensemble(config=reconfig.CONFIG | {"standaloneEnabled": "false"})
     for member in ensemble.members.values():
         # The server cannot replace zoo.cfg, even as root.
-        os.mkdir(f"{member.config_file}.tmp")
+        os.mkdir(os.path.join(os.path.dirname(member.config_file), ".incomplete." + os.path.basename(member.config_file)))
         member.keeps_config = False
     ensemble.start()
     reconfig.reconfig(ensemble, joining={3: "observer"})

@@ -28,7 +28,7 @@ from tests.lib.servers import zoo_binary
 
 # These commands compile the project or would run this test again.
 SKIPPED = ("cargo install ", "cargo doc ", "cargo test", "tests/run")
-CLIENT_PORTS = [*range(2181, 2185), 2281]
+CLIENT_PORTS = [*range(2181, 2185), *range(2281, 2284)]
 PAGE_SECONDS_MAX = 180
 
 
@@ -84,10 +84,9 @@ TEXTS = {
 }
 
 
-def script_of(page):
-    text = TEXTS[page]
+def script_of(text):
     blocks = re.findall(r"^```(sh|python)\n(.*?)^```$", text, re.M | re.S)
-    assert blocks, f"{page} contains no examples"
+    assert blocks, "the page contains no examples"
     lines = ["set -euxo pipefail"]
     for language, code in blocks:
         if language == "python":
@@ -103,6 +102,10 @@ def script_of(page):
 @pytest.mark.xdist_group("default_ports")
 @pytest.mark.parametrize("page", TEXTS)
 def test_examples(page, tmp_path):
+    run_examples(TEXTS[page], tmp_path)
+
+
+def run_examples(text, tmp_path):
     if not (prefix := private_loopback()):
         # The examples must never write to a server that they did not start.
         for port in CLIENT_PORTS:
@@ -110,7 +113,7 @@ def test_examples(page, tmp_path):
                 if probe.connect_ex(("127.0.0.1", port)) == 0:
                     pytest.skip(f"port {port} is in use, and network namespaces are unavailable")
     # The trap waits for the servers, so that their ports are free for the next page.
-    script = "trap 'set +ex; kill $(jobs -p) 2>/dev/null; wait' EXIT\n" + script_of(page)
+    script = "trap 'set +ex; kill $(jobs -p) 2>/dev/null; wait' EXIT\n" + script_of(text)
     (tmp_path / "work").mkdir()
     (tmp_path / "zoo-server").symlink_to(zoo_binary())
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}

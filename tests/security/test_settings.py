@@ -1,13 +1,15 @@
 """Settings of real installations either protect the server, or keep it from starting."""
 
 import http.client
+from pathlib import Path
 
 import pytest
 
 from tests.admin.exposition import metrics_keys
-from tests.clients.credentials import sasl_keys
+from tests.clients.credentials import digest_md5, sasl_keys
 from tests.lib.client import OK, Client
 from tests.lib.commands import zoo_server
+from tests.lib.frames import Op, buffer
 from tests.lib.servers import free_port
 from tests.lib.tls import client_context, store, tls_keys
 from tests.lib.web import fetch
@@ -77,3 +79,37 @@ def test_metrics_over_https(start_server):
             fetch(server, "/metrics", port=port, tls=tls)
     summary = zoo_server("run", server.config_file, "--check").stdout
     assert f":{port} (HTTPS)" in summary and ":7000" not in summary, summary
+
+
+def test_a_protection_in_a_sourced_file_applies_or_prevents_the_start(new_server, tmp_path):
+    (tmp_path / "security.env").write_text('SERVER_JVMFLAGS="$SERVER_JVMFLAGS -Dzookeeper.sessionRequireClientSASLAuth=true"')
+    server = new_server(sasl_keys(tmp_path))
+    script = Path(server.config_file).with_name("java.env")
+    script.write_text(f"[ -f {tmp_path}/security.env ] && . {tmp_path}/security.env")
+    assert server.fails_to_start() and "only a shell could tell" in server.log()
+    script.write_text(f". {tmp_path}/security.env")
+    server.start()
+    assert Client(server).get("/").err == SASL_REQUIRED
+
+
+@pytest.mark.apache
+def test_auth_to_local_gives_apaches_ids(start_server, tmp_path):
+    """Each realm selects one rule."""
+    rules = [r"s/@\QR0.TEST\E$//", "s/.*/x/g", r"s/@.*|[0-9]*/_/g", r"s/[^\p{Alpha}]|\</-/g", r"s/(?i)(H)(x)?b(.*?)@.*/$3$2$1\$$10/",
+             r"s/[\Q-.@\E]{1,2}//g", r"s/^\w|\d@[^a-z]+$/./g"]
+    users = [f"hb-as.e12/h1@R{number}.TEST" for number in range(len(rules))]
+    value = " ".join(rf"RULE:[2:$1@$0](.*@\QR{number}.TEST\E){rule}" for number, rule in enumerate(rules))
+    keys = sasl_keys(tmp_path, "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
+                     + " ".join(f'"user_{user}"="pw"' for user in users) + "; };")
+    keys |= {"security.auth_to_local": value.replace("\\", "\\\\"), "kerberos.removeRealmFromPrincipal": "true"}
+    flags = [f"-Djava.security.auth.login.config={tmp_path}/jaas.conf", "-Dzookeeper.fips-mode=false"]
+
+    def identity(server, user):
+        with Client(server) as client:
+            challenge = client.ask(Op.SASL, buffer(b"")).body[4:]
+            assert client.ask(Op.SASL, buffer(digest_md5(challenge, user, "pw", authzid=user))).err == OK
+            return client.ask(Op.WHO_AM_I).body
+
+    ours, theirs = ([identity(server, user) for user in users]
+                    for server in (start_server(keys, kind, jvm_flags=flags) for kind in ("zoo", "apache")))
+    assert ours == theirs and not any(b".TEST" in found for found in ours)

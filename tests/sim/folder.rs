@@ -9,10 +9,9 @@ use std::path::PathBuf;
 
 use tempfile::TempDir;
 use zoo_core::quorum::{Configurations, Membership};
-use zoo_core::time::Instant;
 use zoo_runtime::admin::status::EnvironmentStatus;
 use zoo_runtime::server::options::EnsembleOptions;
-use zoo_tools::config::{self, Machine, Source, Start};
+use zoo_tools::config::{self, Machine, Source};
 
 use crate::cuts::own_membership;
 use crate::ensemble::{INIT_LIMIT, SYNC_LIMIT};
@@ -47,9 +46,7 @@ impl Folder {
     fn load(&self) -> Result<EnsembleOptions, String> {
         let config = config::load(&Source::File(self.zoo_cfg()), &[], &Machine::with_cores([0]));
         let config = config.map_err(|error| error.to_string().replace(&*self.0.path().to_string_lossy(), "."))?;
-        let start =
-            Start { now: Instant(0), random: [0; 3], environment: EnvironmentStatus::default(), has_ipv6: false };
-        config.server_options(&start).ensemble.ok_or_else(|| "it would run standalone".to_owned())
+        config.server_options(EnvironmentStatus::default()).ensemble.ok_or_else(|| "it would run standalone".to_owned())
     }
 
     /// Loads the files as if Apache's server had written them, that is, without the comment lines in the file of the

@@ -117,8 +117,7 @@ reported() {
 
 status() {
     local report address mode
-    # Apache takes the TLS settings of this command from the server's flags, too.
-    report=$(JVMFLAGS="$SERVER_JVMFLAGS $JVMFLAGS" zoo-server status --alone --config "$ZOOCFG" --timeout 5000 --json)
+    report=$(zoo-server status --alone --config "$ZOOCFG" --timeout 5000 --json)
     [[ -n $report ]] || exit 1
     address=$(reported address)
     echo "Client port found: ${address##*:}. Client address: ${address%:*}."

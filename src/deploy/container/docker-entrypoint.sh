@@ -119,7 +119,8 @@ config_text() {
 
 # write FILE TEXT: a container that is killed meanwhile leaves no partial file, which the next start would keep.
 write() {
-    { mkdir -p "${1%/*}" && echo "$2" >"$1.new" && sync "$1.new" && mv "$1.new" "$1"; } ||
+    local unnamed=${1%/*}/.incomplete.${1##*/}
+    { mkdir -p "${1%/*}" && echo "$2" >"$unnamed" && sync "$unnamed" && mv "$unnamed" "$1"; } ||
         fail 3 "cannot write $1 as user $UID; mount a volume there that this user may write"
 }
 
@@ -128,6 +129,9 @@ write() {
 write_config_to_volume() (
     local folder=$ZOO_DATA_DIR/conf
     [[ -f $folder/zoo.cfg && $(cat "$folder/zoo.cfg.generated" 2>/dev/null) == "$1" ]] && return
+    if [[ -e $folder/zoo.cfg && ! -e $folder/zoo.cfg.generated ]] && ! grep -qsxF "$HEADER" "$folder/zoo.cfg"; then
+        fail 2 "$folder/zoo.cfg is your own file, and would be overwritten; mount it at $ZOO_CONF_DIR/zoo.cfg, or move it"
+    fi
     # The text may contain passwords.
     umask 077
     write "$folder/zoo.cfg" "$1"
@@ -149,7 +153,13 @@ write_config() {
         return
     fi
     text=$(config_text)
-    if [[ -w $ZOO_CONF_DIR ]]; then write "$file" "$text"; else write_config_to_volume "$text"; fi
+    [[ -w $ZOO_CONF_DIR ]] || { write_config_to_volume "$text"; return; }
+    (
+        [[ ${text,,} != *@(password|superdigest)* ]] || umask 077
+        write "$file" "$text"
+    )
+    # A command that stays root may start the server later.
+    [[ $UID != 0 ]] || chown zookeeper "$file" 2>/dev/null || true
 }
 
 # Docker and Compose provide secrets as files, which keeps them out of `docker inspect`.

@@ -20,6 +20,7 @@ mod answer;
 pub mod backup;
 mod catalog;
 pub mod command;
+pub mod credentials;
 pub mod dashboard;
 pub mod diagnosis;
 pub mod four_letter;

@@ -4,11 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, mem};
 
+use zoo_core::pipeline::auth::digest_md5::Account;
+
 use super::connect_string::ConnectString;
 use super::error::Error;
 use super::event::Event;
 use super::handle::Client;
+use super::sasl::Sasl;
 use super::shared::{Identity, Options};
+use crate::rt::kerberos::Login;
 use crate::tls::Connector;
 
 impl Client {
@@ -35,7 +39,7 @@ impl Client {
                 retry_pause: Duration::from_secs(1),
                 allow_read_only: false,
                 tls: None,
-                kerberos: None,
+                sasl: None,
                 listener: None,
             },
         }
@@ -108,8 +112,19 @@ impl Builder {
     /// Logs in on each connection with the Kerberos ticket from `kinit`. `service` is the first component of the
     /// servers' principals, usually `zookeeper`, or a whole principal. In it, `_HOST` stands for the server's name in
     /// the connect string. This needs MIT's `libgssapi_krb5.so.2`.
-    pub fn kerberos(mut self, service: impl Into<Option<String>>) -> Self {
-        self.options.kerberos = service.into();
+    pub fn kerberos(self, service: impl Into<Option<String>>) -> Self {
+        self.login(service.into().map(|service| (Sasl::Ticket { login: Login::default(), service }, false)))
+    }
+
+    /// Logs in on each connection with SASL DIGEST-MD5, as a user of the servers' JAAS file.
+    pub fn sasl(self, user: &str, password: &str) -> Self {
+        self.login(Some((Sasl::Password(Account { user: user.to_owned(), password: password.to_owned() }), false)))
+    }
+
+    /// Sets any SASL login, and whether a server without SASL will do.
+    #[doc(hidden)]
+    pub fn login(mut self, login: Option<(Sasl, bool)>) -> Self {
+        self.options.sasl = login;
         self
     }
 

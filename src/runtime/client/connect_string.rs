@@ -76,6 +76,10 @@ impl ConnectString {
 }
 
 fn parse_host(text: &str) -> Result<HostPort, ErrorKind> {
+    if text.contains('@') {
+        // The text is left out, because it may have a password.
+        return Err(ErrorKind::InvalidConnectString("expected host:port, without a user".to_owned()));
+    }
     let bad = || ErrorKind::InvalidConnectString(format!("invalid host:port: {text}"));
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {

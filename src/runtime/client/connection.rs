@@ -18,7 +18,7 @@ use zoo_core::wire::watch_event::{EventType, decode_event};
 use super::event::{ConnectionState, Event, WatchEvent};
 use super::frames::{FrameReader, put_ping, put_request};
 use super::handshake::{self, Grant};
-use super::kerberos;
+use super::sasl::Exchange;
 use super::shared::{Activity, Shared, State, Writer};
 use super::stream::{Stream, invalid_data};
 use crate::rt::process;
@@ -57,13 +57,15 @@ impl Drop for CloseOnExit<'_> {
 fn visit(shared: &Shared, host: &HostPort) -> Result<(), String> {
     let result = dial(shared, host).and_then(|stream| {
         let mut connection = Connection { shared, stream, frames: FrameReader::default() };
-        let ticket = shared.options.kerberos.as_ref().map(|name| kerberos::start(name, &host.host)).transpose()?;
+        let mut request = Vec::new();
+        let start = |(sasl, is_optional): &(_, _)| Exchange::start(sasl, *is_optional, &host.host, &mut request);
+        let login = shared.options.sasl.as_ref().map(start).transpose()?;
         match connection.handshake()? {
             Some(grant) => {
-                if let Some(ticket) = ticket {
+                if login.is_some() {
                     // Keep the session, so that retries after a failed login do not open more.
                     shared.state().credentials = grant.credentials;
-                    kerberos::log_in(&mut connection.stream, &mut connection.frames, ticket)?;
+                    connection.log_in(login, request)?;
                 }
                 connection.enter_connected(&grant)?;
                 let end = connection.serve();
@@ -132,6 +134,22 @@ impl Connection<'_> {
         }
     }
 
+    /// Completes a login, whose first `request` is not sent yet.
+    fn log_in(&mut self, mut login: Option<Exchange>, mut request: Vec<u8>) -> io::Result<()> {
+        while let Some(exchange) = login {
+            self.stream.write_all(&std::mem::take(&mut request))?;
+            login = loop {
+                if let Some(frame) = self.frames.next_frame()? {
+                    break exchange.step(frame, &mut request)?;
+                }
+                if self.frames.fill(&mut self.stream)? == 0 {
+                    return Err(ErrorKind::UnexpectedEof.into());
+                }
+            };
+        }
+        Ok(())
+    }
+
     /// Enters the connected state and sends the first requests: the client's auth identities, its watches, and any
     /// queued requests. Other threads can write to the connection only after these requests have been sent.
     fn enter_connected(&self, grant: &Grant) -> io::Result<()> {
@@ -143,7 +161,7 @@ impl Connection<'_> {
         let mut writer = self.shared.writer();
         let mut state = self.shared.state();
         require_alive(&state)?;
-        state.connection = connected;
+        (state.connection, state.has_connected) = (connected, true);
         state.credentials = grant.credentials;
         state.timeout = timeout;
         state.unreachable.clear();

@@ -68,11 +68,14 @@ impl Client {
     /// Waits until the client has a session, or until `timeout` has passed. The client always tries every server before
     /// it gives up, even if that takes longer than `timeout`.
     pub(super) fn wait_connected(&self, timeout: Duration) -> Result<(), ErrorKind> {
-        let has_no_session =
-            |state: &State| state.connection.is_alive() && state.credentials.session == SessionId::NONE;
-        drop(self.shared.wait_while(Some(timeout), has_no_session));
-        let state = self.shared.wait_while(None, |state| has_no_session(state) && state.unreachable.is_empty());
-        if state.credentials.session == SessionId::NONE { Err(state.failure()) } else { Ok(()) }
+        // A session whose first login has failed does not count.
+        let is_waiting = |state: &State| state.connection.is_alive() && !state.has_connected;
+        drop(
+            self.shared
+                .wait_while(Some(timeout), |state| is_waiting(state) && state.credentials.session == SessionId::NONE),
+        );
+        let state = self.shared.wait_while(None, |state| is_waiting(state) && state.unreachable.is_empty());
+        if state.has_connected { Ok(()) } else { Err(state.failure()) }
     }
 
     /// The state of the connection.

@@ -37,8 +37,8 @@ pub(super) struct Options {
     pub(super) retry_pause: Duration,
     pub(super) allow_read_only: bool,
     pub(super) tls: Option<Connector>,
-    /// The servers' Kerberos service, if the client logs in with a ticket.
-    pub(super) kerberos: Option<String>,
+    /// The login on each connection, and whether a server without SASL will do.
+    pub(super) sasl: Option<(super::sasl::Sasl, bool)>,
     pub(super) listener: Option<Listener>,
 }
 
@@ -106,6 +106,8 @@ pub(super) enum Activity {
 
 pub(super) struct State {
     pub(super) connection: ConnectionState,
+    /// Whether a connection has ever been complete, including its login.
+    pub(super) has_connected: bool,
     pub(super) activity: Activity,
     pub(super) credentials: Credentials,
     /// The session timeout that the server granted.
@@ -159,6 +161,7 @@ impl Shared {
     pub(super) fn new(servers: ConnectString, options: Options, identities: Vec<Identity>) -> Self {
         let state = State {
             connection: ConnectionState::Connecting,
+            has_connected: false,
             activity: Activity::Idle,
             credentials: Credentials::NONE,
             timeout: options.session_timeout,

@@ -44,7 +44,7 @@ impl DataDir {
     }
 }
 
-/// The `version-2.new` folders in which an export is built.
+/// The temporary folders in which an export is built.
 struct NewFolders {
     /// One folder for the snapshots and one for the log, or a single folder for both.
     folders: Vec<PathBuf>,
@@ -56,7 +56,7 @@ impl NewFolders {
         let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
         folders.dedup();
         for folder in &mut folders {
-            folder.push(format!("{APACHE_FOLDER}.new"));
+            folder.push(format!(".incomplete.{APACHE_FOLDER}.export"));
             match fs::remove_dir_all(&folder) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => create_folder(folder)?,
@@ -68,7 +68,7 @@ impl NewFolders {
         Ok(Self { folders })
     }
 
-    /// Deletes the `version-2.new` folders that have not been renamed to their final name.
+    /// Deletes the new folders that have not been renamed to their final name.
     fn remove(&self) {
         for folder in &self.folders {
             let _ = folder.canonicalize().and_then(fs::remove_dir_all);
@@ -145,7 +145,7 @@ fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
             // Rename the new folder to `kept`, then swap it with `place`, so that the old data ends up at `kept`. A
-            // direct swap would leave the old data at `version-2.new`, which the next export deletes.
+            // direct swap would leave the old data under the temporary name, which the next export deletes.
             let kept = free_name(&place.with_file_name(&old_name));
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -102,7 +102,17 @@ pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     if !like.exists() {
         return Ok(());
     }
-    let mut denied = !fs::metadata(like)?.mode() & 0o077;
+    let (original, own) = (fs::metadata(like)?, fs::metadata(folder)?);
+    let mut denied = !original.mode() & 0o077;
+    // A link may lead into a private folder.
+    if like.is_symlink() {
+        denied |= fs::canonicalize(like)?
+            .ancestors()
+            .flat_map(fs::metadata)
+            .map(|it| !it.mode() & 0o011)
+            .fold(0, |all, it| all | it)
+            * 7;
+    }
     for entry in fs::read_dir(like)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -111,7 +121,11 @@ pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
             denied |= GROUP_AND_OTHERS.iter().filter(|&class| mode & class & READ == 0).sum::<u32>();
         }
     }
-    match fs::metadata(folder)?.mode() {
+    // Another group counts as others.
+    if own.gid() != original.gid() {
+        denied |= (denied & 0o007) << 3;
+    }
+    match own.mode() {
         mode if mode & denied == 0 => Ok(()),
         mode => fs::set_permissions(folder, Permissions::from_mode(mode & !denied)),
     }

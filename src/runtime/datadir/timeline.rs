@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::storage::epochs::Epochs;
@@ -57,6 +58,10 @@ impl DataDir {
         let folders = self.layout.own().into_iter().chain(self.layout.parents());
         let missing: Vec<_> = folders.filter(|folder| !folder.exists()).collect();
         let locked = self.lock()?;
+        // Only the owner can read an archive.
+        for folder in self.layout.own().into_iter().filter(|own| missing.contains(own)) {
+            let _ = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
+        }
         let earlier = self.check_restorable()?;
         if earlier.is_none() {
             record::save(&self.layout, Intent::Restore(Stage::Reading), None)?;

@@ -18,6 +18,7 @@ use crate::rt::backend::Choice;
 use super::diagnosis::diagnose;
 use super::disk_monitor::DiskActivity;
 use crate::admin::backup::BackupStatus;
+use crate::admin::credentials::Credentials;
 use crate::admin::health::{Health, LAG_MAX, NearlyFull, State, Warning};
 use crate::admin::scrub::ScrubStatus;
 
@@ -43,6 +44,7 @@ pub(crate) struct HealthMonitor {
     /// The state of the archive, and when it was published.
     backup: Mutex<Option<(BackupStatus, Instant)>>,
     nearly_full: Mutex<Vec<NearlyFull>>,
+    credentials: Arc<Credentials>,
     disk: Arc<DiskActivity>,
     io: Choice,
     id: Option<ServerId>,
@@ -52,8 +54,9 @@ pub(crate) struct HealthMonitor {
 }
 
 /// What the judgment needs to know about the server.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(crate) struct Setup {
+    pub(crate) credentials: Arc<Credentials>,
     pub(crate) id: ServerId,
     pub(crate) shards: usize,
     pub(crate) io: Choice,
@@ -84,7 +87,7 @@ impl Published {
 impl HealthMonitor {
     pub(crate) fn new(
         options: &shard::Options,
-        Setup { id, shards, io, init_limit }: Setup,
+        Setup { credentials, id, shards, io, init_limit }: Setup,
         condition: Condition,
         disk: Arc<DiskActivity>,
         now: Instant,
@@ -96,6 +99,7 @@ impl HealthMonitor {
             replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now })),
             backup: Mutex::default(),
             nearly_full: Mutex::default(),
+            credentials,
             disk,
             io,
             leader_serves: options.leader_serves,
@@ -186,6 +190,11 @@ impl HealthMonitor {
             Warning::DataDamaged => health.scrub.is_some_and(|scrub| scrub.unrepaired > 0),
             Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
             Warning::SequenceHigh | Warning::ListLong => health.nearly_full.iter().any(|own| own.warning == *warning),
+            Warning::CredentialsRejected
+            | Warning::ReloadRefused
+            | Warning::CertificateExpiring
+            | Warning::RevocationListExpiring
+            | Warning::TicketExpiring => self.credentials.has(*warning),
             Warning::Unknown => false,
         };
         Warning::ALL.into_iter().filter(applies).collect()

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use zoo_core::time::WallTime;
@@ -69,12 +69,15 @@ pub fn create_empty(path: &Path) -> io::Result<()> {
 /// `proceed` is called before each change, so that tests can simulate a crash between any two.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32, proceed: fn() -> io::Result<()>) -> io::Result<()> {
     let real = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let unnamed = real.with_added_extension("tmp");
-    let mut file = proceed().and_then(|()| create_afresh(&unnamed, mode))?;
-    if let Ok(old) = fs::metadata(&real) {
-        // Only root can give a file away. Other users keep their own id.
-        let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
-        file.set_permissions(old.permissions())?;
+    // An operator may have a file that ends in `.tmp`.
+    let unnamed = real.with_file_name(format!(".incomplete.{}", real.file_name().unwrap_or_default().display()));
+    let old = fs::metadata(&real).ok();
+    let mut file = proceed().and_then(|()| create_afresh(&unnamed, if old.is_some() { 0o600 } else { mode }))?;
+    if let Some(old) = old {
+        // Only root can give a file away. Other users keep their own id, and perhaps their own group.
+        let _ = fchown(&file, Some(old.uid()), None);
+        let denied = if fchown(&file, None, Some(old.gid())).is_ok() { 0 } else { !(old.mode() << 3) & 0o070 };
+        file.set_permissions(fs::Permissions::from_mode(old.mode() & !denied))?;
     } else {
         owner::hand_over(&unnamed);
     }

@@ -211,6 +211,15 @@ impl Credential {
         gss.call(|minor, _| unsafe { (gss.gss_inquire_cred)(minor, self.0.0, &raw mut name.0, NONE, NONE, NONE) })?;
         display(gss, &name)
     }
+
+    /// The seconds until the tickets expire.
+    pub(super) fn lifetime(&self) -> Result<u32> {
+        let (gss, mut seconds) = (self.1, 0_u32);
+        let output = (&raw mut seconds).cast();
+        // SAFETY: The credential is valid, and `output` points to an `OM_uint32`. The null arguments are optional.
+        gss.call(|minor, _| unsafe { (gss.gss_inquire_cred)(minor, self.0.0, null_mut(), output, NONE, NONE) })?;
+        Ok(seconds)
+    }
 }
 
 /// An established security context.

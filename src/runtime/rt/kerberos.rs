@@ -33,6 +33,14 @@ impl Login {
         self.keys().map(drop)
     }
 
+    /// The seconds until the login's tickets expire.
+    ///
+    /// # Errors
+    /// If it has none.
+    pub fn lifetime(&self) -> Result<u32, KerberosError> {
+        self.tickets()?.lifetime()
+    }
+
     fn keys(&self) -> Result<Credential, KerberosError> {
         let store = self.keytab.as_deref().map(|keytab| (c"keytab", keytab));
         Credential::acquire(self.principal.as_deref(), Usage::Accept, store.as_slice())

@@ -30,6 +30,7 @@ pub mod client_names;
 pub mod embedded;
 pub mod guesses;
 pub mod inspector;
+mod java_pattern;
 mod learner_stream;
 mod log_thread;
 mod messages;

@@ -459,7 +459,8 @@ impl Server {
         let archiver = Exchange::new(&options, &replica);
         let (inbox, activity) = (inboxes.log, disk_activity.clone());
         let log_parts = LogParts { folder, core, config_store, inbox, activity, archiver: archiver.clone() };
-        let setup = Setup { id: options.server_id, shards: options.cores.shards.len(), io: options.io, init_limit };
+        let (credentials, shards) = (options.credentials.clone(), options.cores.shards.len());
+        let setup = Setup { credentials, id: options.server_id, shards, io: options.io, init_limit };
         let health_monitor =
             HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());

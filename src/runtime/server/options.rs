@@ -77,6 +77,8 @@ pub struct Options {
     pub audit: Option<Arc<audit::Queue>>,
     /// Continuous archiving, if it is on.
     pub backup: Option<BackupOptions>,
+    /// The state of the server's own certificates and logins, which its health reports.
+    pub credentials: Arc<admin::credentials::Credentials>,
     /// An injected fault that makes a chosen disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
@@ -140,6 +142,7 @@ impl Options {
             ensemble: None,
             audit: None,
             backup: None,
+            credentials: Arc::default(),
             fault: None,
         }
     }
@@ -265,6 +268,16 @@ pub struct PeerOptions {
 }
 
 impl PeerOptions {
+    /// The quorum, election and observer master ports of this server that other machines may reach.
+    pub fn exposed_ports(&self) -> Vec<u16> {
+        let Some(own) = &self.own else { return Vec::new() };
+        let addresses = own.addresses.iter().flat_map(|address| [&address.quorum, &address.election]);
+        let exposed = addresses.filter(|address| self.listen_on_all || !address.is_loopback());
+        let mut ports: Vec<_> = exposed.map(|address| address.port).collect();
+        ports.extend(self.observer_master_port.filter(|_| !ports.is_empty() && own.is_participant()));
+        ports
+    }
+
     /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
     pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         Self {

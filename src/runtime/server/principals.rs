@@ -3,6 +3,8 @@
 
 use regex_lite::{Captures, Regex};
 
+use super::java_pattern;
+
 /// The syntax of one rule of `security.auth_to_local`.
 const RULE: &str = r"^\s*(?:DEFAULT|RULE:\[(\d*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?)";
 
@@ -40,7 +42,9 @@ pub struct IdRules {
 impl IdRules {
     /// The id of an authenticated user. It is the full name if no rule applies.
     pub fn id_of(&self, user: &str) -> String {
-        let Some(principal) = Principal::parse(user) else { return user.to_owned() };
+        // Java's `.` and `$` treat these letters in their own way.
+        let is_one_line = !user.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']);
+        let Some(principal) = Principal::parse(user).filter(|_| is_one_line) else { return user.to_owned() };
         let short = self.rules.iter().find_map(|rule| match &rule.0 {
             None => (self.default_realm.as_deref() == Some(principal.realm)).then(|| principal.name.to_owned()),
             Some(mapping) => mapping.apply(principal),
@@ -71,8 +75,8 @@ struct Mapping {
     components: usize,
     format: String,
     filter: Option<Regex>,
-    /// The pattern, its replacement, and the number of matches to replace. 0 means all.
-    substitution: Option<(Regex, String, usize)>,
+    /// The pattern, its replacement, and whether all matches are replaced.
+    substitution: Option<(Regex, String, bool)>,
 }
 
 impl Rule {
@@ -99,10 +103,11 @@ impl Mapping {
         if expand(&format, &vec![""; usize::min(components, 2) + 1]).is_none() {
             return Err("the format names a component that does not exist".to_owned());
         }
-        let filter = found.get(3).map(|filter| compile(&format!("^(?:{})$", filter.as_str()))).transpose()?;
-        let from = found.get(4).map(|from| compile(from.as_str())).transpose()?;
-        let limit = usize::from(found.get(6).is_none());
-        let substitution = from.map(|from| replacement(&found[5], &from).map(|to| (from, to, limit))).transpose()?;
+        let pattern = |group| found.get(group).map(|java| java_pattern::translate(java.as_str())).transpose();
+        let filter = pattern(3)?.map(|filter| compile(&format!("^(?:{filter})$"))).transpose()?;
+        let (from, is_global) = (pattern(4)?.as_deref().map(compile).transpose()?, found.get(6).is_some());
+        let substitution =
+            from.map(|from| replacement(&found[5], &from).map(|to| (from, to, is_global))).transpose()?;
         Ok(Self { components, format, filter, substitution })
     }
 
@@ -112,8 +117,18 @@ impl Mapping {
         if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&base)) {
             return None;
         }
-        let Some((from, to, limit)) = &self.substitution else { return Some(base) };
-        Some(from.replacen(&base, *limit, to.as_str()).into_owned())
+        let Some((from, to, is_global)) = &self.substitution else { return Some(base) };
+        // Unlike Rust, Java also replaces an empty match that directly follows another match.
+        let (mut text, mut copied, mut next) = (String::new(), 0, Some(0));
+        while let Some(found) = next.and_then(|at| from.captures_at(&base, at)) {
+            let whole = found.get(0)?;
+            text += &base[copied..whole.start()];
+            found.expand(to, &mut text);
+            copied = whole.end();
+            let step = if whole.is_empty() { base[copied..].chars().next().map(char::len_utf8) } else { Some(0) };
+            next = step.filter(|_| *is_global).map(|step| copied + step);
+        }
+        Some(text + &base[copied..])
     }
 }
 
@@ -179,6 +194,25 @@ mod tests {
             ("bob/h", "bob/h", "bob/h"),
         ] {
             assert_eq!([kept.id_of(user), removed.id_of(user)], [long, short]);
+        }
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_java() {
+        for (rule, id) in [
+            (r"(\Qa.b\E-\p{Digit}+)s/\Q.\E/_/", "a_b-12"),
+            (r"(\Qa.b-12)", "a.b-12"),
+            ("s/.*/x/g", "xx"),
+            ("s/[0-9]*/_/g", "_a_._b_-__"),
+            (r"s/\<|[\Q-.\E]//g", "ab12"),
+            (r"s/(?i)(A)(x)?/$2$1$1/", "aa.b-12"),
+        ] {
+            let rules = Rule::parse_all(&format!("RULE:[1:$1]{rule}")).unwrap();
+            assert_eq!(IdRules { rules, remove_realm: true, ..IdRules::default() }.id_of("a.b-12@R"), id, "{rule}");
+        }
+        for pattern in ["a*+", "[a&&b]", "[a[b]]", "[[:alpha:]]", r"(a)\1", "(?=a)", "(a*)*", r"\bx", "(?x)a", r"\p{L}"]
+        {
+            assert!(Rule::parse_all(&format!("RULE:[1:$1]s/{pattern}//")).is_err(), "{pattern}");
         }
     }
 

@@ -194,6 +194,17 @@ impl Acceptor {
         self.current.get().trust.is_some_and(|trust| trust.client_auth_mandatory())
     }
 
+    /// Whether this port accepts some of the client certificates that `other` accepts.
+    pub fn shares_trust_with(&self, other: &Self) -> bool {
+        self.current.get().trust.zip(other.current.get().trust).is_some_and(|(own, other)| own.overlaps(&other))
+    }
+
+    /// The trusted CAs that have no part in this server's own certificates.
+    pub fn other_authorities(&self) -> Vec<CertificateDer<'static>> {
+        let own: Vec<_> = self.own_chains().iter().flatten().flat_map(|own| Certificate::parse(own)).collect();
+        self.current.get().trust.map(|trust| trust.other_authorities(&own)).unwrap_or_default()
+    }
+
     /// Whether a handshake would accept this certificate chain now. This does not check that the client has the private
     /// key. The caller must already know that from an earlier handshake.
     pub fn trusts(&self, chain: &[CertificateDer<'_>]) -> bool {

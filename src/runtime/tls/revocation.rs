@@ -67,6 +67,13 @@ impl Revocation {
         Ok(())
     }
 
+    /// The times of the list that expires first, among those that one of `issuers` has signed.
+    pub(super) fn first_to_expire<'a>(&self, issuers: impl Iterator<Item = &'a Certificate>) -> Option<(i64, i64)> {
+        let (signers, table): (Vec<_>, _) = (issuers.map(Signer::of).collect(), self.table());
+        let lists = table.iter().filter(|(request, _)| signers.contains(&request.signer)).flat_map(|(_, list)| list);
+        lists.map(|list| (list.issued, list.expires)).min_by_key(|(_, expires)| *expires)
+    }
+
     /// Checks a verified path, which ends with its CA in the trust store.
     pub(super) fn check(&self, path: &[Certificate], now: UnixTime) -> Result<(), Error> {
         // One handshake requests all missing lists.

@@ -80,24 +80,38 @@ pub fn naming_certificate<T>(step: impl FnOnce() -> Result<T, String>) -> Result
     })
 }
 
-/// Why peers would reject a server's own `chain`. `peers` is their trust store, if the server knows it. They are other
-/// members then, which also see the chain as a client's if `is_client` is set.
-pub fn own_problem(
-    chain: &[CertificateDer<'_>],
-    peers: Option<&[CertificateDer<'static>]>,
-    is_client: bool,
-) -> Option<String> {
+/// Why peers would reject a server's own certificate.
+#[derive(Clone, Debug)]
+pub struct OwnProblem {
+    /// The reason. It stays the same from one second to the next.
+    pub text: String,
+    /// False for a self-signed certificate that the server does not trust itself. Its peers may still do so.
+    pub is_certain: bool,
+}
+
+/// Verifies a server's own `chain`. `peers` is their verifier, if the server knows it. They are other members then, which
+/// also see the chain as a client's if `is_client` is set.
+pub fn own_problem(chain: &[CertificateDer<'_>], peers: Option<&Trust>, is_client: bool) -> Option<OwnProblem> {
     let ([own, issuers @ ..], now) = (chain, UnixTime::now()) else { return None };
     let parts = parse(own).ok()?;
     let [subject, issuer] = [parts.subject_text(), parts.issuer_text()].map(Result::unwrap_or_default);
-    let problem =
-        check_validity(&parts, now).err().map(|error| format!("is not valid now: {error}")).or_else(|| {
-            let trust = Trust::new(peers?.to_vec().into(), true, Arc::new(ring::default_provider())).ok()?;
+    let (problem, is_certain) = match check_validity(&parts, now) {
+        Err(CertificateError::ExpiredContext { .. }) => ("is not valid now: it has expired".to_owned(), true),
+        Err(_) => ("is not valid now: its validity has not begun; check the clock".to_owned(), true),
+        Ok(()) => {
             let mut roles = [Role::Server].into_iter().chain(is_client.then_some(Role::Client));
-            let error = roles.find_map(|role| trust.verify(own, issuers, role, now).err())?;
-            Some(format!("would be rejected by a member with the same trust store: {error}"))
-        })?;
-    Some(format!("this server's certificate {subject:?}, issued by {issuer:?}, {problem}"))
+            let error = match roles.find_map(|role| peers?.verify(own, issuers, role, now).err())? {
+                Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => "its CA has expired".to_owned(),
+                Error::Other(error) => error.to_string(),
+                error => error.to_string(),
+            };
+            (format!("would be rejected by a member with the same settings: {error}"), !parts.is_signed_by(&parts))
+        }
+    };
+    Some(OwnProblem {
+        text: format!("this server's certificate {subject:?}, issued by {issuer:?}, {problem}"),
+        is_certain,
+    })
 }
 
 /// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
@@ -137,6 +151,39 @@ impl Trust {
         }
         let algorithms = provider.signature_verification_algorithms;
         Ok(Self { certificates, anchors, issuers, hints, algorithms, is_mandatory, revocation })
+    }
+
+    /// A verifier outside of any handshake. `None` if a certificate is invalid.
+    pub fn of(trusted: Trusted) -> Option<Self> {
+        Self::new(trusted, true, Arc::new(ring::default_provider())).ok()
+    }
+
+    /// Asks for the revocation lists that these chains need.
+    pub fn request_lists(&self, chains: &[Vec<CertificateDer<'_>>]) {
+        for (own, issuers) in chains.iter().filter_map(|chain| chain.split_first()) {
+            _ = self.verify(own, issuers, Role::Server, UnixTime::now());
+        }
+    }
+
+    /// When the revocation list that expires first was issued, and when it expires, in Unix time. The lists of a CA that
+    /// has left the trust store do not count.
+    pub fn first_list_to_expire(&self, own_chains: &[Vec<CertificateDer<'_>>]) -> Option<(i64, i64)> {
+        let own: Vec<_> = own_chains.iter().flatten().flat_map(parse).collect();
+        self.revocation.as_ref()?.first_to_expire(self.issuers.iter().chain(&own))
+    }
+
+    /// Whether this verifier accepts some of the certificates that `other` is meant for.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let is_covered = |theirs: &Certificate| {
+            self.issuers.iter().any(|issuer| issuer.key_info == theirs.key_info || theirs.is_signed_by(issuer))
+        };
+        other.certificates.iter().any(|it| self.certificates.contains(it) || parse(it).is_ok_and(|it| is_covered(&it)))
+    }
+
+    /// The CAs in the trust store that have signed none of these certificates.
+    pub(super) fn other_authorities(&self, own: &[Certificate]) -> Vec<CertificateDer<'static>> {
+        let is_other = |it: &Certificate| it.is_authority == Some(true) && !own.iter().any(|own| own.is_signed_by(it));
+        self.certificates.iter().filter(|it| parse(it).is_ok_and(|it| is_other(&it))).cloned().collect()
     }
 
     /// Verifies a peer's chain, but not its host names. Anybody can make the server run this, so its work is bounded.

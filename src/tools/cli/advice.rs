@@ -38,7 +38,7 @@ pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
 
 /// Returns the message and exit code for a failed operation on the data directory.
 pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
-    let (data_dir, layout) = (&config.storage.data_dir, config.storage.layout());
+    let (data_dir, layout) = (&config.folders.data_dir, config.folders.layout());
     let [apache, apache_log] = layout.apache();
     let (place, advice): (Option<&PathBuf>, String) = match error {
         Error::Refused(refusal) => return refused(refusal, &layout, config),
@@ -91,7 +91,7 @@ fn how_to_empty(config: &Config) -> String {
 }
 
 fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
-    let (data_dir, initialize) = (config.storage.data_dir.clone(), layout.beside(INITIALIZE));
+    let (data_dir, initialize) = (config.folders.data_dir.clone(), layout.beside(INITIALIZE));
     let accept = format!("create the file {} and start again", initialize.display());
     let (place, advice) = match refusal {
         Refusal::Unfinished(intent) => (layout.beside(&intent.name()), how_to_finish(*intent).to_owned()),
@@ -266,7 +266,7 @@ fn storage(error: &StorageError, config: &Config) -> String {
         StorageError::Disk(_) => return "check the kernel log (dmesg) for disk errors".to_owned(),
         _ => {}
     }
-    let (log, snapshots) = (config.storage.data_log_dir.display(), config.storage.data_dir.display());
+    let (log, snapshots) = (config.folders.data_log_dir.display(), config.folders.data_dir.display());
     let mut text = format!(
         "nothing was changed; `zoo-server log verify {log}` and `zoo-server snapshot verify {snapshots}` show \
          which files are intact. "
@@ -281,7 +281,7 @@ fn storage(error: &StorageError, config: &Config) -> String {
              only this member has the data, run `zoo-server repair ZOO_CFG --from COPY`"
         }
     };
-    if !config.storage.force_sync {
+    if !config.server.storage.force_sync {
         text += ". With forceSync=no, a power failure can cause this; acknowledged writes after the damage are lost";
     }
     text

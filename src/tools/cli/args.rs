@@ -9,7 +9,7 @@ use zoo_core::ids::Zxid;
 use super::backup::BackupCommand;
 use super::bench::BenchArgs;
 use super::certs::CertsArgs;
-use super::client_tls::TlsArgs;
+use super::connect::ConnectArgs;
 use super::limit::LimitArgs;
 use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
@@ -150,7 +150,7 @@ pub(super) struct StatusArgs {
     pub(super) timeout: u32,
 
     #[command(flatten)]
-    pub(super) tls: TlsArgs,
+    pub(super) connect: ConnectArgs,
 }
 
 /// A number without a unit means seconds.
@@ -186,7 +186,7 @@ pub(super) struct TransferArgs {
     pub(super) timeout: u32,
 
     #[command(flatten)]
-    pub(super) tls: TlsArgs,
+    pub(super) connect: ConnectArgs,
 }
 
 /// Subcommands of `dashboard`.

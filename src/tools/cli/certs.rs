@@ -14,16 +14,30 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use zoo_runtime::rt::{files, owner};
+use zoo_runtime::tls::certificate::Certificate;
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use super::logging::print_text;
+use super::logging::{print_error, print_text};
 
 const DAY: Duration = Duration::from_hours(24);
 const CA_DAYS: u32 = 3650;
+const DAYS_DEFAULT: u32 = 730;
+const INSTALL_DIR_DEFAULT: &str = "/etc/zookeeper/tls";
+
+/// The folder that keeps each certificate without its key, so that one can be revoked after its renewal.
+const ISSUED: &str = "issued";
+
+/// The value of `--crl` for no list.
+const NO_LIST: &str = "none";
+
+type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 /// Options of `certs`.
 #[derive(Args, Clone, Debug)]
+#[command(
+    after_help = "A renewal keeps the names, --days, --crl and --install-dir of the earlier run, unless you give new ones."
+)]
 pub(super) struct CertsArgs {
     /// Each member's host, as in its server.N line. Separate further names or addresses of one member with commas.
     #[arg(value_name = "HOST", required = true, value_parser = parse_member)]
@@ -33,22 +47,26 @@ pub(super) struct CertsArgs {
     #[arg(long, value_name = "FOLDER", default_value = "certs", value_hint = ValueHint::DirPath)]
     out: PathBuf,
 
-    /// The folder in which each member will keep its files. The lines for zoo.cfg name it.
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/zookeeper/tls", value_hint = ValueHint::DirPath)]
-    install_dir: PathBuf,
+    /// The folder in which each member will keep its files. The lines for zoo.cfg name it. Default: /etc/zookeeper/tls.
+    #[arg(long, value_name = "FOLDER", value_hint = ValueHint::DirPath)]
+    install_dir: Option<PathBuf>,
 
-    /// How long the members' certificates are valid. A new CA is valid for ten years.
-    #[arg(long, default_value_t = 730, value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
-    days: u32,
+    /// How long the members' certificates are valid. Default: 730. A new CA is valid for ten years.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
+    days: Option<u32>,
 
-    /// The http, https or file URL of the CA's revocation list. Only certificates that name one can be revoked.
+    /// The http, https or file URL of the CA's revocation list, or none. Only certificates that name one can be revoked.
     #[arg(long, value_name = "URL", value_parser = parse_url, value_hint = ValueHint::Url)]
     crl: Option<String>,
 }
 
 fn parse_url(text: &str) -> Result<String, &'static str> {
     let is_known = ["http://", "https://", "file:/"].iter().any(|start| text.starts_with(start));
-    if is_known && text.is_ascii() { Ok(text.to_owned()) } else { Err("write http://HOST/PATH or file:/PATH in ASCII") }
+    if is_known && text.is_ascii() || text == NO_LIST {
+        Ok(text.to_owned())
+    } else {
+        Err("write http://HOST/PATH or file:/PATH in ASCII")
+    }
 }
 
 fn parse_member(text: &str) -> Result<String, String> {
@@ -65,41 +83,106 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
     })
 }
 
-fn write_all(args: &CertsArgs) -> Result<(), Box<dyn Error>> {
+fn write_all(args: &CertsArgs) -> Result<()> {
     owner::create_folders(&args.out)?;
-    let issuer = authority(&args.out)?;
+    let (issuer, name) = authority(&args.out)?;
     let trusted = fs::read_to_string(args.out.join("ca.pem")).map_err(|error| format!("ca.pem: {error}"))?;
-    for member in &args.members {
-        let names: Vec<_> = member.split(',').map(str::to_owned).collect();
-        let folder = args.out.join(&names[0]);
-        let mut params = valid_for(CertificateParams::new(names.clone())?, &names[0], args.days);
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // A member both accepts and opens connections.
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.use_authority_key_identifier_extension = true;
-        params.crl_distribution_points.extend(args.crl.clone().map(|url| CrlDistributionPoint { uris: vec![url] }));
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &issuer)?;
+    let members: Vec<Vec<_>> = args.members.iter().map(|names| names.split(',').map(str::to_owned).collect()).collect();
+    members.iter().try_for_each(|names| check_is_ours(&args.out.join(&names[0]), &name))?;
+    let earlier = issued(&args.out, &name);
+    owner::create_folders(&args.out.join(ISSUED))?;
+    for (names, number) in members.into_iter().zip(earlier.len() + 1..) {
+        let (folder, key) = (args.out.join(&names[0]), KeyPair::generate()?);
+        let copy = args.out.join(ISSUED).join(format!("{number:04}-{}.pem", names[0]));
+        let certificate = parameters(names, args, &earlier)?.signed_by(&key, &issuer)?.pem();
+        if !copy.exists() {
+            replace(&copy, &certificate, 0o644)?;
+        }
         owner::create_folders(&folder)?;
-        replace(&folder.join("member.pem"), &(key.serialize_pem() + &certificate.pem()), 0o600)?;
-        replace(&folder.join("ca.pem"), &trusted, 0o644)?;
+        replace(&folder.join("member.pem"), &(key.serialize_pem() + &certificate), 0o600)?;
+        if !folder.join("ca.pem").exists() {
+            replace(&folder.join("ca.pem"), &trusted, 0o644)?;
+        }
     }
-    let (out, installed) = (args.out.display(), args.install_dir.display());
-    let lines = format!(
+    write_lines(args)
+}
+
+/// Fails if a host's folder has files of another CA.
+fn check_is_ours(folder: &Path, authority: &str) -> Result<()> {
+    let mut files = ["member.pem", "ca.pem"].map(|name| folder.join(name)).into_iter();
+    match files.find(|file| fs::symlink_metadata(file).is_ok() && issued_in(file, authority).next().is_none()) {
+        Some(file) => Err(format!("{} is not from this CA, and would be overwritten", file.display()).into()),
+        None => Ok(()),
+    }
+}
+
+fn issued_in(file: &Path, authority: &str) -> impl Iterator<Item = Certificate> {
+    let all = CertificateDer::pem_file_iter(file).into_iter().flatten().flatten();
+    all.flat_map(|der| Certificate::parse(&der)).filter(move |it| it.issuer_text().is_ok_and(|own| own == authority))
+}
+
+/// The certificates of earlier runs, oldest first. Earlier releases kept them only in the hosts' folders.
+fn issued(out: &Path, authority: &str) -> Vec<Certificate> {
+    let list = |folder: &Path| {
+        let mut paths: Vec<_> = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path()).collect();
+        paths.sort();
+        paths
+    };
+    let read = |file: PathBuf| issued_in(&file, authority).next();
+    let kept: Vec<_> = list(&out.join(ISSUED)).into_iter().filter_map(read).collect();
+    let others = list(out).into_iter().filter_map(|folder| read(folder.join("member.pem")));
+    others.filter(|other| kept.iter().all(|own| own.serial != other.serial)).chain(kept.clone()).collect()
+}
+
+/// What the options leave open comes from the host's last certificate. A new host is like the last of any.
+fn parameters(mut names: Vec<String>, args: &CertsArgs, earlier: &[Certificate]) -> Result<CertificateParams> {
+    let own = earlier.iter().rfind(|it| it.common_names().is_ok_and(|common| common.first() == names.first()));
+    let (like, name) = (own.or_else(|| earlier.last()), names[0].clone());
+    if let Some(own) = own.filter(|_| names.len() == 1) {
+        names = own.dns_names.iter().cloned().chain(own.ip_addresses.iter().map(ToString::to_string)).collect();
+    }
+    // The validity began a day early.
+    let days = like.and_then(|it| u32::try_from((it.valid.1 - it.valid.0) / DAY.as_secs() as i64 - 1).ok());
+    let mut params = valid_for(CertificateParams::new(names)?, &name, args.days.or(days).unwrap_or(DAYS_DEFAULT));
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    // A member both accepts and opens connections.
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.use_authority_key_identifier_extension = true;
+    let url = args.crl.clone().or_else(|| like?.distribution_points.first().cloned()).filter(|url| url != NO_LIST);
+    params.crl_distribution_points.extend(url.map(|url| CrlDistributionPoint { uris: vec![url] }));
+    Ok(params)
+}
+
+fn lines_for(installed: &str) -> String {
+    format!(
         "sslQuorum=true\nsslQuorumReloadCertFiles=true\nssl.quorum.keyStore.location={installed}/member.pem\n\
          ssl.quorum.trustStore.location={installed}/ca.pem\n"
-    );
-    replace(&args.out.join("zoo.cfg"), &lines, 0o644)?;
+    )
+}
+
+/// Prints the lines for zoo.cfg. Also saves them, unless the operator has a file of that name.
+fn write_lines(args: &CertsArgs) -> Result<()> {
+    let (file, out) = (args.out.join("zoo.cfg"), args.out.display());
+    let text = fs::read_to_string(&file).unwrap_or_default();
+    let folder = text.rsplit_once('=').and_then(|(_, path)| path.strip_suffix("/ca.pem\n"));
+    let earlier = folder.filter(|folder| text == lines_for(folder));
+    let chosen = args.install_dir.as_ref().map(|folder| folder.display().to_string());
+    let installed = chosen.as_deref().or(earlier).unwrap_or(INSTALL_DIR_DEFAULT);
+    let lines = lines_for(installed);
+    if earlier.is_some() || fs::symlink_metadata(&file).is_err() {
+        replace(&file, &lines, 0o644)?;
+    } else {
+        print_error(format_args!("zoo-server: {} is your own file, and stays as it is", file.display()));
+    }
     print_text(&format!(
         "# Copy the files in {out}/HOST to {installed} on each member, and add these lines to its zoo.cfg.\n\
-         # Keep {out}/ca.key secret. A running ensemble needs the security guide's rolling upgrade.\n{}",
-        lines.trim_end()
+         # Keep {out}/ca.key secret. A running ensemble needs the security guide's rolling upgrade.\n{lines}"
     ));
     Ok(())
 }
 
-/// Loads the CA in `folder`, or creates it.
-fn authority(folder: &Path) -> Result<Issuer<'static, KeyPair>, Box<dyn Error>> {
+/// Loads the CA in `folder`, or creates it. Also returns its subject.
+fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
     let (key_file, certificate_file) = (folder.join("ca.key"), folder.join("ca.pem"));
     let is_new = !certificate_file.try_exists()?;
     let key = match fs::read_to_string(&key_file) {
@@ -113,18 +196,16 @@ fn authority(folder: &Path) -> Result<Issuer<'static, KeyPair>, Box<dyn Error>> 
     let mut params = valid_for(CertificateParams::default(), &name, CA_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let subject = format!("CN={name}");
     if is_new {
-        replace(&key_file, &key.serialize_pem(), 0o600)?;
+        if !key_file.exists() {
+            replace(&key_file, &key.serialize_pem(), 0o600)?;
+        }
         replace(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
-    } else if !is_certificate_of(&certificate_file, &name) {
+    } else if issued_in(&certificate_file, &subject).next().is_none() {
         return Err("ca.pem and ca.key are not a CA that this command has created".into());
     }
-    Ok(Issuer::new(params, key))
-}
-
-fn is_certificate_of(file: &Path, name: &str) -> bool {
-    let mut all = CertificateDer::pem_file_iter(file).into_iter().flatten().flatten();
-    all.any(|certificate| zoo_runtime::tls::subject(&certificate) == Some(format!("CN={name}")))
+    Ok((Issuer::new(params, key), subject))
 }
 
 fn valid_for(mut params: CertificateParams, name: &str, days: u32) -> CertificateParams {

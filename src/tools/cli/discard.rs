@@ -14,11 +14,11 @@ use super::failure::Failure;
 use super::logging::print_text;
 use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA};
-use crate::config::{Config, QuorumConfig};
+use crate::config::Config;
 
 pub(super) fn run(args: &DiscardArgs) -> ExitCode {
     ended(configured(&args.config).and_then(|(config, options)| {
-        let Some(quorum) = &config.quorum else {
+        let Some(ensemble) = &options.ensemble else {
             let problem = "cannot discard the data of a standalone server, because no leader would send it again";
             let advice = format!("to start without data, move {FOLDER} and {APACHE_FOLDER} away by hand");
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&args.config.file.display()), Some(&advice)));
@@ -27,7 +27,7 @@ pub(super) fn run(args: &DiscardArgs) -> ExitCode {
         let mut locked = lock(&data_dir, &config, &options)?;
         discard_and_print(&mut locked, &config, None)?;
         locked.vacate();
-        print_text(&next_steps(quorum));
+        print_text(&next_steps(&ensemble.replica.zab, options.rules.may_start_empty));
         Ok(ExitCode::SUCCESS)
     }))
 }
@@ -47,9 +47,9 @@ pub(super) fn discard_and_print(locked: &mut Locked<'_>, config: &Config, joins:
     Ok(())
 }
 
-fn next_steps(quorum: &QuorumConfig) -> String {
-    let seconds = quorum.zab.time_to_forget_promises().as_millis().div_ceil(1000);
-    let how = if quorum.db_autocreate { "" } else { ", this time with -D db.autocreate=true" };
+fn next_steps(zab: &zoo_core::zab::Settings, may_start_empty: bool) -> String {
+    let seconds = zab.time_to_forget_promises().as_millis().div_ceil(1000);
+    let how = if may_start_empty { "" } else { ", this time with -D db.autocreate=true" };
     format!(
         "\nNext steps:\n  \
          1. Wait until this member has been stopped for {seconds} s. A diverged member need not wait.\n  \

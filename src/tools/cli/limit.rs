@@ -28,7 +28,8 @@ The client's requests wait, and the server rejects none. The limit replaces an e
 member separately, until that member restarts.
 `zoo-server status` and `zoo-server top` show it.
 
-You must be the super user, or have your own entry with all permissions in the ACL of /. Without --auth, your address counts.
+You must be the super user. Where clients need no login, your own entry with all permissions in the ACL of / is enough too.
+Without a login, your certificate or your address counts.
 
 Exit code: 0 if all members have the change; 1 if one does not; 2 for bad arguments, such as an unknown client.";
 
@@ -62,7 +63,7 @@ pub(super) struct LimitArgs {
 pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     // clap would repeat the text, which may hold a password.
     let client = args.client.parse::<ClientName>().map_err(|error| Failure::new(EXIT_CONFIG, error, None, None))?;
-    let mut members = args.admin.members(Some("ip"))?;
+    let mut members = args.admin.members(true)?;
     let body = |mode: &str| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes, "remove": args.remove, mode: true });
     let ports = accepting(&mut members, args, &body("check"))?;
     let limit =
@@ -131,8 +132,8 @@ fn how_to_log_in(members: &Members, denials: &[(&HostPort, String)]) -> String {
         denials.iter().filter_map(|(_, problem)| problem.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
     let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
     if entries.is_empty() || members.authorization.as_deref() != Some("ip") {
-        return "check the credentials. They must be the super user's, or have all permissions in the ACL of /. Without --auth \
-                and ZOO_AUTH, your address counts"
+        return "check the credentials. They must be the super user's, or have all permissions in the ACL of / if \
+                admin.clientControl.enabled allows that. Without --auth and ZOO_AUTH, your certificate or address counts"
             .to_owned();
     }
     format!(

@@ -22,6 +22,7 @@ use zoo_runtime::rt::clock;
 
 use super::log_args::{LogArgs, LogFormat};
 use super::log_limit::LogLimit;
+use crate::config::without_secrets;
 
 /// Maximum size of buffered output.
 const WAITING_BYTES_MAX: usize = 256 << 10;
@@ -141,6 +142,9 @@ impl Shared {
     }
 
     fn push(&self, line: &[u8]) {
+        let text = String::from_utf8_lossy(line);
+        let text = without_secrets(&text);
+        let line = text.as_bytes();
         let mut waiting = self.lock();
         if !waiting.has_writer {
             let _ = io::stderr().write_all(line);

@@ -1,8 +1,5 @@
 //! Information about this machine and process.
 
-use std::fs;
-use std::io::{self, Read};
-
 use zoo_runtime::admin::status::EnvironmentStatus;
 use zoo_runtime::rt::{cgroup, interrupts, limits, process};
 
@@ -61,13 +58,6 @@ pub(super) fn environment() -> EnvironmentStatus {
     }
 }
 
-/// An unpredictable random number.
-pub(super) fn random() -> io::Result<u64> {
-    let mut bytes = [0; 8];
-    fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(u64::from_be_bytes(bytes))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,6 +84,5 @@ mod tests {
         assert!(!cores.is_empty());
         assert!(cores.windows(2).all(|two| two[0] < two[1]), "{cores:?}");
         assert_eq!(environment().os_name.as_deref(), Some("Linux"));
-        assert_ne!(random().expect("a number"), random().expect("another"));
     }
 }

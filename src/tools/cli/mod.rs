@@ -5,9 +5,9 @@ mod args;
 mod backup;
 mod bench;
 mod certs;
-mod client_tls;
 mod columns;
 mod configure;
+mod connect;
 mod dashboard;
 mod describe;
 mod discard;
@@ -85,7 +85,16 @@ fn parse(fault_injection: FaultInjection) -> Cli {
             Cli::command().long_version(concat!(env!("CARGO_PKG_VERSION"), " (fault-injection)"))
         }
     };
-    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+    command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
+        // clap quotes an invalid value.
+        let text = error.to_string();
+        let masked = crate::config::without_secrets(&text);
+        if !error.use_stderr() || masked == text {
+            error.exit();
+        }
+        print_error(masked.trim_end());
+        std::process::exit(EXIT_CONFIG.into())
+    })
 }
 
 fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {

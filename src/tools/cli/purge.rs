@@ -103,7 +103,7 @@ fn data_dirs(args: &PurgeArgs) -> Result<(PathBuf, PathBuf), Failure> {
         [log, rest @ ..] if args.settings.is_empty() => return Ok((rest.first().unwrap_or(log).clone(), log.clone())),
         _ => return Err(Failure::new(EXIT_CONFIG, "--set has no effect with folders", None, Some("leave it out"))),
     };
-    let storage = config::load_storage(&source, &args.settings)?;
+    let storage = config::load_folders(&source, &args.settings)?;
     Ok((storage.data_dir, storage.data_log_dir))
 }
 

@@ -1,37 +1,46 @@
-//! Runs the reload of certificates and the download of revocation lists, away from the threads that serve.
+//! Runs the monitors of the server's credentials, away from the threads that serve. They reload certificates, download
+//! revocation lists and check the result.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use zoo_runtime::rt::{clock, limits};
+use zoo_runtime::rt::limits;
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use crate::config::{Refresh, TlsPort};
+use crate::config::Monitors;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Refreshes each port once, so that its first peers find their revocation lists. Then each port gets a thread, which
-/// ends when its [`TlsPort`] is dropped.
-pub(super) fn start(ports: &[TlsPort]) -> Result<(), Failure> {
-    for refresher in ports.iter().filter_map(|port| port.refresher.as_ref()) {
-        refresh(refresher);
-        let refresher = Arc::downgrade(refresher);
+/// Refreshes each TLS port once, so that its first peers find their revocation lists. Then each monitor gets a thread,
+/// which ends when the monitor is dropped.
+pub(super) fn start(monitors: &Monitors) -> Result<(), Failure> {
+    for monitor in &monitors.all {
+        if monitor.is_urgent {
+            monitor.refresh();
+        }
+        let monitor = Arc::downgrade(monitor);
         let poll = move || {
-            loop {
+            while monitor.upgrade().map(|monitor| monitor.refresh()).is_some() {
                 thread::sleep(POLL_INTERVAL);
-                let Some(refresher) = refresher.upgrade() else { return };
-                refresh(&refresher);
             }
         };
         limits::spawn_thread("zoo-certs", None, poll).map_err(|error| {
-            Failure::new(EXIT_FAILED, format!("cannot start the thread that reloads certificates: {error}"), None, None)
+            Failure::new(EXIT_FAILED, format!("cannot start the thread that checks credentials: {error}"), None, None)
         })?;
     }
     Ok(())
 }
 
-fn refresh(refresher: &Mutex<dyn Refresh>) {
-    refresher.lock().unwrap_or_else(PoisonError::into_inner).refresh(clock::now());
+/// Fails if peers would reject any of the server's credentials.
+pub(super) fn check(monitors: &Monitors) -> Result<(), Failure> {
+    let rejected = monitors.all.iter().filter_map(|monitor| Some(format!("{}: {}", monitor.port, monitor.refresh()?)));
+    let rejected: Vec<_> = rejected.collect();
+    if rejected.is_empty() {
+        return Ok(());
+    }
+    let problem = format!("peers would reject this server; {}", rejected.join("; "));
+    let advice = "renew or correct the credentials. A certificate needs a valid revocation list if the key ssl.quorum.crl is true";
+    Err(Failure::new(EXIT_FAILED, problem, None, Some(advice)))
 }

@@ -7,7 +7,6 @@ use std::thread;
 
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{DataDir, Finished};
-use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits};
 use zoo_runtime::server::archiver;
@@ -84,13 +83,14 @@ struct Started {
 
 fn configuration(args: &RunArgs) -> Result<Config, Failure> {
     let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
-    Ok(load(&source, &args.settings)?)
+    let config = load(&source, &args.settings)?;
+    Ok(config.dropped_protection.clone().map_or(Ok(config), Err)?)
 }
 
 /// Starts the server. With `--check`, returns `None` without starting it.
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let config = configuration(args)?;
-    if let Some(path) = &config.security.sasl.pending_krb5_conf {
+    if let Some(path) = &config.pending_krb5_conf {
         return Err(Failure::new(EXIT_CONFIG, restart::with_krb5_conf(path), None, None));
     }
     if !args.check {
@@ -98,25 +98,26 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         check_address_space(address_space)?;
         // A configuration from a pipe cannot be read again.
         let can_repeat = !matches!(args.source(), Ok(Source::File(path)) if !path.is_file());
-        restart::with_one_arena_if_tight(&config.storage.data_dir, address_space, can_repeat);
+        restart::with_one_arena_if_tight(&config.folders.data_dir, address_space, can_repeat);
     }
     log_notices(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
+        refresh::check(&config.monitors)?;
         print_text(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     warn_of_exposed_ports(&config);
-    let mut http_options = config.http_options(has_ipv6());
+    let mut http_options = config.http.clone();
     http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
     http_options.has_panic_paths = fault::has_panic_paths();
     // Start HTTP first, so that health checks get an answer during an import or the recovery.
     let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
-    refresh::start(&config.tls_ports)?;
+    refresh::start(&config.monitors)?;
     config::record_member_list(&config);
     config::back_up(&config);
-    let options = Options { audit: audit.as_ref().map(AuditLog::queue), ..server_options(&config)? };
+    let options = Options { audit: audit.as_ref().map(AuditLog::queue), ..server_options(&config) };
     let data_dir = options.data_dir();
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
     audit.iter().for_each(AuditLog::record_start);
@@ -143,12 +144,12 @@ fn restart(
     audit: Option<&AuditLog>,
 ) -> Result<(Server, RestoreResult), Failure> {
     http.detach();
-    if config.tree.reconfig_enabled {
+    if config.server.pipeline.reconfig_enabled {
         // Reload the configuration, because a reconfiguration may have changed the members since startup.
         *config = configuration(args)?;
-        refresh::start(&config.tls_ports)?;
+        refresh::start(&config.monitors)?;
     }
-    let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
+    let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config) };
     let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
     let result = match server.restored() {
         Some(Finished::Installed(_)) => Ok(()),
@@ -258,7 +259,7 @@ fn serve(
 ) -> Result<ExitCode, Failure> {
     let Started { mut server, audit, http, banner, mut config, data_dir } = started;
     // HTTP keeps the keys of the first configuration, so they must stay fresh after a restore has replaced it.
-    let _first_ports = config.tls_ports.clone();
+    let _first_ports = config.monitors.clone();
     let supervisor = Arc::new(Supervisor::new(data_dir));
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use zoo_runtime::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
 use super::{logging, unprotected};
-use crate::config::{self, Config};
+use crate::config::{self, Config, Listen};
 use crate::http::HttpServer;
 use crate::http::options::Transport;
 
@@ -74,8 +74,8 @@ pub(super) fn json_banner(
     let mut fields = vec![
         ("version", VERSION.to_owned()),
         ("address", address.to_string()),
-        ("data", config::folder(&config.storage.data_dir).display().to_string()),
-        ("log", config::folder(&config.storage.data_log_dir).display().to_string()),
+        ("data", config::folder(&config.folders.data_dir).display().to_string()),
+        ("log", config::folder(&config.folders.data_log_dir).display().to_string()),
     ];
     fields.extend(secure.map(|secure| ("secure_address", secure.to_string())));
     fields.extend_from_slice(urls);
@@ -83,7 +83,7 @@ pub(super) fn json_banner(
 }
 
 pub(super) fn folders(config: &Config) -> String {
-    let (data, log) = (config::folder(&config.storage.data_dir), config::folder(&config.storage.data_log_dir));
+    let (data, log) = (config::folder(&config.folders.data_dir), config::folder(&config.folders.data_log_dir));
     if data == log {
         return data.display().to_string();
     }
@@ -95,7 +95,7 @@ fn ensemble(config: &Config) -> Option<String> {
     let quorum = config.quorum.as_ref()?;
     let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
     let others = if all > voters { format!(", observers: {}", all - voters) } else { String::new() };
-    Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
+    Some(format!("server.{}, voters: {voters}{others}", quorum.own.id.0))
 }
 
 fn audit_line(config: &Config) -> String {
@@ -103,16 +103,12 @@ fn audit_line(config: &Config) -> String {
 }
 
 fn cores(config: &Config) -> String {
-    let cores = &config.cores;
-    if !cores.is_pinned {
+    let cores = &config.server.cores;
+    let Some((replica, log)) = cores.replica.zip(cores.log) else {
         return format!("not pinned, shards: {}", cores.shards.len());
-    }
-    let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
-    let both = if cores.replica == cores.log {
-        format!("replica and log {}", cores.replica)
-    } else {
-        format!("replica {}, log {}", cores.replica, cores.log)
     };
+    let shards: Vec<_> = cores.shards.iter().flatten().map(usize::to_string).collect();
+    let both = if replica == log { format!("replica and log {log}") } else { format!("replica {replica}, log {log}") };
     format!("{both}, shards {}", shards.join(" "))
 }
 
@@ -121,27 +117,36 @@ fn http_ports(config: &Config) -> String {
     let admin = config.http.admin.as_ref().map_or_else(
         || "disabled".to_owned(),
         |admin| match admin.transport {
-            Transport::Plain => format!("{} (HTTP)", admin.listen),
-            Transport::Unified(_) => format!("{} (HTTP and HTTPS)", admin.listen),
-            Transport::Secure(_) => format!("{} (HTTPS)", admin.listen),
+            Transport::Plain => format!("{} (HTTP)", Listen::from(admin.address)),
+            Transport::Unified(_) => format!("{} (HTTP and HTTPS)", Listen::from(admin.address)),
+            Transport::Secure(_) => format!("{} (HTTPS)", Listen::from(admin.address)),
         },
     );
-    let metrics = config.http.metrics.map(|listen| format!("\n  metrics     {listen} (HTTP)")).unwrap_or_default();
-    let secure = config.http.secure_metrics.as_ref().map(|(listen, _)| format!("\n  metrics     {listen} (HTTPS)"));
+    let metrics = config
+        .http
+        .metrics
+        .map(Listen::from)
+        .map(|listen| format!("\n  metrics     {listen} (HTTP)"))
+        .unwrap_or_default();
+    let secure = config
+        .http
+        .secure_metrics
+        .as_ref()
+        .map(|(own, _)| Listen::from(*own))
+        .map(|listen| format!("\n  metrics     {listen} (HTTPS)"));
     format!("admin port  {admin}{metrics}{}", secure.unwrap_or_default())
 }
 
 /// The output of `--check` for a valid configuration.
 pub(super) fn check_text(config: &Config) -> String {
-    let session = &config.session;
+    let server = &config.server;
     let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
     let audit = audit_line(config);
-    let secure = config.security.tls.as_ref().and_then(|tls| tls.listen);
-    let listens: Vec<_> =
-        [config.client.listen.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
-            .into_iter()
-            .flatten()
-            .collect();
+    let [plain, secure] = [server.listen, server.secure_listen].map(|address| address.map(Listen::from));
+    let listens: Vec<_> = [plain.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
+        .into_iter()
+        .flatten()
+        .collect();
     let risks: String = unprotected::risks(config).iter().map(|risk| format!("\n  unprotected {risk}")).collect();
     format!(
         "the configuration is valid\n  \
@@ -154,9 +159,9 @@ pub(super) fn check_text(config: &Config) -> String {
         http_ports(config),
         folders(config),
         cores(config),
-        session.timeout_min_ms,
-        session.timeout_max_ms,
-        session.tick_ms
+        server.pipeline.session_timeout_min_ms,
+        server.pipeline.session_timeout_max_ms,
+        server.shard.core.tick_ms
     )
 }
 

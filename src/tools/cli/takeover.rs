@@ -17,7 +17,7 @@ pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure
     let config = configure::load(&Source::File(args.file.clone()), &args.settings)?;
     // Warn about unknown keys: if `dataLogDir` is misspelled, the command looks for the log in the wrong folder.
     configure::log_notices(&config);
-    let options = configure::server_options(&config)?;
+    let options = configure::server_options(&config);
     Ok((config, options))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn export(args: &ExportArgs) -> ExitCode {
                 "start Apache ZooKeeper without an export, or choose {FOLDER} first: `zoo-server import --use {FOLDER} ZOO_CFG`"
             );
             let problem = format!("cannot export: {error}");
-            Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(&advice))
+            Failure::new(EXIT_DATA, problem, Some(&config.folders.data_dir.display()), Some(&advice))
         })?;
         print_text(&format!(
             "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last \

@@ -97,7 +97,7 @@ pub(super) fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
 
 /// The load of all members, and the addresses that are missing from it.
 fn collect(args: &TopArgs) -> Result<(Top, Vec<(HostPort, String)>), Failure> {
-    let members = args.admin.members(None)?;
+    let members = args.admin.members(false)?;
     let (mut all, mut missing) = (Top::default(), members.missing.clone());
     let responses = members.run(&members.ports, &format!("top?seconds={}", args.seconds), None);
     for (port, response) in members.ports.iter().zip(responses) {

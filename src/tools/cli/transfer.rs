@@ -43,7 +43,7 @@ fn transfer(args: &TransferArgs) -> Result<String, Failure> {
         Some(_) => (FourLetterCommand::Rqld, "leader"),
         None => (FourLetterCommand::Ydld, "follower"),
     };
-    let (tls, mut failure) = (args.tls.connector().map_err(invalid)?, None);
+    let (tls, mut failure) = (args.connect.credentials().map_err(invalid)?.tls, None);
     for address in &hosts {
         let server = Server { address, tls: tls.as_ref() };
         match server.request(command) {

@@ -8,16 +8,20 @@ use zoo_runtime::rt::log_file::Rotation;
 use zoo_runtime::server::audit::{Destination, Format, Options};
 
 use super::error::ConfigError;
+use super::key::{Key, declare, key};
 use super::settings::Settings;
 
-const FILE_DEFAULT: &str = "zookeeper_audit.log";
-
-/// The default size limit of an audit log file, in KiB. It is ten times the size in Apache's example configuration,
-/// because this server can write ten times as many lines per second.
-const FILE_KIB_DEFAULT: u32 = 100 << 10;
-const BACKUPS_DEFAULT: u32 = 10;
-const QUEUE_KIB_DEFAULT: u32 = 64 << 10;
-const QUEUE_KIB_MIN: u32 = 64;
+declare! {
+    ENABLE = key("audit.enable").switch(true);
+    FOLDER = key("log.dir");
+    FILE = key("auditlog.file").or("zookeeper_audit.log");
+    OUTPUT = key("zoo.audit.output");
+    FORMAT = key("zoo.audit.format");
+    // Ten times the size in Apache's example, because this server can write ten times as many lines per second.
+    FILE_KIB = key("zoo.audit.maxFileSizeInKb").or("102400");
+    BACKUPS = key("zoo.audit.maxBackups").or("10");
+    QUEUE_KIB = key("zoo.audit.queueSizeInKb").or("65536");
+}
 
 /// The settings of an enabled audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,11 +39,10 @@ impl AuditConfig {
     pub(super) fn read(settings: &mut Settings) -> Result<Option<Self>, ConfigError> {
         let config = Self {
             destination: destination(settings)?,
-            format: choice(settings, "zoo.audit.format", [("text", Format::Text), ("json", Format::Json)])?,
-            queue_bytes_max: (number(settings, "zoo.audit.queueSizeInKb", QUEUE_KIB_MIN, QUEUE_KIB_DEFAULT)? as usize)
-                << 10,
+            format: settings.choice(FORMAT, &[("text", Format::Text), ("json", Format::Json)])?,
+            queue_bytes_max: (number(settings, QUEUE_KIB, 64)? as usize) << 10,
         };
-        Ok(settings.flag("audit.enable", false).then_some(config))
+        Ok(settings.flag(ENABLE).then_some(config))
     }
 
     /// Builds the options of the audit log. If `zoo.audit.format` is not set, the audit log uses the same format as the
@@ -51,33 +54,22 @@ impl AuditConfig {
 }
 
 fn destination(settings: &mut Settings) -> Result<Destination, ConfigError> {
-    let [folder, file] = ["log.dir", "auditlog.file"]
-        .map(|key| settings.text(key).map(|setting| setting.value).filter(|value| !value.is_empty()));
-    let bytes_max = u64::from(number(settings, "zoo.audit.maxFileSizeInKb", 0, FILE_KIB_DEFAULT)?) << 10;
-    let backups = number(settings, "zoo.audit.maxBackups", 1, BACKUPS_DEFAULT)?;
-    let is_file = choice(settings, "zoo.audit.output", [("file", true), ("stdout", false)])?;
+    let [folder, file] =
+        [FOLDER, FILE].map(|key| settings.text(key).map(|setting| setting.value).filter(|value| !value.is_empty()));
+    let (bytes_max, backups) = (u64::from(number(settings, FILE_KIB, 0)?) << 10, number(settings, BACKUPS, 1)?);
+    let is_file = settings.choice(OUTPUT, &[("file", true), ("stdout", false)])?;
     if !is_file.unwrap_or_else(|| folder.is_some() || file.is_some()) {
         return Ok(Destination::StandardOutput);
     }
-    let path = Path::new(folder.as_deref().unwrap_or(".")).join(file.as_deref().unwrap_or(FILE_DEFAULT));
+    let path = Path::new(folder.as_deref().unwrap_or(".")).join(file.as_deref().or(FILE.default).unwrap_or_default());
     Ok(Destination::File(path, (bytes_max > 0).then_some(Rotation { bytes_max, backups })))
 }
 
-/// Reads a key that has one of two values.
-fn choice<T>(settings: &mut Settings, key: &'static str, values: [(&str, T); 2]) -> Result<Option<T>, ConfigError> {
-    let Some(setting) = settings.text(key) else { return Ok(None) };
-    let advice = format!("write {} or {}", values[0].0, values[1].0);
-    match values.into_iter().find(|(name, _)| setting.value.eq_ignore_ascii_case(name)) {
-        Some((_, value)) => Ok(Some(value)),
-        None => Err(setting.refuse(format!("\"{}\" is not a valid value", setting.value), advice)),
-    }
-}
-
-fn number(settings: &mut Settings, key: &'static str, least: u32, default: u32) -> Result<u32, ConfigError> {
-    let Some(setting) = settings.text(key) else { return Ok(default) };
+fn number(settings: &mut Settings, key: Key, least: u32) -> Result<u32, ConfigError> {
+    let setting = settings.get(key);
     setting.value.parse().ok().filter(|number| *number >= least).ok_or_else(|| {
-        let problem = format!("\"{}\" is not a whole number of at least {least}", setting.value);
-        setting.refuse(problem, format!("remove the key to use the default, {default}"))
+        let advice = format!("remove the key to use the default, {}", key.default.unwrap_or_default());
+        setting.is_not(&format!("a whole number of at least {least}"), advice)
     })
 }
 

@@ -2,63 +2,52 @@
 
 use std::time::Duration;
 
+use zoo_core::storage::archive::{self, Mode};
+use zoo_runtime::datadir::folder;
+use zoo_runtime::server::options::{BackupOptions, Options};
+
 use super::error::ConfigError;
+use super::key::{declare, key};
 use super::settings::{Setting, Settings, parse_interval};
-use super::storage::StorageConfig;
+use super::storage::Folders;
 use crate::store::Location;
 
-const KEEP_DEFAULT: Duration = Duration::from_hours(14 * 24);
-const INTERVAL_DEFAULT: Duration = Duration::from_secs(10);
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
-const HOLD_DEFAULT: u64 = 4 << 30;
-
-/// The settings of a server that archives.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupConfig {
-    /// `zoo.backup.store`.
-    pub store: Location,
-    /// `zoo.backup.keep`: how far back a restore must reach. `None` means forever.
-    pub keep: Option<Duration>,
-    /// `zoo.backup.interval`: how often new transactions are archived.
-    pub interval: Duration,
-    /// `zoo.backup.hold`: the most log that stays on disk only because it is not archived, in bytes.
-    pub hold_bytes: u64,
+declare! {
+    STORE = key("zoo.backup.store");
+    KEEP = key("zoo.backup.keep").or("14d");
+    INTERVAL = key("zoo.backup.interval").or("10s");
+    HOLD = key("zoo.backup.hold").or("4g");
 }
 
-impl BackupConfig {
-    /// Returns `None` unless `zoo.backup.store` has a value.
-    pub(super) fn read(settings: &mut Settings, storage: &StorageConfig) -> Result<Option<Self>, ConfigError> {
-        let store = settings.text("zoo.backup.store");
-        let others = ["zoo.backup.keep", "zoo.backup.interval", "zoo.backup.hold"].map(|key| settings.text(key));
-        let Some(store) = store.filter(|store| !store.value.is_empty()) else {
-            others
-                .iter()
-                .flatten()
-                .for_each(|it| settings.adjusted(it, "ignored, because zoo.backup.store is not set"));
-            return Ok(None);
-        };
-        let [keep, interval, hold] = others;
-        let keep = match keep {
-            None => Some(KEEP_DEFAULT),
-            Some(keep) if keep.value == "forever" => None,
-            Some(keep) => Some(duration(&keep, Duration::from_secs(1), "such as 14d, or write forever")?),
-        };
-        Ok(Some(Self {
-            store: location(&store, storage)?,
-            keep,
-            interval: interval.map_or(Ok(INTERVAL_DEFAULT), |it| duration(&it, INTERVAL_MIN, "such as 10s"))?,
-            hold_bytes: hold.as_ref().map_or(Ok(HOLD_DEFAULT), size)?,
-        }))
-    }
+/// Returns the place of the archive, if there is one. Call this after `quorum`.
+pub(super) fn read(
+    settings: &mut Settings,
+    folders: &Folders,
+    options: &mut Options,
+) -> Result<Option<Location>, ConfigError> {
+    let Some(store) = settings.text(STORE).filter(|store| !store.value.is_empty()) else {
+        for setting in [KEEP, INTERVAL, HOLD].map(|key| settings.text(key)).iter().flatten() {
+            settings.adjusted(setting, "ignored, because zoo.backup.store is not set");
+        }
+        return Ok(None);
+    };
+    let keep = Some(settings.get(KEEP)).filter(|keep| keep.value != "forever");
+    let keep = keep.map(|it| duration(&it, Duration::from_secs(1), "such as 14d, or write forever")).transpose()?;
+    let location = location(&store, folders)?;
+    let stays_alone = options.ensemble.as_ref().is_none_or(|ensemble| {
+        ensemble.replica.configurations.committed().members.len() == 1 && !options.pipeline.reconfig_enabled
+    });
+    let mut archiver = archive::Options::new(Mode::Continuous { keep }, stays_alone);
+    archiver.interval = duration(&settings.get(INTERVAL), Duration::from_millis(100), "such as 10s")?;
+    options.backup = Some(BackupOptions { store: location.open(), archiver, hold_bytes: size(&settings.get(HOLD))? });
+    Ok(Some(location))
 }
 
-fn location(setting: &Setting, storage: &StorageConfig) -> Result<Location, ConfigError> {
+fn location(setting: &Setting, storage: &Folders) -> Result<Location, ConfigError> {
     let advice = "use a directory of its own, or s3://BUCKET/PREFIX";
     let location = setting.value.parse().map_err(|problem: String| setting.refuse(problem, advice))?;
     let is_taken = |path: &std::path::Path| {
-        [&storage.data_dir, &storage.data_log_dir]
-            .into_iter()
-            .any(|it| path == it || path.starts_with(super::folder(it)))
+        [&storage.data_dir, &storage.data_log_dir].into_iter().any(|it| path == it || path.starts_with(folder(it)))
     };
     match &location {
         Location::Folder(path) if is_taken(path) => Err(setting.refuse("this is the server's data folder", advice)),
@@ -94,24 +83,25 @@ fn size(setting: &Setting) -> Result<u64, ConfigError> {
 mod tests {
     use super::*;
 
-    fn read(keys: &str) -> Result<(Option<BackupConfig>, usize), ConfigError> {
-        let mut settings = Settings::default();
-        settings.add("dataDir", "/data", crate::config::Location::CommandLine);
+    fn read(keys: &str) -> Result<(Option<BackupOptions>, usize), ConfigError> {
+        let (mut settings, mut options) = (Settings::default(), Options::in_folder("/data".as_ref()));
         for (key, value) in keys.split(' ').filter_map(|pair| pair.split_once('=')) {
             settings.add(&format!("zoo.backup.{key}"), value, crate::config::Location::CommandLine);
         }
-        let storage = StorageConfig::read(&mut settings)?;
-        Ok((BackupConfig::read(&mut settings, &storage)?, settings.notices.len()))
+        super::read(&mut settings, &Folders { data_dir: "/data".into(), data_log_dir: "/data".into() }, &mut options)?;
+        Ok((options.backup, settings.notices.len()))
     }
 
     #[test]
     fn values_have_units() {
-        let config = read("store=/b keep=2h interval=500ms hold=3m").unwrap().0.unwrap();
-        let expected = (Some(Duration::from_hours(2)), Duration::from_millis(500), 3 << 20);
-        assert_eq!((config.keep, config.interval, config.hold_bytes), expected);
-        let config = read("store=/data/archive keep=forever hold=0").unwrap().0.unwrap();
-        assert_eq!((config.keep, config.interval, config.hold_bytes), (None, INTERVAL_DEFAULT, 0));
-        assert_eq!(read("store= keep=2h").unwrap(), (None, 1), "a key without effect is reported");
+        let values = |keys| {
+            let BackupOptions { archiver, hold_bytes, .. } = read(keys).unwrap().0.unwrap();
+            let Mode::Continuous { keep } = archiver.mode else { panic!("not continuous") };
+            (keep, archiver.interval.as_millis(), hold_bytes)
+        };
+        assert_eq!(values("store=/b keep=2h interval=500ms hold=3m"), (Some(Duration::from_hours(2)), 500, 3 << 20));
+        assert_eq!(values("store=/data/archive keep=forever hold=0"), (None, 10_000, 0));
+        assert!(matches!(read("store= keep=2h"), Ok((None, 1))), "a key without effect is reported");
     }
 
     #[test]

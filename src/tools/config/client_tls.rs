@@ -9,6 +9,8 @@ use std::path::Path;
 
 use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
 
+use super::key::{Key, key};
+use super::security::NAMES;
 use super::settings::{Setting, Settings};
 use super::stores::{self, Purpose, StoreType};
 use super::tls::{CLIENT, StoreSettings, protocols, suites};
@@ -16,7 +18,9 @@ use super::{ConfigError, ErrorKind, Location, properties};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
 /// only the certificate. Apache ZooKeeper has no such setting.
-pub(super) const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
+pub(super) const PRIVATE_KEY: Key = key("zoo.ssl.privateKey.location");
+
+const SECURE: Key = key("client.secure").or("false");
 
 /// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
 /// configured, this client uses the first readable file in this list. zkCli uses Java's default trust store instead.
@@ -42,28 +46,46 @@ pub(super) struct ClientSource<'a> {
 ///
 /// # Errors
 /// If a file cannot be read or used.
-pub(super) fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {
-    let mut settings = read(source)?;
-    let Some(by) = settings.text("client.secure").filter(|setting| setting.value.eq_ignore_ascii_case("true")) else {
-        return Ok(None);
-    };
-    let keys = keys(&mut settings)?;
-    let (trusted, trust_setting) = trusted(&mut settings, &by)?;
-    let names = if settings.flag("ssl.hostnameVerification", true) { HostNames::Checked } else { HostNames::Ignored };
-    let (protocols, suites) = (protocols(&mut settings, &CLIENT)?, suites(&mut settings, &CLIENT)?);
-    let connector = Connector::new(keys, trusted, names, &protocols, suites.as_deref());
-    connector.map(Some).map_err(|error| refuse(&trust_setting, &error))
+pub(super) fn connector(settings: &mut Settings) -> Result<Option<Connector>, ConfigError> {
+    let Some(by) = settings.enabled(SECURE) else { return Ok(None) };
+    let names = if settings.flag(NAMES) { HostNames::Checked } else { HostNames::Ignored };
+    let (keys, trusted) = (keys(settings)?, trusted(settings, &by)?);
+    build(settings, keys, trusted, names).map(Some)
+}
+
+/// Builds the connector for this machine's own server, whose certificate names the machine and not its local address.
+/// The certificate in the server's `key_store` is trusted too, because its trust store may have only the clients' CA.
+pub(super) fn own_connector(settings: &mut Settings, key_store: &[(String, String)]) -> Result<Connector, ConfigError> {
+    let store =
+        StoreSettings::read(&mut read(ClientSource { settings: key_store, ..Default::default() })?, CLIENT.key_store);
+    let own = store.location.as_ref().and_then(|location| store.load(location, Purpose::Trust).ok());
+    let by = settings.get(SECURE);
+    let mut trusted = trusted(settings, &by).or_else(|error| own.as_ref().map(|_| (Vec::new(), by)).ok_or(error))?;
+    trusted.0.extend(own.into_iter().flat_map(|own| own.trusted));
+    let keys = keys(settings)?;
+    build(settings, keys, trusted, HostNames::Ignored)
+}
+
+fn build(
+    settings: &mut Settings,
+    keys: Option<Keys>,
+    (trusted, store): (Certificates, Setting),
+    names: HostNames,
+) -> Result<Connector, ConfigError> {
+    let (protocols, suites) = (protocols(settings, CLIENT.versions)?, suites(settings, CLIENT.versions)?);
+    Connector::new(keys, trusted, names, &protocols, suites.as_deref()).map_err(|error| refuse(&store, &error))
 }
 
 fn refuse(store: &Setting, error: &TlsError) -> ConfigError {
     store.refuse(format!("{}: {error}", store.value), "fix the file, or use another one")
 }
 
-fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
+pub(super) fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for flag in source.java_flags.split_whitespace() {
         if let Some((key, value)) = flag.strip_prefix("-D").and_then(|flag| flag.split_once('=')) {
             settings.add(key, value, Location::ClientEnvironment);
+            settings.properties.insert(key.to_owned(), value.to_owned());
         }
     }
     if let Some(file) = source.file {
@@ -102,7 +124,7 @@ fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
         None => store.load(location, Purpose::Keys)?.keys,
         Some(key) => {
             let files = [Path::new(&location.value), Path::new(&key.value)];
-            let store = stores::read_pem_pair(files, &store.password()?.0).map_err(|error| {
+            let store = stores::read_pem_pair(files, &store.password()?).map_err(|error| {
                 key.refuse(format!("{} and {}: {error}", location.value, key.value), "use PEM files")
             })?;
             store.keys
@@ -140,6 +162,10 @@ mod tests {
         format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
     }
 
+    fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {
+        connector(&mut read(source)?)
+    }
+
     fn with(pairs: &[(&str, &str)]) -> Result<Option<Connector>, String> {
         let settings: Vec<_> = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         client_tls(ClientSource { settings: &settings, ..ClientSource::default() }).map_err(|error| error.to_string())
@@ -171,12 +197,12 @@ mod tests {
         let (trust, both, other) = (store("ca.pem"), store("client.pem"), store("untrusted.pem"));
         let secure = [("client.secure", "true"), ("ssl.trustStore.location", trust.as_str())];
         let certificate = ("ssl.keyStore.location", both.as_str());
-        let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY, key)]);
+        let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY.name, key)]);
         assert!(with(&[secure[0], secure[1], certificate]).expect("one file").is_some());
         // A key in the certificate file takes precedence over the key in the separate key file.
         assert!(pair(&other).expect("two files").is_some());
         assert!(pair("/none").expect_err("no such file").contains("/none"));
-        let lone = with(&[secure[0], secure[1], (PRIVATE_KEY, both.as_str())]);
+        let lone = with(&[secure[0], secure[1], (PRIVATE_KEY.name, both.as_str())]);
         assert!(lone.expect_err("no certificate").contains("--cert"));
         let key_store = with(&[secure[0], secure[1], ("ssl.keyStore.location", trust.as_str())]);
         assert!(key_store.expect_err("no key").contains("it holds no private key"));

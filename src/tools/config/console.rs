@@ -4,19 +4,24 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::HostPort;
 
 use super::error::ConfigError;
+use super::key::{declare, key};
 use super::settings::{Setting, Settings};
 use crate::http::console::{Endpoint, Policy};
 
+declare! {
+    BROWSE = key("admin.console.browse").switch(false);
+    WRITE = key("admin.console.write").or("false").access();
+    HOSTS = key("admin.console.hosts").access();
+    MEMBERS = key("admin.console.members").access();
+}
+
 pub(super) fn read(settings: &mut Settings) -> Result<Policy, ConfigError> {
-    let mut policy = Policy {
-        may_browse: settings.boolean("admin.console.browse", true)?,
-        may_write: settings.boolean("admin.console.write", false)?,
-        ..Policy::default()
-    };
-    if let Some(setting) = settings.text("admin.console.hosts") {
+    let mut policy =
+        Policy { may_browse: settings.boolean(BROWSE)?, may_write: settings.boolean(WRITE)?, ..Policy::default() };
+    if let Some(setting) = settings.text(HOSTS) {
         policy.hosts = items(&setting).map(|name| host(&setting, name)).collect::<Result<_, _>>()?;
     }
-    if let Some(setting) = settings.text("admin.console.members") {
+    if let Some(setting) = settings.text(MEMBERS) {
         let advice = "use ID=HOST:PORT for a client port or ID=http://HOST:PORT for an admin port, separated by commas";
         let parse = |item| member(item).ok_or_else(|| setting.refuse(format!("\"{item}\" is not valid"), advice));
         policy.members = items(&setting).map(parse).collect::<Result<_, _>>()?;

@@ -29,12 +29,27 @@
 //! much work per event loop iteration, so it sleeps twice as often.
 
 use std::path::Path;
+use std::time::Duration;
+
+use zoo_runtime::rt::backend::Choice;
+use zoo_runtime::server::options::{self, Options};
 
 use super::error::{ConfigError, ErrorKind};
-use super::settings::{Settings, canonical};
+use super::key::{Key, declare, key};
+use super::settings::{Setting, Settings, canonical};
+
+declare! {
+    PIN = key("zoo.pin").or("auto");
+    SHARDS = key("zoo.shards");
+    SHARD_CORES = key("zoo.shard.cores");
+    REPLICA_CORE = key("zoo.replica.core");
+    LOG_CORE = key("zoo.log.core");
+    SPIN = key("zoo.spin");
+    IO = key("zoo.io").or("auto");
+}
 
 /// Maximum number of shards. A shard's number must fit in a `u8`.
-pub const SHARDS_MAX: usize = 256;
+const SHARDS_MAX: usize = 256;
 
 /// Maximum default number of shards. Each shard costs memory and a wake-up per batch, and gets a smaller share of the
 /// limits. This many already answer millions of reads per second.
@@ -46,10 +61,10 @@ const SHARED_CORES_MAX: usize = 4;
 /// The longest time for which a thread with its own core polls for work (spins) before it sleeps, in microseconds. It
 /// covers the sync of a fast disk, or the round trip to a nearby client. After a longer wait, a wake-up adds less than a
 /// tenth. `rt/spin.rs` decides when a thread spins.
-pub const SPIN_US_DEFAULT: u32 = 400;
+const SPIN_US_DEFAULT: u32 = 400;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
-pub const SPIN_US_MAX: u32 = 10_000;
+const SPIN_US_MAX: usize = 10_000;
 
 /// The machine properties that determine the core layout.
 #[derive(Clone, Debug)]
@@ -75,18 +90,18 @@ impl Machine {
 
 /// The core on which each thread runs. Cores are numbered as by the kernel and `taskset`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cores {
+struct Cores {
     /// The core of each shard. Several shards may have the same core.
-    pub shards: Vec<usize>,
+    shards: Vec<usize>,
     /// The core of the replica thread.
-    pub replica: usize,
+    replica: usize,
     /// The core of the log thread.
-    pub log: usize,
+    log: usize,
     /// How long the replica thread and the log thread poll for work before they sleep, in microseconds. 0 disables this
     /// polling.
-    pub spin_us: u32,
+    spin_us: u32,
     /// Whether the threads are bound to these cores. If not, the kernel places them.
-    pub is_pinned: bool,
+    is_pinned: bool,
 }
 
 /// The values of the `zoo.*` keys that concern threads and cores. A field is `None` if its key is not set.
@@ -106,43 +121,55 @@ impl CoreSettings {
     }
 }
 
-/// Reads `zoo.pin`. Returns `None` for `auto`.
-fn read_pin(settings: &mut Settings) -> Result<Option<bool>, ConfigError> {
-    let Some(setting) = settings.text("zoo.pin") else { return Ok(None) };
-    match setting.value.to_ascii_lowercase().as_str() {
-        "auto" => Ok(None),
-        "true" => Ok(Some(true)),
-        "false" => Ok(Some(false)),
-        _ => Err(setting.refuse(format!("\"{}\" is not valid", setting.value), "write auto, true or false")),
-    }
+/// Lays the threads out on the `machine`.
+pub(super) fn read(
+    settings: &mut Settings,
+    machine: &Machine,
+    log_folder: &Path,
+    options: &mut Options,
+) -> Result<(), ConfigError> {
+    let cores = Cores::read(settings, machine, log_folder)?;
+    let (shards, pinned) = (cores.shards.len(), |core: usize| cores.is_pinned.then_some(core));
+    options.cores = options::Cores {
+        shards: cores.shards.iter().copied().map(pinned).collect(),
+        replica: pinned(cores.replica),
+        log: pinned(cores.log),
+        replica_joins_shard: cores.shards.first() == Some(&cores.replica),
+        spin: Duration::from_micros(cores.spin_us.into()),
+    };
+    options.replica.shards = shards;
+    options.recovery_threads = (shards + usize::from(cores.log != cores.replica)).clamp(1, 8);
+    options.shard.core.queued_bytes_max = options::queued_bytes_max(shards);
+    options.shard.core.buffered_bytes_max = options::buffered_bytes_max(shards);
+    let io = settings.get(IO);
+    options.io = Choice::parse(&io.value)
+        .ok_or_else(|| io.refuse(format!("\"{}\" is unknown", io.value), "use auto, io_uring or epoll"))?;
+    Ok(())
+}
+
+fn within(
+    settings: &mut Settings,
+    key: Key,
+    [min, max]: [usize; 2],
+    advice: &str,
+) -> Result<Option<usize>, ConfigError> {
+    let Some(number) = settings.int(key, advice)? else { return Ok(None) };
+    let valid = usize::try_from(number).ok().filter(|number| (min..=max).contains(number));
+    valid.map(Some).ok_or_else(|| settings.get(key).refuse(format!("{number} is not between {min} and {max}"), advice))
 }
 
 impl Cores {
-    pub(super) fn read(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Result<Self, ConfigError> {
-        let within = |settings: &mut Settings, key: &'static str, min: usize, max: usize, advice: &str| {
-            let Some(number) = settings.int(key, advice)? else { return Ok(None) };
-            match usize::try_from(number).ok().filter(|number| (min..=max).contains(number)) {
-                Some(number) => Ok(Some(number)),
-                None => {
-                    let setting = settings.text(key).expect("it was just read");
-                    Err(setting.refuse(format!("{number} is not between {min} and {max}"), advice))
-                }
-            }
-        };
+    fn read(settings: &mut Settings, machine: &Machine, log_folder: &Path) -> Result<Self, ConfigError> {
         let core = "use a core number, as in taskset";
+        let list = |it: Setting| parse_list(&it.value).ok_or_else(|| it.is_not("a list of cores", "write it as 2-7,9"));
         let core_settings = CoreSettings {
-            shards: within(settings, "zoo.shards", 1, SHARDS_MAX, "use a number of shards")?,
-            shard_cores: match settings.text("zoo.shard.cores") {
-                None => None,
-                Some(setting) => Some(parse_list(&setting.value).ok_or_else(|| {
-                    setting.refuse(format!("\"{}\" is not a list of cores", setting.value), "write it as 2-7,9")
-                })?),
-            },
-            replica: within(settings, "zoo.replica.core", 0, 4095, core)?,
-            log: within(settings, "zoo.log.core", 0, 4095, core)?,
-            spin_us: within(settings, "zoo.spin", 0, SPIN_US_MAX as usize, "use microseconds; 0 disables spinning")?
-                .map(|spin| u32::try_from(spin).expect("checked against SPIN_US_MAX")),
-            pin: read_pin(settings)?,
+            shards: within(settings, SHARDS, [1, SHARDS_MAX], "use a number of shards")?,
+            shard_cores: settings.text(SHARD_CORES).map(list).transpose()?,
+            replica: within(settings, REPLICA_CORE, [0, 4095], core)?,
+            log: within(settings, LOG_CORE, [0, 4095], core)?,
+            spin_us: within(settings, SPIN, [0, SPIN_US_MAX], "use microseconds; 0 disables spinning")?
+                .map(|spin| spin as u32),
+            pin: settings.choice(PIN, &[("auto", None), ("true", Some(true)), ("false", Some(false))])?.flatten(),
         };
         Self::choose(machine, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {
             let place = settings
@@ -158,7 +185,7 @@ impl Cores {
         if settings.names_cores() && settings.pin == Some(false) {
             let advice = "remove zoo.pin, or remove zoo.shard.cores, zoo.replica.core and zoo.log.core";
             return Err(
-                ConfigError::new(ErrorKind::Value, "threads that are not pinned have no cores", advice).key("zoo.pin")
+                ConfigError::new(ErrorKind::Value, "threads that are not pinned have no cores", advice).key(PIN.name)
             );
         }
         let all = &machine.cores[..];
@@ -208,7 +235,7 @@ impl Cores {
             || settings.shards.is_some_and(|shards| shards > 1);
         if let ([first, second], false) = (&preferred[..], is_explicit) {
             // The log thread gets one of the two cores. The shard and the replica share the second core.
-            let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
+            let log = settings.log.map_or(Ok(*first), |core| check(LOG_CORE.name, core))?;
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: SPIN_US_DEFAULT, is_pinned: true });
         }
@@ -220,11 +247,11 @@ impl Cores {
             None => (preferred[0], preferred[1]),
         };
         let replica = match settings.replica {
-            Some(core) => check("zoo.replica.core", core)?,
+            Some(core) => check(REPLICA_CORE.name, core)?,
             None => replicas,
         };
         let log = match settings.log {
-            Some(core) => check("zoo.log.core", core)?,
+            Some(core) => check(LOG_CORE.name, core)?,
             None if shared || settings.replica.is_some_and(|core| core != replicas) => replica,
             None => logs,
         };
@@ -236,7 +263,7 @@ impl Cores {
         let mut pool = if is_crowded { preferred } else { free };
         if let Some(cores) = &settings.shard_cores {
             for &core in cores {
-                check("zoo.shard.cores", core)?;
+                check(SHARD_CORES.name, core)?;
             }
             pool.clone_from(cores);
             count = pool.len();

@@ -7,31 +7,14 @@
 use std::fs;
 use std::path::Path;
 
+use super::key::Key;
 use super::keys::{self, Effect};
 use super::notices::NoticeKind;
 use super::properties::{self, Entry};
 use super::properties_file::BYTE_ORDER_MARK;
+use super::secret::MASK;
 use super::settings::{Settings, canonical};
-
-/// Shown in place of hidden text. Its length is fixed, so that it does not reveal the length of a secret.
-const MASK: &str = "********";
-
-/// The endings of the known keys whose values are secret, in lower case. `passwordpath` is included because an operator
-/// may put the password itself there by mistake.
-const SECRET_ENDINGS: [&str; 3] = ["password", "passwordpath", "superdigest"];
-
-/// The prefixes of key families, such as `server` in `server.1` or `authProvider` in `authProvider.sasl`. The values of
-/// these keys are safe to show.
-const FAMILIES: [&str; 5] = ["server", "group", "weight", "authProvider", "superUser"];
-
-/// The configuration without secrets.
-#[derive(Clone, Debug, Default)]
-pub struct Disclosure {
-    /// The text of zoo.cfg at startup. Empty if there is no file.
-    pub file: String,
-    /// The settings from all sources as Java system properties, sorted. Unknown keys are left out.
-    pub properties: Vec<(String, String)>,
-}
+use crate::http::options::CommandOptions;
 
 /// How much of a setting may be shown.
 enum Shown {
@@ -40,40 +23,37 @@ enum Shown {
     KeyAndValue,
 }
 
-impl Disclosure {
-    pub(super) fn new(file: Option<&Path>, settings: &Settings) -> Self {
-        let bytes = file.and_then(|file| fs::read(file).ok()).unwrap_or_default();
-        let properties = settings.iter().filter_map(|(key, setting)| {
-            let value = match shown(key, &setting.value) {
-                Shown::Nothing => return None,
-                Shown::Key => MASK,
-                Shown::KeyAndValue => &setting.value,
-            };
-            Some((format!("zookeeper.{key}"), value.to_owned()))
-        });
-        let file = masked(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes));
-        Self { file, properties: properties.collect() }
+/// Gives the admin commands the text of zoo.cfg, and the settings from all sources except unknown keys.
+pub(super) fn disclose(file: Option<&Path>, settings: &Settings, commands: &mut CommandOptions) {
+    let bytes = file.and_then(|file| fs::read(file).ok()).unwrap_or_default();
+    commands.initial_configuration = masked(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes));
+    for (key, setting) in settings.iter() {
+        let value = match shown(key, &setting.value) {
+            Shown::Nothing => continue,
+            Shown::Key => MASK,
+            Shown::KeyAndValue => &setting.value,
+        };
+        commands.properties.push((format!("zookeeper.{key}"), value.to_owned()));
     }
 }
 
-fn shown(key: &str, value: &str) -> Shown {
-    let key = canonical(key);
-    let is_numbered = key.split_once('.').is_some_and(|(family, number)| {
-        FAMILIES.contains(&family) && (number.parse::<u64>().is_ok() || family == "authProvider")
-    });
-    if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
+fn shown(name: &str, value: &str) -> Shown {
+    let name = canonical(name);
+    let key = keys::find(name);
+    let is_in_family = key
+        .and_then(Key::family)
+        .is_some_and(|start| name[start.len()..].parse::<u64>().is_ok() || start == "authProvider.");
+    if !is_in_family && !keys::known_keys().any(|known| known == name) {
         // This key is not in the list of known keys, so always hide its value, which could be a secret. Show the key
         // itself only if it matches a known pattern such as `netty.*`.
-        let is_in_pattern = !matches!(keys::effect(key), Effect::Applied | Effect::None(NoticeKind::Unknown));
-        let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        let is_in_pattern = !matches!(keys::effect(name), Effect::Applied | Effect::None(NoticeKind::Unknown));
+        let is_name = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }
-    let key = key.to_ascii_lowercase();
     // Hide a value that contains `#` or `=`, because it may include a secret by accident. A `#` may start what the
     // operator meant as a comment, but the properties syntax keeps that text in the value. A `=` suggests that a second
     // setting is on the same line.
-    let has_more = value.contains(['#', '=']);
-    if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
+    if value.contains(['#', '=']) || key.is_some_and(|key| key.is_secret) { Shown::Key } else { Shown::KeyAndValue }
 }
 
 /// Returns the text of a properties file with its secrets masked. Line numbers are preserved. Comments are reduced to

@@ -6,7 +6,7 @@
 //! | `zoo.cfg` | the static settings, and `dynamicConfigFile=` with the path of the file below |
 //! | `zoo.cfg.dynamic.<version>` | the committed configuration: `server.N`, `group.N`, `weight.N`; the version is hexadecimal |
 //! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
-//! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
+//! | `zoo.cfg.bak` | a copy of zoo.cfg, made at a start as long as zoo.cfg itself lists the members |
 //!
 //! The server rewrites zoo.cfg when the first reconfiguration is committed. The rewrite removes the `server.N` lines
 //! and the other membership lines. It also removes the client port if this server's `server.N` line includes a client
@@ -41,7 +41,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -283,7 +282,8 @@ impl DynamicFiles {
                  zoo.cfg symlink points into; do not replace that folder"
             );
         }
-        let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);
+        let real = |file: &Path| fs::canonicalize(folder_of(file)).ok();
+        let is_beside = self.static_file.as_deref().is_some_and(|file| real(file) == real(&self.in_data_dir));
         // A file with a higher version is from before an edit. It would hide the new file at the next start.
         let needed = [Some(membership.version), in_zoo_cfg.as_ref().map(|list| list.version)];
         let others = versions(&self.in_data_dir).into_iter().filter(|(version, _)| !needed.contains(&Some(*version)));
@@ -480,15 +480,20 @@ fn proceed() -> io::Result<()> {
     Ok(())
 }
 
-/// Copies zoo.cfg before a reconfiguration removes its member lines.
+/// Copies zoo.cfg before its member lines change. An earlier `zoo.cfg.bak` may be the operator's, so other contents go to
+/// `zoo.cfg.bak.2` and so on.
 pub(super) fn back_up(static_file: &Path) -> Result<(), String> {
     let bytes = fs::read(static_file).map_err(|error| format!("{}: cannot be read: {error}", static_file.display()))?;
-    // The file may have passwords.
-    write_as(
-        &beside(static_file, ".bak"),
-        &bytes,
-        fs::metadata(static_file).map_or(0o600, |it| it.mode() & 0o666 | 0o600),
-    )
+    let numbered = (2..).map(|number: u32| format!(".bak.{number}"));
+    for file in std::iter::once(".bak".to_owned()).chain(numbered).map(|end| beside(static_file, &end)) {
+        if fs::symlink_metadata(&file).is_err() {
+            // The file may have passwords.
+            return write_as(&file, &bytes, 0o600);
+        } else if fs::read(&file).is_ok_and(|own| own == bytes) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -12,6 +12,14 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::{MEMBERS_MAX, Member, Membership, QuorumError, QuorumErrorKind, Quorums};
 
 use super::error::{ConfigError, ErrorKind, Location};
+use super::key::{declare, key};
+
+declare! {
+    SERVERS = key("server.N").file_only();
+    GROUPS = key("group.N").file_only();
+    WEIGHTS = key("weight.N").or("1").file_only();
+    VERSION = key("version").or("0").file_only();
+}
 
 /// One membership line of the configuration, such as `server.1=...`.
 #[derive(Clone, Debug)]

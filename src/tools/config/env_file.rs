@@ -2,60 +2,160 @@
 //! and Apache's start scripts load them with the shell's `source` command.
 //!
 //! This module does not run a shell. It evaluates only plain assignments, which may contain variables and quotes:
-//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. If a line is not a plain assignment, the module reports it, so that the
-//! operator can move that line's flags elsewhere.
+//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. It also follows `source FILE`. Of any other line, it notes the flags that
+//! the line may set, so that the server can refuse to start without a protection.
 //!
-//! An assignment may contain a command substitution such as `$(hostname)`. The module replaces the substitution with
-//! the placeholder [`UNKNOWN`], so that the assignment's other flags still apply.
+//! A value that only a shell could tell, such as `$(hostname)`, becomes the placeholder [`UNKNOWN`], so that the
+//! assignment's other flags still apply.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::error::{ConfigError, ErrorKind, Location};
 
 /// The scripts that set environment variables, in the order in which `zkEnv.sh` reads them.
 pub(super) const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
-/// Placeholder for the output of a command substitution, which is not run. It is unambiguous, because a shell variable
-/// cannot contain a NUL character.
+/// The environment variables that hold JVM flags. A later one overrides an earlier one. Java itself reads those with
+/// `JAVA` in their names, Kafka's scripts pass the next two, and `zkServer.sh` passes the others.
+pub(super) const VARIABLES: [&str; 7] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+    "_JAVA_OPTIONS",
+];
+
+/// Placeholder for a text that only a shell could tell. It is unambiguous, because a shell variable cannot contain a
+/// NUL character.
 pub(super) const UNKNOWN: char = '\0';
+
+/// Scripts that load each other end here.
+const NESTING_MAX: usize = 4;
 
 /// Variables of the environment by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// The parts of a script that could not be evaluated.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Problems {
+/// A script, and the parts of it that could not be evaluated.
+#[derive(Debug, Default)]
+pub(super) struct Script {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
     /// The 1-based numbers of the lines that are not plain assignments. For an `if` or a loop, only the first line is
     /// listed.
     pub(super) lines: Vec<usize>,
     /// Variables that the script uses although they are not set.
     pub(super) unset: BTreeSet<String>,
+    /// The flags that those lines may set, each with its line. [`UNKNOWN`] stands for any flags.
+    pub(super) possible_flags: Vec<(usize, String)>,
 }
 
-/// Applies the plain variable assignments in `script` to `variables`.
-pub(super) fn assign(script: &str, variables: &mut Variables) -> Problems {
-    let mut reader = Reader { rest: script, line: 1 };
-    let mut problems = Problems::default();
-    let mut depth = 0_usize;
-    while let Some(line) = reader.skip_to_command() {
-        let words = reader.command(variables);
-        let first = words.first().map_or("", |word| word.text.as_str());
-        let begins = matches!(first, "if" | "for" | "while" | "until" | "case" | "{") || is_function(&words);
-        let ends = matches!(first, "fi" | "done" | "esac" | "}");
-        if depth > 0 || begins || ends {
-            if depth == 0 {
-                problems.lines.push(line);
-            }
-            depth = if ends { depth.saturating_sub(1) } else { depth + usize::from(begins) };
-        } else if !execute(&words, variables, &mut problems.unset) || words.iter().any(|word| word.has_substitution) {
-            problems.lines.push(line);
-        }
+/// Evaluates scripts, one after the other.
+pub(super) struct Shell {
+    pub(super) variables: Variables,
+    /// All scripts that were read, also those that others load.
+    pub(super) scripts: Vec<Script>,
+    nesting: usize,
+}
+
+impl Shell {
+    pub(super) const fn new(variables: Variables) -> Self {
+        Self { variables, scripts: Vec::new(), nesting: 0 }
     }
-    problems.lines.dedup();
-    problems
+
+    /// Reads a script, if it exists. `is_certain` is false if a real shell might skip it.
+    pub(super) fn source(&mut self, path: &Path, is_certain: bool) -> Result<(), ConfigError> {
+        let text = match fs::read(path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => {
+                let problem = format!("cannot be read, and its flags may protect the data: {error}");
+                let error = ConfigError::new(ErrorKind::Unreadable, problem, "let the server's user read it");
+                return Err(error.at(Some(Location::File(path.to_owned()))));
+            }
+        };
+        self.nesting += 1;
+        let script = self.evaluate(&text, is_certain)?;
+        self.nesting -= 1;
+        self.scripts.push(Script { path: path.to_owned(), text, ..script });
+        Ok(())
+    }
+
+    fn evaluate(&mut self, text: &str, mut is_certain: bool) -> Result<Script, ConfigError> {
+        let (mut reader, mut script) = (Reader { rest: text, line: 1 }, Script::default());
+        // For each open block, whether it is a function.
+        let mut blocks = Vec::new();
+        while let Some(line) = reader.skip_to_command() {
+            let words = reader.command(&self.variables);
+            let first = words.iter().map(|word| word.text.as_str()).find(|word| !["then", "do", "else"].contains(word));
+            let is_outermost = blocks.is_empty();
+            match first.unwrap_or_default() {
+                "fi" | "done" | "esac" | "}" => _ = blocks.pop(),
+                "if" | "for" | "while" | "until" | "case" | "{" => blocks.push(false),
+                _ if is_function(&words) => {
+                    blocks.push(words.iter().any(|it| it.text == "function" || it.text.contains("()")))
+                }
+                _ => {}
+            }
+            let runs = is_certain && is_outermost && blocks.is_empty();
+            let is_plain = match &words[..] {
+                [command, file] if runs && is_source(command) && self.can_follow(file) => {
+                    self.source(Path::new(&file.text), true).map(|()| true)?
+                }
+                _ if runs && execute(&words, &mut self.variables, &mut script.unset) => {
+                    !words.iter().any(|word| word.has_substitution)
+                }
+                _ => {
+                    script.possible_flags.extend(self.guess(&words)?.into_iter().map(|flag| (line, flag)));
+                    false
+                }
+            };
+            script.lines.extend((is_outermost && !is_plain).then_some(line));
+            is_certain &= blocks.contains(&true) || words.iter().all(|word| word.text != "return");
+        }
+        script.lines.dedup();
+        Ok(script)
+    }
+
+    /// A shell looks for a relative path in places that depend on how it was started.
+    fn can_follow(&self, file: &Word) -> bool {
+        let is_known = file.is_plain && file.unset.is_empty() && !file.text.contains([UNKNOWN, '*', '?', '~']);
+        is_known && (file.text.starts_with('/') || Path::new(&file.text).exists()) && self.nesting < NESTING_MAX
+    }
+
+    /// Returns the flags that a command may set. Its variables become unknown, unless they hold flags.
+    fn guess(&mut self, words: &[Word]) -> Result<Vec<String>, ConfigError> {
+        let mut flags = Vec::new();
+        for (at, word) in words.iter().enumerate() {
+            let before = words[..at].last().map_or("then", |word| word.text.as_str());
+            let is_command = ["then", "do", "else", "if", "{"].contains(&before) || before.ends_with(['&', '|', ')']);
+            match words.get(at + 1).filter(|_| is_command) {
+                Some(file) if is_source(word) && self.can_follow(file) => self.source(Path::new(&file.text), false)?,
+                Some(_) if is_source(word) || word.text == "eval" => flags.push(UNKNOWN.to_string()),
+                _ => {}
+            }
+            let is_filled = before == "for" || words[..at].iter().any(|word| word.text == "read") || before == "-v";
+            let filled = (is_filled && is_name(&word.text)).then_some((word.text.as_str(), "\0"));
+            let (name, value) = word.assignment().or(filled).unwrap_or(("", &word.text));
+            let name = name.trim_end_matches('+');
+            let pieces = value.split_whitespace().map(|piece| piece.replace('$', "\0"));
+            if VARIABLES.contains(&name) {
+                flags.extend(pieces.clone());
+            }
+            flags.extend(pieces.clone().filter_map(|piece| Some(piece[piece.find("-D")?..].to_owned())));
+            if !name.is_empty() && !VARIABLES.contains(&name) && pieces.clone().any(|piece| !piece.starts_with('-')) {
+                self.variables.insert(name.to_owned(), UNKNOWN.to_string());
+            }
+        }
+        Ok(flags)
+    }
 }
 
-/// Whether the script contains anything other than plain variable assignments.
-pub(super) fn needs_shell(script: &str) -> bool {
-    !assign(script, &mut Variables::new()).lines.is_empty()
+fn is_source(word: &Word) -> bool {
+    matches!(word.text.as_str(), "." | "source")
 }
 
 fn is_function(words: &[Word]) -> bool {
@@ -254,10 +354,11 @@ impl Reader<'_> {
 mod tests {
     use super::*;
 
-    fn run(script: &str, before: &[(&str, &str)]) -> (Variables, Problems) {
-        let mut variables = before.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let problems = assign(script, &mut variables);
-        (variables, problems)
+    fn run(script: &str, before: &[(&str, &str)]) -> (Variables, Script) {
+        let variables = before.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let mut shell = Shell::new(variables);
+        let problems = shell.evaluate(script, true).unwrap();
+        (shell.variables, problems)
     }
 
     #[test]
@@ -271,7 +372,7 @@ mod tests {
             SERVER_JVMFLAGS+=\" -Dzookeeper.a=\\\"b\\\" -Dc=${HEAP:-1000}\"\n\
             export A=1 B=two\\ words\n";
         let (variables, problems) = run(script, &[("SERVER_JVMFLAGS", "-Dbefore=1")]);
-        assert_eq!(problems, Problems::default());
+        assert!(problems.lines.is_empty() && problems.unset.is_empty(), "{problems:?}");
         assert_eq!(
             variables["SERVER_JVMFLAGS"],
             "-Xmx1g -Dbefore=1 -Djava.security.auth.login.config=/etc/zk/jaas.conf     -Djute.maxbuffer=4194304 \
@@ -290,13 +391,13 @@ mod tests {
             [ -z \"$Z\" ] && Z=1\n\
             f() {\n  Y=2\n}\n\
             for i in 1 2; do Y=$i; done\n\
-            . /etc/default/zookeeper\n\
+            . $ELSEWHERE/zookeeper\n\
             W=$1\n\
             V=\"open\n";
         let (variables, problems) = run(script, &[]);
         assert_eq!(problems.lines, [1, 2, 3, 4, 9, 10, 13, 14, 15, 16]);
-        let expected = [("JVMFLAGS", "-Dok=1"), ("SERVER_JVMFLAGS", "-Dhost=\0"), ("X", "\0")];
-        assert_eq!(variables, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        let values = ["JVMFLAGS", "SERVER_JVMFLAGS", "X", "Y"].map(|name| variables[name].as_str());
+        assert_eq!(values, ["-Dok=1", "-Dhost=\0", "\0", "\0"]);
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub enum Location {
     Environment(&'static str),
     /// The JVM flags of a client, from the environment variable `CLIENT_JVMFLAGS` or `JVMFLAGS`.
     ClientEnvironment,
+    /// Nowhere: the key has its default.
+    Default,
 }
 
 impl fmt::Display for Location {
@@ -33,6 +35,7 @@ impl fmt::Display for Location {
             Self::CommandLine => f.write_str("command line"),
             Self::Environment(variable) => f.write_str(variable),
             Self::ClientEnvironment => f.write_str("CLIENT_JVMFLAGS or JVMFLAGS"),
+            Self::Default => f.write_str("by default"),
         }
     }
 }

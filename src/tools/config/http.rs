@@ -2,25 +2,46 @@
 //!
 //! The settings follow Apache's `AdminServerFactory`, `JettyAdminServer` and `PrometheusMetricsProvider`.
 
-use std::path::Path;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use zoo_core::quorum::HostPort;
+use zoo_runtime::server;
 use zoo_runtime::tls::{Acceptor, ClientAuth};
 
-use super::console;
-use super::disclosure::Disclosure;
+use super::credentials::Monitors;
 use super::error::ConfigError;
-use super::listen::{self, Listen};
+use super::key::{Key, Protection, declare, key};
 use super::notices::NoticeKind;
 use super::settings::Settings;
-use super::tls;
-use crate::http::console::Policy;
-use crate::http::options::{Access, Transport};
+use super::storage::Folders;
+use super::{console, listen, tls};
+use crate::http;
+use crate::http::options::{Access, AdminPort, ClientRules, CommandOptions, Options, Transport};
 
-const ADMIN_PORT_DEFAULT: u16 = 8080;
-const METRICS_PORT_DEFAULT: u16 = 7000;
-const IDLE_TIMEOUT_DEFAULT_MS: i32 = 30_000;
-const RATE_LIMIT_DEFAULT_MS: i32 = 300_000;
+declare! {
+    ENABLE_SERVER = key("admin.enableServer").switch(false);
+    ADMIN_ADDRESS = key("admin.serverAddress").protects(Protection::Address);
+    ADMIN_PORT = key("admin.serverPort").or("8080");
+    FORCE_HTTPS = key("admin.forceHttps").switch(true);
+    UNIFIED = key("admin.portUnification").or("false").access();
+    NEED_CERTIFICATE = key("admin.needClientAuth").switch(true);
+    IDLE_TIMEOUT = key("admin.idleTimeout").or("30000");
+    COMMAND_URL = key("admin.commandURL").or("/commands");
+    RATE_LIMIT = key("admin.rateLimiterIntervalInMS").or("300000");
+    SNAPSHOT = key("admin.snapshot.enabled").protects(Protection::Switch(false));
+    RESTORE = key("admin.restore.enabled").protects(Protection::Switch(false));
+    CONTROL = key("admin.clientControl.enabled").protects(Protection::Switch(false));
+    FORWARDED_FOR = key("IPAuthenticationProvider.usexforwardedfor").or("false").access();
+    PROVIDER = key("metricsProvider.className").file_only();
+    PROCESS_METRICS = key("metricsProvider.exportJvmInfo").or("true").file_only();
+    METRICS_ADDRESS = key("metricsProvider.httpHost").protects(Protection::Address).file_only();
+    METRICS_PORT = key("metricsProvider.httpPort").or("7000").file_only();
+    SECURE_METRICS_PORT = key("metricsProvider.httpsPort").file_only();
+}
+
+/// The folder in `dataDir` where the admin command `snapshot` saves its file.
+const BACKUP_FOLDER: &str = "admin-snapshot";
 
 /// The `metricsProvider.className` that enables the Prometheus port.
 const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -28,122 +49,77 @@ const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.Prome
 /// The Java package of Apache's built-in metrics providers, which open no port.
 const BUILT_IN_PROVIDERS: &str = "org.apache.zookeeper.metrics.impl.";
 
-/// The HTTP ports.
-#[derive(Clone, Debug)]
-pub struct HttpConfig {
-    /// The admin server; `None` with `admin.enableServer=false`.
-    pub admin: Option<AdminConfig>,
-    /// `metricsProvider.httpHost` and `metricsProvider.httpPort`, if the Prometheus provider is selected.
-    pub metrics: Option<Listen>,
-    /// The same with `metricsProvider.httpsPort`.
-    pub secure_metrics: Option<(Listen, Acceptor)>,
-    /// `metricsProvider.exportJvmInfo`: whether `/metrics` includes the `process_*` metrics.
-    pub exports_process: bool,
-    /// The URL path of the admin commands (`admin.commandURL`), with a leading slash and no trailing slash.
-    pub command_path: String,
-    /// `admin.console.*`: the settings of the web console. They say which features are enabled, and at which address
-    /// the console asks each member for its status.
-    pub console: Policy,
-    /// `admin.idleTimeout`: an HTTP connection that transfers nothing for this long is closed.
-    pub idle_timeout: Duration,
-    /// Access to the `snapshot` admin command, set by `admin.snapshot.enabled`.
-    pub snapshot: Access,
-    /// `admin.restore.enabled`: who may run the `restore` command.
-    pub restore: Access,
-    /// `admin.rateLimiterIntervalInMS`: the minimum time between two `snapshot` commands, and between two `restore`
-    /// commands.
-    pub rate_limit_interval: Duration,
-    /// `IPAuthenticationProvider.usexforwardedfor`: whether these two commands trust the header `X-Forwarded-For`.
-    pub trusts_forwarded_for: bool,
-    /// The configuration as the admin commands show it.
-    pub disclosure: Disclosure,
-}
-
-/// The settings of the admin port.
-#[derive(Clone, Debug)]
-pub struct AdminConfig {
-    /// `admin.serverAddress` and `admin.serverPort`.
-    pub listen: Listen,
-    /// Whether `admin.serverPort` is set.
-    pub is_port_explicit: bool,
-    /// Whether the port serves HTTP, HTTPS or both, as set by `admin.portUnification` and `admin.forceHttps`. Includes
-    /// the TLS configuration.
-    pub transport: Transport,
-}
-
-impl HttpConfig {
-    pub(super) fn read(settings: &mut Settings, file: Option<&Path>) -> Result<Self, ConfigError> {
-        // As in Apache's server, any value other than `false` enables the admin server.
-        let is_enabled = settings.text("admin.enableServer").is_none_or(|setting| setting.value != "false");
-        let admin = if is_enabled { Some(AdminConfig::read(settings)?) } else { None };
-        let idle_ms = u64::try_from(settings.lenient_int("admin.idleTimeout", IDLE_TIMEOUT_DEFAULT_MS)).unwrap_or(0);
+/// Call this last, because the HTTP interfaces apply the rules of the `server`'s client ports.
+pub(super) fn read(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    folders: &Folders,
+    server: &server::options::Options,
+) -> Result<Options, ConfigError> {
+    // As in Apache's server, any value other than `false` enables the admin server.
+    let is_enabled = settings.get(ENABLE_SERVER).value != "false";
+    let admin = is_enabled.then(|| admin_port(settings, monitors, server.ensemble.is_some())).transpose()?;
+    let idle_ms = settings.lenient_int(IDLE_TIMEOUT).max(0).unsigned_abs();
+    let interval = Duration::from_millis(settings.lenient_int(RATE_LIMIT).max(0).unsigned_abs().into());
+    let is_prometheus = selects_prometheus(settings);
+    let secure_metrics = secure_metrics(settings, monitors, is_prometheus)?;
+    let clients = ClientRules::of(server);
+    // The first client that logs in can write itself into the ACL of `/`.
+    let control = if clients.requires_login { Access::SuperUser } else { Access::RootAcl };
+    Ok(Options {
+        admin,
+        metrics: metrics(settings, is_prometheus, secure_metrics.is_some())?,
+        secure_metrics,
+        exports_process: settings.flag(PROCESS_METRICS),
+        credentials: server.credentials.clone(),
+        command_path: command_path(settings)?,
+        console: http::console::Options {
+            policy: console::read(settings)?,
+            request_bytes_max: server.shard.core.frame_bytes_max,
+        },
         // Jetty, which Apache uses, treats zero as "no timeout". This server uses a timeout of one day instead.
-        let idle_timeout = if idle_ms > 0 { Duration::from_millis(idle_ms) } else { Duration::from_hours(24) };
-        let interval_ms = settings.lenient_int("admin.rateLimiterIntervalInMS", RATE_LIMIT_DEFAULT_MS);
-        let is_prometheus = selects_prometheus(settings);
-        let secure_metrics = secure_metrics(settings, is_prometheus)?;
-        Ok(Self {
-            admin,
-            metrics: metrics(settings, is_prometheus, secure_metrics.is_some())?,
-            secure_metrics,
-            exports_process: settings.flag("metricsProvider.exportJvmInfo", true),
-            command_path: command_path(settings)?,
-            console: console::read(settings)?,
-            idle_timeout,
-            snapshot: access(settings, "admin.snapshot.enabled"),
-            restore: access(settings, "admin.restore.enabled"),
-            rate_limit_interval: Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0)),
-            trusts_forwarded_for: settings.flag("IPAuthenticationProvider.usexforwardedfor", false),
-            disclosure: Disclosure::new(file, settings),
-        })
-    }
-
-    /// Whether any HTTP port is enabled.
-    pub const fn is_enabled(&self) -> bool {
-        self.admin.is_some() || self.metrics.is_some() || self.secure_metrics.is_some()
-    }
+        idle_timeout: if idle_ms > 0 { Duration::from_millis(idle_ms.into()) } else { Duration::from_hours(24) },
+        commands: CommandOptions {
+            snapshot: access(settings, SNAPSHOT).unwrap_or_default(),
+            restore: access(settings, RESTORE).unwrap_or_default(),
+            control: access(settings, CONTROL).unwrap_or(control),
+            interval,
+            trusts_forwarded_for: settings.flag(FORWARDED_FOR),
+            backup_folder: folders.data_dir.join(BACKUP_FOLDER),
+            client_address: server.listen.map(|own| HostPort {
+                host: if own.ip().is_unspecified() { "0.0.0.0".to_owned() } else { own.ip().to_string() },
+                port: own.port(),
+            }),
+            ..CommandOptions::default()
+        },
+        clients,
+        has_panic_paths: false,
+    })
 }
 
-impl AdminConfig {
-    fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
-        Ok(Self {
-            listen: listen::read_with_default(
-                settings,
-                ["admin.serverAddress", "admin.serverPort"],
-                ADMIN_PORT_DEFAULT,
-            )?,
-            is_port_explicit: settings.text("admin.serverPort").is_some(),
-            transport: transport(settings)?,
-        })
-    }
-}
-
-/// As in Apache's server, HTTPS uses the key store and trust store of the quorum, not those of the client port.
-fn transport(settings: &mut Settings) -> Result<Transport, ConfigError> {
-    let mut enabled = |key| settings.flag(key, false).then(|| settings.text(key)).flatten();
-    let (forced, unified) = (enabled("admin.forceHttps"), enabled("admin.portUnification"));
-    let needs_certificate = enabled("admin.needClientAuth");
+fn admin_port(settings: &mut Settings, monitors: &mut Monitors, is_member: bool) -> Result<AdminPort, ConfigError> {
+    let address = listen::read_with_default(settings, [ADMIN_ADDRESS, ADMIN_PORT])?.address();
+    let [forced, unified, needs_certificate] =
+        [FORCE_HTTPS, UNIFIED, NEED_CERTIFICATE].map(|key| settings.enabled(key));
     if let (None, Some(setting)) = (&forced, &needs_certificate) {
         let text = "without admin.forceHttps, clients can still use plain HTTP without a certificate";
         settings.notice(NoticeKind::Different, setting, text);
     }
     let client_auth = if needs_certificate.is_some() { ClientAuth::Need } else { ClientAuth::None };
-    let by = forced.as_ref().or(unified.as_ref());
-    let Some(acceptor) = tls::admin_port(settings, by, client_auth)? else { return Ok(Transport::Plain) };
-    Ok(if forced.is_some() { Transport::Secure(acceptor) } else { Transport::Unified(acceptor) })
+    let secured = if forced.is_some() { Transport::Secure } else { Transport::Unified };
+    let transport =
+        tls::admin_port(settings, monitors, forced.or(unified), client_auth)?.map_or(Transport::Plain, secured);
+    // As in Apache, a member keeps running without its admin port, because the quorum may need its vote.
+    Ok(AdminPort { address, is_required: settings.text(ADMIN_PORT).is_some() && !is_member, transport })
 }
 
-fn access(settings: &mut Settings, key: &'static str) -> Access {
-    match settings.text(key) {
-        None => Access::SuperUser,
-        Some(_) if settings.flag(key, false) => Access::RootAcl,
-        Some(_) => Access::Nobody,
-    }
+fn access(settings: &mut Settings, key: Key) -> Option<Access> {
+    settings.text(key).map(|_| if settings.flag(key) { Access::RootAcl } else { Access::Nobody })
 }
 
 /// Whether `metricsProvider.className` asks for the Prometheus ports.
 fn selects_prometheus(settings: &mut Settings) -> bool {
-    let provider = settings.text("metricsProvider.className");
+    let provider = settings.text(PROVIDER);
     if provider.as_ref().is_some_and(|provider| provider.value == PROMETHEUS_PROVIDER) {
         return true;
     }
@@ -151,35 +127,36 @@ fn selects_prometheus(settings: &mut Settings) -> bool {
         let text = format!("cannot load the Java class \"{}\"; the admin port serves /metrics", provider.value);
         settings.notice(NoticeKind::Different, &provider, text);
     }
-    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort", "metricsProvider.httpsPort"];
-    for setting in keys.map(|key| settings.text(key)).into_iter().flatten() {
+    for setting in [METRICS_ADDRESS, METRICS_PORT, SECURE_METRICS_PORT].map(|key| settings.text(key)).iter().flatten() {
         let text = format!("ignored without metricsProvider.className={PROMETHEUS_PROVIDER}");
-        settings.notice(NoticeKind::Different, &setting, text);
+        settings.notice(NoticeKind::Different, setting, text);
     }
     false
 }
 
 /// Beside an HTTPS port, the plain port opens only if the operator sets it. The port -1 means none.
-fn metrics(settings: &mut Settings, is_prometheus: bool, has_https: bool) -> Result<Option<Listen>, ConfigError> {
-    let keys = ["metricsProvider.httpHost", "metricsProvider.httpPort"];
-    let is_open = is_prometheus && settings.text(keys[1]).map_or(!has_https, |port| port.value != "-1");
-    is_open.then(|| listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT)).transpose()
+fn metrics(settings: &mut Settings, is_prometheus: bool, has_https: bool) -> Result<Option<SocketAddr>, ConfigError> {
+    let is_open = is_prometheus && settings.text(METRICS_PORT).map_or(!has_https, |port| port.value != "-1");
+    is_open.then(|| Ok(listen::read_with_default(settings, [METRICS_ADDRESS, METRICS_PORT])?.address())).transpose()
 }
 
-fn secure_metrics(settings: &mut Settings, is_prometheus: bool) -> Result<Option<(Listen, Acceptor)>, ConfigError> {
-    let keys = ["metricsProvider.httpHost", "metricsProvider.httpsPort"];
-    let port = settings.text(keys[1]).filter(|port| is_prometheus && port.value != "-1");
-    let Some(acceptor) = tls::metrics_port(settings, port.as_ref())? else { return Ok(None) };
-    Ok(Some((listen::read_with_default(settings, keys, METRICS_PORT_DEFAULT)?, acceptor)))
+fn secure_metrics(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    is_prometheus: bool,
+) -> Result<Option<(SocketAddr, Acceptor)>, ConfigError> {
+    let port = settings.text(SECURE_METRICS_PORT).filter(|port| is_prometheus && port.value != "-1");
+    let Some(acceptor) = tls::metrics_port(settings, monitors, port)? else { return Ok(None) };
+    Ok(Some((listen::read_with_default(settings, [METRICS_ADDRESS, SECURE_METRICS_PORT])?.address(), acceptor)))
 }
 
 fn command_path(settings: &mut Settings) -> Result<String, ConfigError> {
-    let Some(setting) = settings.text("admin.commandURL") else { return Ok("/commands".to_owned()) };
+    let setting = settings.get(COMMAND_URL);
     let path = setting.value.trim_end_matches('/');
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.~".contains(letter);
     if !setting.value.starts_with('/') || !path.chars().all(is_plain) {
         let advice = "start it with a slash, and use only letters, digits and -_.~ as in /commands";
-        return Err(setting.refuse(format!("\"{}\" is not a valid path", setting.value), advice));
+        return Err(setting.is_not("a valid path", advice));
     }
     Ok(path.to_owned())
 }
@@ -187,7 +164,7 @@ fn command_path(settings: &mut Settings) -> Result<String, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Machine, Source, load};
+    use crate::config::{Config, Listen, Machine, Source, load};
 
     fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let source = Source::Arguments { port: 2181, data_dir: "/d".into(), tick_ms: None, max_client_cnxns: None };
@@ -198,17 +175,17 @@ mod tests {
     #[test]
     fn defaults_are_those_of_apache() {
         let http = config(&[]).unwrap().http;
-        assert_eq!(http.admin.unwrap().listen.to_string(), "*:8080");
+        assert_eq!(Listen::from(http.admin.unwrap().address).to_string(), "*:8080");
         assert_eq!((http.metrics, http.command_path.as_str(), http.idle_timeout.as_secs()), (None, "/commands", 30));
-        assert!(!config(&[("admin.enableServer", "false")]).unwrap().http.is_enabled());
+        assert!(!config(&[("admin.enableServer", "false")]).unwrap().server.shard.is_inspected);
         let http = config(&[("metricsProvider.className", PROMETHEUS_PROVIDER)]).unwrap().http;
-        assert_eq!(http.metrics.unwrap().to_string(), "*:7000");
+        assert_eq!(Listen::from(http.metrics.unwrap()).to_string(), "*:7000");
     }
 
     #[test]
     fn a_server_without_a_configuration_stays_on_loopback() {
         let http = load(&Source::Default, &[], &Machine::with_cores([0])).unwrap().http;
-        assert_eq!(http.admin.unwrap().listen.to_string(), "127.0.0.1:8080");
+        assert_eq!(Listen::from(http.admin.unwrap().address).to_string(), "127.0.0.1:8080");
     }
 
     #[test]

@@ -7,86 +7,24 @@
 //!
 //! The [`VARIABLES`] are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::path::Path;
 
-use super::env_file::{self, Variables};
+use super::env_file::{self, Script, Shell, UNKNOWN, VARIABLES, Variables};
 use super::error::{ConfigError, ErrorKind, Location};
+use super::key::Flag;
 use super::notices::{Notice, NoticeKind};
-use super::protections;
-
-/// The environment variables that hold JVM flags. A later one overrides an earlier one. Java itself reads those with
-/// `JAVA` in their names, Kafka's scripts pass the next two, and `zkServer.sh` passes the others.
-const VARIABLES: [&str; 7] = [
-    "JAVA_TOOL_OPTIONS",
-    "JDK_JAVA_OPTIONS",
-    "EXTRA_ARGS",
-    "KAFKA_OPTS",
-    "SERVER_JVMFLAGS",
-    "JVMFLAGS",
-    "_JAVA_OPTIONS",
-];
+use super::settings::Settings;
+use super::{keys, protections};
 
 /// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. A shell
 /// understands all of their lines, so its result must not be overridden.
 const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
 
-/// The recognized Java system properties whose names do not begin with `zookeeper.`.
-const OWN_NAMES: &[&str] = &[
-    "java.security.auth.login.config",
-    "java.security.krb5.conf",
-    "jute.maxbuffer",
-    "readonlymode.enabled",
-    "znode.container.checkIntervalMs",
-    "znode.container.maxNeverUsedIntervalMs",
-    "znode.container.maxPerMinute",
-];
-
-/// The keys that Apache's server reads only from zoo.cfg, and not from system properties
-/// (`QuorumPeerConfig.parseProperties`).
-const FILE_ONLY: &[&str] = &[
-    "autopurge.purgeInterval",
-    "autopurge.snapRetainCount",
-    "clientPort",
-    "clientPortAddress",
-    "clientPortListenBacklog",
-    "connectToLearnerMasterLimit",
-    "dataDir",
-    "dataLogDir",
-    "dynamicConfigFile",
-    "electionAlg",
-    "initLimit",
-    "localSessionsEnabled",
-    "localSessionsUpgradingEnabled",
-    "maxClientCnxns",
-    "maxSessionTimeout",
-    "minSessionTimeout",
-    "observerMasterPort",
-    "oraclePath",
-    "peerType",
-    "portUnification",
-    "quorumListenOnAllIPs",
-    "reconfigEnabled",
-    "secureClientPort",
-    "secureClientPortAddress",
-    "sslQuorum",
-    "sslQuorumReloadCertFiles",
-    "standaloneEnabled",
-    "syncEnabled",
-    "syncLimit",
-    "tickTime",
-    "version",
-];
-
 /// The flag with which Java checks all certificates for revocation.
 const CHECK_REVOCATION: &str = "-Dcom.sun.net.ssl.checkRevocation=true";
 
-/// Prefixes of the properties that configure Apache's loggers. This server ignores these properties, except those in
-/// `AUDIT_FILE`.
+/// Prefixes of the properties that configure Apache's loggers. This server ignores those that it does not declare.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
-
-/// The logging properties with which Apache's server sets the path of its audit log.
-const AUDIT_FILE: &[&str] = &["auditlog.file", "log.dir"];
 
 /// JVM flags that enable monitoring. They have no effect, because this server runs without a Java virtual machine.
 const MONITORING: &[&str] = &["-javaagent", "-Dcom.sun.management.jmxremote"];
@@ -101,8 +39,7 @@ pub(super) struct Flags {
     all: Vec<(&'static str, String)>,
     /// The flags from the environment only.
     environment: Vec<(&'static str, String)>,
-    /// The path and text of each script that was read.
-    scripts: Vec<(PathBuf, String)>,
+    scripts: Vec<Script>,
 }
 
 impl Flags {
@@ -113,33 +50,15 @@ impl Flags {
         folder: Option<&Path>,
         notices: &mut Vec<Notice>,
     ) -> Result<Self, ConfigError> {
-        let mut variables = environment.clone();
-        let mut scripts = Vec::new();
+        let mut shell = Shell::new(environment.clone());
         let sourced = environment.get(SOURCED_FOLDER).map(Path::new);
         if let Some(folder) = folder.filter(|folder| Some(*folder) != sourced) {
             let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-            variables.entry("ZOOCFGDIR".to_owned()).or_insert_with(|| folder.display().to_string());
-            for path in env_file::NAMES.map(|name| folder.join(name)) {
-                match fs::read(&path) {
-                    Ok(bytes) => {
-                        let text = String::from_utf8_lossy(&bytes).into_owned();
-                        notices.extend(problem_text(&env_file::assign(&text, &mut variables)).map(|text| Notice {
-                            kind: NoticeKind::Different,
-                            key: String::new(),
-                            place: Some(Location::File(path.clone())),
-                            text,
-                        }));
-                        scripts.push((path, text));
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => {
-                        let problem = format!("cannot be read, and its flags may protect the data: {error}");
-                        let error = ConfigError::new(ErrorKind::Unreadable, problem, "let the server's user read it");
-                        return Err(error.at(Some(Location::File(path))));
-                    }
-                }
-            }
+            shell.variables.entry("ZOOCFGDIR".to_owned()).or_insert_with(|| folder.display().to_string());
+            env_file::NAMES.iter().try_for_each(|name| shell.source(&folder.join(name), true))?;
         }
+        let Shell { variables, scripts, .. } = shell;
+        notices.extend(scripts.iter().filter_map(notice_of));
         let flags = Self { all: split(&variables), environment: split(environment), scripts };
         notices.extend(flags.monitoring(&variables));
         notices.extend(flags.misplaced().map(|(key, _, place)| Notice {
@@ -162,43 +81,24 @@ impl Flags {
     }
 
     fn properties(&self) -> impl Iterator<Item = (&str, &str, Location)> {
-        self.all
-            .iter()
+        self.known()
             .filter_map(|(variable, flag)| property(flag).map(|(key, value)| (key, value, self.place(variable, flag))))
     }
 
-    /// Fails if a flag may ask for a protection that the server would not apply. `is_set` tells whether a key already
-    /// has a value. Such keys are not checked.
-    pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
-        let refuse = |key: &str, place, problem: &str, advice: &str| {
-            Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key).at(Some(place)))
-        };
-        let mut misplaced = self.misplaced();
-        if let Some((key, _, place)) =
-            misplaced.find(|(key, value, _)| protections::is_requested(key, value) && !is_set(key))
-        {
-            return refuse(
-                key,
-                place,
-                "has no effect as a flag, so the protection would stay off",
-                "set the key in zoo.cfg",
-            );
-        }
+    fn known(&self) -> impl Iterator<Item = &(&'static str, String)> {
+        self.all.iter().filter(|(_, flag)| !flag.contains(UNKNOWN))
+    }
+
+    /// Fails if a flag may ask for a protection that the server does not apply. `settings` are those of all sources.
+    pub(super) fn check_protections(&self, settings: &Settings) -> Result<(), ConfigError> {
         for (variable, flag) in &self.all {
-            let place = || self.place(variable, flag);
-            if flag.starts_with('@') || flag.starts_with("-XX:VMOptionsFile=") {
-                let advice = "move its -D flags into this variable or into zoo.cfg";
-                return refuse(flag, place(), "this file of flags is not read, and they may protect the data", advice);
-            }
-            if flag.eq_ignore_ascii_case(CHECK_REVOCATION) && !(is_set("ssl.crl") && is_set("ssl.quorum.crl")) {
-                let advice = "set both ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
-                return refuse(flag, place(), "has no effect, so revoked certificates would be accepted", advice);
-            }
+            check_flag(flag, !flag.contains(UNKNOWN), settings)
+                .map_err(|it| it.at(Some(self.place(variable, flag))))?;
         }
-        for (key, on) in protections::SWITCHES.iter().filter(|(key, _)| !is_set(key)) {
-            if let Some(place) = self.line_that_needs_a_shell(key, &(!on).to_string()) {
-                let problem = "this flag protects the data, but only a shell could tell whether it applies";
-                return refuse(key, place, problem, "set the key to true or false in zoo.cfg");
+        for Script { path, possible_flags, .. } in &self.scripts {
+            for (line, flag) in possible_flags {
+                let place = Location::Line { file: path.clone(), line: *line };
+                check_flag(flag, false, settings).map_err(|error| error.at(Some(place)))?;
             }
         }
         Ok(())
@@ -206,31 +106,17 @@ impl Flags {
 
     /// All system properties that the flags set.
     pub(super) fn system_properties(&self) -> std::collections::BTreeMap<String, String> {
-        let pairs = self.all.iter().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
+        let pairs = self.known().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-    }
-
-    /// Finds a flag that gives `key` another value than `off`, in a script that this server cannot fully evaluate. For
-    /// example, the flag may be inside an `if`.
-    fn line_that_needs_a_shell(&self, key: &str, off: &str) -> Option<Location> {
-        let flag = format!("-Dzookeeper.{key}=");
-        let turns_on = |line: &str| {
-            let code = line.split(" #").next().unwrap_or(line).trim_start();
-            !code.starts_with('#') && code.split_once(&flag).is_some_and(|(_, value)| !value.starts_with(off))
-        };
-        let mut scripts = self.scripts.iter().filter(|(_, text)| env_file::needs_shell(text));
-        scripts.find_map(|(file, text)| {
-            Some(Location::Line { file: file.clone(), line: text.lines().position(turns_on)? + 1 })
-        })
     }
 
     fn place(&self, variable: &'static str, flag: &str) -> Location {
         if let Some((variable, _)) = self.environment.iter().rfind(|(_, own)| own == flag) {
             return Location::Environment(variable);
         }
-        let name = flag.split('=').next().unwrap_or(flag);
+        let name = flag.split(['=', UNKNOWN]).next().filter(|name| !name.is_empty()).unwrap_or(variable);
         let has_it = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
-        let found = self.scripts.iter().rev().find_map(|(file, text)| {
+        let found = self.scripts.iter().rev().find_map(|Script { path: file, text, .. }| {
             let line = text.lines().position(has_it)? + 1;
             Some(Location::Line { file: file.clone(), line })
         });
@@ -259,11 +145,50 @@ impl Flags {
     }
 }
 
+/// Fails if the server would lack a protection because it does not apply `flag`. `is_certain` is false if only a shell
+/// could tell whether there is such a flag, or its value.
+fn check_flag(flag: &str, is_certain: bool, settings: &Settings) -> Result<(), ConfigError> {
+    let refuse = |key: &str, problem, advice| Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key));
+    let setting = |wanted: &str| settings.iter().find(|(name, _)| *name == wanted).map(|(_, setting)| setting);
+    let name = flag.split('=').next().unwrap_or(flag);
+    if flag.starts_with(UNKNOWN) || name.starts_with("-D") && name.contains(UNKNOWN) {
+        let problem = "only a shell could tell which flags this adds, and they may protect the data";
+        let advice =
+            "use plain assignments and absolute paths, or start the server with zkServer.sh, which runs the script";
+        return Err(ConfigError::new(ErrorKind::Unprotected, problem, advice));
+    }
+    if flag.starts_with('@') || flag.starts_with("-XX:VMOptionsFile=") {
+        let advice = "move its -D flags into this variable or into zoo.cfg";
+        return refuse(flag, "this file of flags is not read, and they may protect the data", advice);
+    }
+    if flag.eq_ignore_ascii_case(CHECK_REVOCATION)
+        && setting("ssl.crl").and_then(|_| setting("ssl.quorum.crl")).is_none()
+    {
+        let advice = "set both ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
+        return refuse(flag, "has no effect, so revoked certificates would be accepted", advice);
+    }
+    let Some((name, value)) = property(flag) else { return Ok(()) };
+    let Some(key) = keys::find(name) else { return Ok(()) };
+    if setting(name).is_some_and(|own| own.value == value || settings.overrides_flags(own)) {
+        Ok(())
+    } else if key.flag == Flag::Never && protections::is_requested(key, value) {
+        refuse(name, "has no effect as a flag, so the protection would stay off", "set the key in zoo.cfg")
+    } else if key.flag != Flag::Never && !is_certain && protections::may_protect(key, value) {
+        refuse(
+            name,
+            "this flag protects the data, but only a shell could tell whether it applies",
+            "set the key in zoo.cfg",
+        )
+    } else {
+        Ok(())
+    }
+}
+
 /// Returns all flags in order, each with its variable.
 fn split(variables: &Variables) -> Vec<(&'static str, String)> {
     let of =
         |name| words(variables.get(name).map_or("", String::as_str), name).into_iter().map(move |flag| (name, flag));
-    VARIABLES.into_iter().flat_map(of).filter(|(_, flag)| !flag.contains(env_file::UNKNOWN)).collect()
+    VARIABLES.into_iter().flat_map(of).collect()
 }
 
 /// Java honors quotes in the variables that it reads itself. A shell splits the others at all whitespace.
@@ -281,7 +206,7 @@ fn words(text: &str, variable: &str) -> Vec<String> {
 }
 
 /// The notice for a script that could only partly be evaluated.
-fn problem_text(problems: &env_file::Problems) -> Option<String> {
+fn notice_of(problems: &Script) -> Option<Notice> {
     let mut parts = Vec::new();
     if !problems.lines.is_empty() {
         let lines: Vec<_> = problems.lines.iter().map(usize::to_string).collect();
@@ -296,28 +221,41 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
         ));
     }
     if !problems.unset.is_empty() {
-        let names: Vec<_> = problems.unset.iter().map(|name| format!("${name}")).collect();
+        // A name with small letters may be the end of a password that has a dollar sign.
+        let shown = |name: &String| if *name == name.to_uppercase() { format!("${name}") } else { "a variable".into() };
+        let names: Vec<_> = problems.unset.iter().map(shown).collect();
         parts.push(format!("{} is not set and is treated as empty", names.join(", ")));
     }
-    (!parts.is_empty()).then(|| parts.join("; "))
+    let (kind, place) = (NoticeKind::Different, Some(Location::File(problems.path.clone())));
+    (!parts.is_empty()).then(|| Notice { kind, key: String::new(), place, text: parts.join("; ") })
 }
 
 /// Returns the configuration key that a flag sets, and its value.
 fn property(flag: &str) -> Option<(&str, &str)> {
     let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;
-    let key = if OWN_NAMES.contains(&name) { name } else { name.strip_prefix("zookeeper.")? };
-    let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family)) && !AUDIT_FILE.contains(&key);
+    let is_bare = keys::find(name).is_some_and(|key| key.flag == Flag::Bare);
+    let key = if is_bare { name } else { name.strip_prefix("zookeeper.")? };
+    let is_of_logger = LOGGERS.iter().any(|family| key.starts_with(family)) && keys::find(key).is_none();
     (!is_of_logger).then_some((key, value))
 }
 
-fn is_file_only(key: &str) -> bool {
-    let families = ["server.", "group", "weight", "quorum.auth.", "metricsProvider.", "jvm.pause."];
-    FILE_ONLY.contains(&key) || families.iter().any(|family| key.starts_with(family))
+fn is_file_only(name: &str) -> bool {
+    keys::find(name).is_some_and(|key| key.flag == Flag::Never)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+
+    /// Whether the server starts with these flags, and with these keys in its own configuration.
+    fn starts(flags: &Flags, own_keys: &[&str]) -> bool {
+        let mut settings = Settings::default();
+        flags.settings().for_each(|(key, value, place)| settings.add(key, value, place));
+        own_keys.iter().for_each(|key| settings.add(key, "false", Location::CommandLine));
+        flags.check_protections(&settings).is_ok()
+    }
 
     fn variables(pairs: &[(&str, &str)]) -> Variables {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -348,11 +286,14 @@ mod tests {
     fn protective_flags_without_an_effect_are_refused() {
         for flag in ["-Dzookeeper.sslQuorum=true", "-Dzookeeper.quorum.auth.enableSasl=true", CHECK_REVOCATION] {
             let flags = read(&[("KAFKA_OPTS", flag)]);
-            assert!(flags.check_protections(|_| false).is_err(), "{flag}");
-            assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
+            assert!(!starts(&flags, &[]), "{flag}");
+            assert!(
+                starts(&flags, &["sslQuorum", "quorum.auth.enableSasl", "ssl.crl", "ssl.quorum.crl"]),
+                "zoo.cfg decides"
+            );
         }
-        assert!(read(&[("JDK_JAVA_OPTIONS", "@flags")]).check_protections(|_| true).is_err());
-        assert!(read(&[("JVMFLAGS", "-Dzookeeper.sslQuorum=false")]).check_protections(|_| false).is_ok());
+        assert!(!starts(&read(&[("JDK_JAVA_OPTIONS", "@flags")]), &[]));
+        assert!(starts(&read(&[("JVMFLAGS", "-Dzookeeper.sslQuorum=false")]), &[]));
     }
 
     #[test]
@@ -407,27 +348,69 @@ mod tests {
         assert!(notices[1].key == "-javaagent" && notices[1].text.contains("mntr"), "{notices:?}");
     }
 
+    /// The flags of a java.env. Beside it, the file `more` adds `flag`.
+    fn of_script(script: &str, flag: &str) -> Flags {
+        let folder = tempfile::tempdir().expect("a folder");
+        fs::write(folder.path().join("java.env"), script.replace("FLAG ", &format!("{flag} "))).expect("written");
+        fs::write(folder.path().join("more"), format!("JVMFLAGS=\"$JVMFLAGS {flag}\"")).expect("written");
+        Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new()).expect("readable")
+    }
+
     #[test]
-    fn security_flag_on_a_line_that_needs_a_shell_is_never_silently_dropped() {
+    fn a_protection_in_a_script_is_applied_or_refused() {
+        let applied = [
+            r#"JVMFLAGS="-Xloggc:/gc-$(date "+%s %N").log -Djute.maxbuffer=`cat x` FLAG ""#,
+            ". $ZOOCFGDIR/more",
+            "ulimit -n 9\nsource \"${ZOOCFGDIR}/more\"\nif true; then JVMFLAGS=\"$JVMFLAGS -Xmx1g\"; fi",
+            "f() {\n return\n}\nJVMFLAGS=FLAG ",
+        ];
+        let refused = [
+            "if true; then\n JVMFLAGS=FLAG \nfi",
+            "if a; then if b; then c; fi; JVMFLAGS=FLAG ; fi",
+            "[ -f x ] && MORE=FLAG \nJVMFLAGS=$MORE",
+            "[ -f $ZOOCFGDIR/more ] && . $ZOOCFGDIR/more",
+            "case $A in a) . $ZOOCFGDIR/more;; esac",
+            "for file in $ZOOCFGDIR/*; do . $file; done",
+            ". $(dirname $0)/more",
+            ". $ZOOCFGDIR/java.env",
+            "JVMFLAGS=\"-Xmx1g $(cat flags)\"",
+            "read -r MORE <flags\nJVMFLAGS=$MORE",
+            "ALL=(\n FLAG \n)\nJVMFLAGS=${ALL[*]}",
+            "declare -x JVMFLAGS=FLAG ",
+            "eval \"$(secrets)\"",
+            "[ -z \"$A\" ] && return\nJVMFLAGS=FLAG ",
+        ];
+        let keys = keys::DECLARED.iter().filter(|key| key.flag != Flag::Never && protections::may_protect(**key, "x"));
+        for key in keys {
+            let flag = format!("-Dzookeeper.{}=x", key.name);
+            for script in applied {
+                let flags = of_script(script, &flag);
+                assert!(flags.settings().any(|(name, ..)| name == key.name) && starts(&flags, &[]), "{flag}: {script}");
+            }
+            for script in refused {
+                assert!(!starts(&of_script(script, &flag), &[]), "{flag}: {script}");
+            }
+            assert!(starts(&of_script(refused[0], &flag), &[key.name]), "zoo.cfg decides");
+        }
+    }
+
+    #[test]
+    fn a_value_that_needs_a_shell_matters_only_for_a_protection() {
         let flag = "-Dzookeeper.sessionRequireClientSASLAuth";
-        for (script, applies, is_refused) in [
+        for (script, is_refused) in [
+            (format!("JVMFLAGS={flag}=$(cat x)"), true),
+            (format!("ON=false\nif a; then ON=true; fi\nJVMFLAGS={flag}=$ON"), true),
+            (format!("JVMFLAGS={flag}=false\nif a; then JVMFLAGS={flag}=true; fi"), true),
+            (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false),
+            (format!("ulimit -n 9\n# JVMFLAGS={flag}=true"), false),
+            (format!("UNUSED={flag}=true"), false),
             (
-                format!("JVMFLAGS=\"-Xloggc:/gc-$(date \"+%s %N\").log -Djute.maxbuffer=`cat x` {flag}=true\""),
-                true,
+                "if a; then HEAP=9; GC=-Xlog:gc; fi\nJVMFLAGS=\"-Xmx${HEAP}g $GC -Dzookeeper.snapCount=$HEAP\"".into(),
                 false,
             ),
-            (format!("JVMFLAGS={flag}=$(cat x)"), false, true),
-            (format!("if true; then\n JVMFLAGS={flag}=true\nfi"), false, true),
-            (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false, false),
-            (format!("ulimit -n 9\n# JVMFLAGS={flag}=true"), false, false),
-            (format!("UNUSED={flag}=true"), false, false),
+            ("[ -f /nowhere/else ] && . /nowhere/else".into(), false),
         ] {
-            let folder = tempfile::tempdir().expect("a folder");
-            fs::write(folder.path().join("java.env"), &script).expect("written");
-            let flags = Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new()).expect("readable");
-            assert_eq!(flags.settings().count(), usize::from(applies), "{script}");
-            assert_eq!(flags.check_protections(|_| applies).is_err(), is_refused, "{script}");
-            assert!(flags.check_protections(|_| true).is_ok(), "zoo.cfg decides");
+            assert_eq!(starts(&of_script(&script, ""), &[]), !is_refused, "{script}");
         }
     }
 

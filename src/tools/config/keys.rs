@@ -1,10 +1,25 @@
-//! Lists every configuration key of Apache ZooKeeper, and whether this server applies or ignores it.
+//! All configuration keys: those that the topics declare, and those of Apache ZooKeeper that this server ignores.
 //!
-//! Keys are looked up without the `zookeeper.` prefix. The list has the keys in Apache's administrator's guide, plus
-//! the other properties that Apache's code reads (3.9 and master). Any other key is unknown both to Apache's server and
-//! to this one.
+//! Keys are looked up without the `zookeeper.` prefix. The ignored ones are from Apache's administrator's guide, and
+//! from its code (3.9 and master). Any other key is unknown both to Apache's server and to this one.
 
+use std::sync::LazyLock;
+
+use super::key::Key;
 use super::notices::NoticeKind;
+use super::{
+    access, audit, backup, client, console, cores, credentials, ensemble, http, listen, members, quorum, quorum_tls,
+    sasl, security, session, sharing, storage, throttling, tls, tree,
+};
+
+/// The keys that have an effect.
+pub(super) static DECLARED: LazyLock<Vec<Key>> = LazyLock::new(|| {
+    let server = [storage::KEYS, session::KEYS, tree::KEYS, cores::KEYS, backup::KEYS, audit::KEYS];
+    let clients = [listen::KEYS, client::KEYS, throttling::KEYS, sharing::KEYS, http::KEYS, console::KEYS];
+    let ensemble = [ensemble::KEYS, members::KEYS, quorum::KEYS, quorum_tls::KEYS];
+    let security = [access::KEYS, security::KEYS, sasl::KEYS, credentials::KEYS];
+    server.into_iter().chain(clients).chain(ensemble).chain(security).flatten().copied().chain(tls::keys()).collect()
+});
 
 /// The effect that a configuration key has on this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,257 +32,38 @@ pub(super) enum Effect {
     NoneUnlessFalse(NoticeKind),
 }
 
-/// Returns the effect that setting `key` has on this server. `key` must not have the `zookeeper.` prefix.
-pub(super) fn effect(key: &str) -> Effect {
-    if APPLIED.contains(&key) {
-        return Effect::Applied;
-    }
-    if explanation(key).is_some() {
-        return Effect::None(NoticeKind::ApacheOnly);
-    }
-    for (kind, keys) in [
-        (NoticeKind::Unprotected, UNPROTECTED),
-        (NoticeKind::NotBuilt, NOT_BUILT),
-        (NoticeKind::ApacheOnly, APACHE_ONLY),
-    ] {
-        let known = keys.iter().any(|known| match known.strip_suffix('*') {
-            Some(prefix) => key.starts_with(prefix),
-            None => key == *known,
-        });
-        if known {
-            return match kind {
-                NoticeKind::Unprotected | NoticeKind::NotBuilt => Effect::NoneUnlessFalse(kind),
-                _ => Effect::None(kind),
-            };
-        }
-    }
-    let families = ["server.", "group", "weight", "authProvider.", "superUser.", "zoo.limit."];
-    if key == "superUser" || families.iter().any(|family| key.starts_with(family)) {
-        return Effect::Applied;
-    }
-    Effect::None(NoticeKind::Unknown)
+/// The declaration of a key that has an effect. `name` must not have the `zookeeper.` prefix.
+pub(super) fn find(name: &str) -> Option<Key> {
+    // `server.realm` and `server.principal` are no members.
+    let own = DECLARED.iter().find(|key| key.name == name);
+    own.or_else(|| DECLARED.iter().find(|key| key.matches(name) && !NOT_BUILT.contains(&name))).copied()
 }
 
-/// All known keys, except wildcard patterns.
+/// Returns the effect that setting `name` has on this server.
+pub(super) fn effect(name: &str) -> Effect {
+    let is_in = |list: &[&str]| {
+        list.iter().any(|known| known.strip_suffix('*').map_or(name == *known, |prefix| name.starts_with(prefix)))
+    };
+    match find(name) {
+        Some(_) => Effect::Applied,
+        None if explanation(name).is_some() || is_in(APACHE_ONLY) => Effect::None(NoticeKind::ApacheOnly),
+        None if is_in(UNPROTECTED) => Effect::NoneUnlessFalse(NoticeKind::Unprotected),
+        None if is_in(NOT_BUILT) => Effect::NoneUnlessFalse(NoticeKind::NotBuilt),
+        None => Effect::None(NoticeKind::Unknown),
+    }
+}
+
+/// All known keys, except families and wildcard patterns.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    let lists =
-        [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().chain(EXPLAINED.iter().map(|(keys, _)| *keys));
-    lists.flatten().copied().filter(|key| !key.ends_with('*'))
+    let ignored = [UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().chain(EXPLAINED.iter().map(|(keys, _)| *keys));
+    let declared = DECLARED.iter().filter(|key| key.family().is_none()).map(|key| key.name);
+    declared.chain(ignored.flatten().copied().filter(|key| !key.ends_with('*')))
 }
 
 /// Why this server needs no `key`, if the operator may wonder.
 pub(super) fn explanation(key: &str) -> Option<&'static str> {
     EXPLAINED.iter().find(|(keys, _)| keys.contains(&key)).map(|(_, why)| *why)
 }
-
-/// Keys that `load` reads. A test checks that it reads exactly these.
-pub(super) const APPLIED: &[&str] = &[
-    // Keys of Apache's server.
-    "4lw.commands.whitelist",
-    "DigestAuthenticationProvider.digestAlg",
-    "DigestAuthenticationProvider.enabled",
-    "DigestAuthenticationProvider.superDigest",
-    "IPAuthenticationProvider.usexforwardedfor",
-    "SASLAuthenticationProvider.superPassword",
-    "X509AuthenticationProvider.superUser",
-    "admin.commandURL",
-    "admin.console.browse",
-    "admin.console.hosts",
-    "admin.console.members",
-    "admin.console.write",
-    "admin.enableServer",
-    "admin.forceHttps",
-    "admin.idleTimeout",
-    "admin.needClientAuth",
-    "admin.portUnification",
-    "admin.rateLimiterIntervalInMS",
-    "admin.restore.enabled",
-    "admin.serverAddress",
-    "admin.serverPort",
-    "admin.snapshot.enabled",
-    "allowSaslFailedClients",
-    "audit.enable",
-    "auditlog.file",
-    "autopurge.purgeInterval",
-    "autopurge.snapRetainCount",
-    "client.certReload",
-    "client.portUnification",
-    "clientPort",
-    "clientPortAddress",
-    "clientPortListenBacklog",
-    "closeSessionTxn.enabled",
-    "cnxTimeout",
-    "commitLogCount",
-    "connectToLearnerMasterLimit",
-    "connection_throttle_decrease_ratio",
-    "connection_throttle_drop_decrease",
-    "connection_throttle_drop_increase",
-    "connection_throttle_fill_count",
-    "connection_throttle_fill_time",
-    "connection_throttle_freeze_time",
-    "connection_throttle_global_session_weight",
-    "connection_throttle_local_session_weight",
-    "connection_throttle_renew_session_weight",
-    "connection_throttle_tokens",
-    "connection_throttle_weight_enabled",
-    "dataDir",
-    "dataLogDir",
-    "datadir.autocreate",
-    "db.autocreate",
-    "digest.enabled",
-    "dynamicConfigFile",
-    "electionAlg",
-    "electionPortBindRetry",
-    "emulate353TTLNodes",
-    "enforce.auth.enabled",
-    "enforce.auth.schemes",
-    "enforceQuota",
-    "ensembleAuthName",
-    "extendedTypesEnabled",
-    "fastleader.maxNotificationInterval",
-    "fastleader.minNotificationInterval",
-    "forceSnapshotSync",
-    "forceSync",
-    "fsync.warningthresholdms",
-    "initLimit",
-    "java.security.auth.login.config",
-    "java.security.krb5.conf",
-    "jute.maxbuffer",
-    "kerberos.removeHostFromPrincipal",
-    "kerberos.removeRealmFromPrincipal",
-    "leader.maxTimeToWaitForEpoch",
-    "leaderConnectDelayDuringRetryMs",
-    "leaderServes",
-    "letAnySaslUserDoX",
-    "localSessionsEnabled",
-    "localSessionsUpgradingEnabled",
-    "log.dir",
-    "maxClientCnxns",
-    "maxCnxns",
-    "maxSessionTimeout",
-    "metricsProvider.className",
-    "metricsProvider.exportJvmInfo",
-    "metricsProvider.httpHost",
-    "metricsProvider.httpPort",
-    "metricsProvider.httpsPort",
-    "metricsProvider.ssl.ciphersuites",
-    "metricsProvider.ssl.enabledProtocols",
-    "metricsProvider.ssl.keyStore.location",
-    "metricsProvider.ssl.keyStore.password",
-    "metricsProvider.ssl.keyStore.passwordPath",
-    "metricsProvider.ssl.keyStore.type",
-    "metricsProvider.ssl.need.client.auth",
-    "metricsProvider.ssl.protocol",
-    "metricsProvider.ssl.trustStore.location",
-    "metricsProvider.ssl.trustStore.password",
-    "metricsProvider.ssl.trustStore.passwordPath",
-    "metricsProvider.ssl.trustStore.type",
-    "metricsProvider.ssl.want.client.auth",
-    "minSessionTimeout",
-    "multiAddress.enabled",
-    "multiRead.maxOps",
-    "multiRead.maxResponseBytes",
-    "netty.server.outstandingHandshake.limit",
-    "nio.sessionlessCnxnTimeout",
-    "observerMasterPort",
-    "oraclePath",
-    "peerType",
-    "portUnification",
-    "preAllocSize",
-    "quorum.auth.enableSasl",
-    "quorum.auth.kerberos.servicePrincipal",
-    "quorum.auth.learner.saslLoginContext",
-    "quorum.auth.learnerRequireSasl",
-    "quorum.auth.server.saslLoginContext",
-    "quorum.auth.serverRequireSasl",
-    "quorumCnxnTimeoutMs",
-    "quorumListenOnAllIPs",
-    "readonlymode.enabled",
-    "reconfigEnabled",
-    "sasl.serverconfig",
-    "secureClientPort",
-    "secureClientPortAddress",
-    "security.auth_to_local",
-    "server.realm",
-    "sessionRequireClientSASLAuth",
-    "skipACL",
-    "snapCount",
-    "snapSizeLimitInKb",
-    "snapshot.trust.empty",
-    "ssl.allowReverseDnsLookup",
-    "ssl.authProvider",
-    "ssl.ciphersuites",
-    "ssl.clientAuth",
-    "ssl.clientHostnameVerification",
-    "ssl.context.supplier.class",
-    "ssl.crl",
-    "ssl.enabledProtocols",
-    "ssl.hostnameVerification",
-    "ssl.keyStore.location",
-    "ssl.keyStore.password",
-    "ssl.keyStore.passwordPath",
-    "ssl.keyStore.type",
-    "ssl.ocsp",
-    "ssl.protocol",
-    "ssl.quorum.authProvider",
-    "ssl.quorum.ciphersuites",
-    "ssl.quorum.clientAuth",
-    "ssl.quorum.context.supplier.class",
-    "ssl.quorum.crl",
-    "ssl.quorum.enabledProtocols",
-    "ssl.quorum.allowReverseDnsLookup",
-    "ssl.quorum.clientHostnameVerification",
-    "ssl.quorum.handshakeDetectionTimeoutMillis",
-    "ssl.quorum.hostnameVerification",
-    "ssl.quorum.keyStore.location",
-    "ssl.quorum.keyStore.password",
-    "ssl.quorum.keyStore.passwordPath",
-    "ssl.quorum.keyStore.type",
-    "ssl.quorum.ocsp",
-    "ssl.quorum.protocol",
-    "ssl.quorum.trustStore.location",
-    "ssl.quorum.trustStore.password",
-    "ssl.quorum.trustStore.passwordPath",
-    "ssl.quorum.trustStore.type",
-    "ssl.trustStore.location",
-    "ssl.trustStore.password",
-    "ssl.trustStore.passwordPath",
-    "ssl.trustStore.type",
-    "sslQuorum",
-    "sslQuorumReloadCertFiles",
-    "standaloneEnabled",
-    "syncLimit",
-    "throttled_op_wait_time",
-    "tickTime",
-    "txnLogSizeLimitInKb",
-    "version",
-    "znode.container.checkIntervalMs",
-    "znode.container.maxNeverUsedIntervalMs",
-    "znode.container.maxPerMinute",
-    // Keys specific to this server.
-    "zoo.audit.format",
-    "zoo.audit.maxBackups",
-    "zoo.audit.maxFileSizeInKb",
-    "zoo.audit.output",
-    "zoo.audit.queueSizeInKb",
-    "zoo.backup.hold",
-    "zoo.backup.interval",
-    "zoo.backup.keep",
-    "zoo.backup.store",
-    "zoo.clientMaxBuffer",
-    "zoo.failover",
-    "zoo.fairShare",
-    "zoo.io",
-    "zoo.keeperExtensions",
-    "zoo.log.core",
-    "zoo.pin",
-    "zoo.replica.core",
-    "zoo.scrub.interval",
-    "zoo.sessionPasswords",
-    "zoo.shard.cores",
-    "zoo.shards",
-    "zoo.spin",
-];
 
 /// Security settings that this server ignores. Do not list a setting here if ignoring it would let clients bypass a
 /// check that the operator configured. Such a setting must either take effect or cause an error (see `load`).
@@ -472,37 +268,31 @@ mod tests {
 
     #[test]
     fn each_key_appears_in_only_one_list() {
-        let mut all: Vec<_> = [APPLIED, UNPROTECTED, NOT_BUILT, APACHE_ONLY].into_iter().flatten().collect();
-        all.extend(EXPLAINED.iter().flat_map(|(keys, _)| *keys));
+        let mut all: Vec<_> = known_keys().collect();
         all.sort();
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
-    /// These keys have an effect, but `APPLIED` does not list them. The function `effect` handles them as special
-    /// cases.
-    const FAMILIES: &[&str] =
-        &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N", "zoo.limit.N"];
-
-    /// The first column of every table in the configuration guide.
-    fn documented_keys() -> Vec<&'static str> {
-        let guide = include_str!("../../guide/configuration.md");
-        guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect()
+    /// The first two columns of every table in the configuration guide.
+    fn documented() -> Vec<(&'static str, &'static str)> {
+        let row = |line: &'static str| {
+            let (name, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
+            Some((name, rest.split(" |").next()?.trim_matches('`')))
+        };
+        include_str!("../../guide/configuration.md").lines().filter_map(row).collect()
     }
 
     #[test]
-    fn the_guide_lists_every_key_with_an_effect_once() {
-        let documented = documented_keys();
-        for key in APPLIED.iter().chain(FAMILIES) {
-            let rows = documented.iter().filter(|other| *other == key).count();
-            assert_eq!(rows, 1, "src/guide/configuration.md needs exactly one row for {key}");
+    fn the_guide_lists_every_declared_key_once_with_its_default() {
+        let documented = documented();
+        for key in DECLARED.iter() {
+            let rows: Vec<_> = documented.iter().filter(|(name, _)| *name == key.name).collect();
+            let [(_, stated)] = rows[..] else { panic!("src/guide/configuration.md needs one row for {}", key.name) };
+            // The guide describes a default in words if it depends on other keys.
+            let is_value = stated.parse::<f64>().is_ok() || stated.parse::<bool>().is_ok();
+            assert_eq!(key.default, (key.default.is_some() || is_value).then_some(*stated), "{}", key.name);
         }
-    }
-
-    #[test]
-    fn the_guide_lists_only_keys_with_an_effect() {
-        for key in documented_keys() {
-            assert_eq!(effect(key), Effect::Applied, "src/guide/configuration.md lists {key}, which has no effect");
-        }
+        assert_eq!(documented.len(), DECLARED.len(), "the guide lists a key that has no effect");
     }
 
     #[test]

@@ -1,14 +1,22 @@
 //! The addresses on which the server listens for clients.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use zoo_core::quorum::HostPort;
-use zoo_runtime::rt::resolver;
+use zoo_runtime::rt::{process, resolver};
 
 use super::ensemble::MemberLine;
 use super::error::{ConfigError, ErrorKind};
+use super::key::{Key, Protection, declare, key};
 use super::settings::{Setting, Settings};
+
+declare! {
+    PORT = key("clientPort").access().file_only();
+    ADDRESS = key("clientPortAddress").protects(Protection::Address).file_only();
+    SECURE_PORT = key("secureClientPort").access().file_only();
+    SECURE_ADDRESS = key("secureClientPortAddress").protects(Protection::Address).file_only();
+}
 
 /// An address of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +56,23 @@ pub struct Listen {
     pub port: u16,
 }
 
+impl Listen {
+    /// The IPv6 wildcard is preferred if the machine supports IPv6, because it also accepts IPv4 connections.
+    pub(super) fn address(self) -> SocketAddr {
+        match self.host {
+            Some(host) => host.with_port(self.port),
+            None if process::has_ipv6() => (Ipv6Addr::UNSPECIFIED, self.port).into(),
+            None => (Ipv4Addr::UNSPECIFIED, self.port).into(),
+        }
+    }
+}
+
+impl From<SocketAddr> for Listen {
+    fn from(address: SocketAddr) -> Self {
+        Self { host: Some(Host::from(address)).filter(|host| !host.ip.is_unspecified()), port: address.port() }
+    }
+}
+
 /// Formats as `host:port`, where the host `*` means all interfaces.
 impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -58,56 +83,27 @@ impl fmt::Display for Listen {
     }
 }
 
-/// Reads `clientPort` and `clientPortAddress`, and their TLS counterparts.
-pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Listen>), ConfigError> {
-    let pair = |settings: &mut Settings, port: &'static str, address: &'static str| {
-        let number = settings.int(port, "use a TCP port, e.g. 2181")?;
-        let host = settings.text(address);
-        let Some(number) = number else {
-            return match host {
-                None => Ok(None),
-                Some(host) => Err(ConfigError::new(
-                    ErrorKind::Conflict,
-                    format!("is set but {port} is not"),
-                    format!("set {port} too"),
-                )
-                .key(address)
-                .at(Some(host.place))),
-            };
-        };
-        listen(settings, port, number, host).map(Some)
-    };
-    let plain = pair(settings, "clientPort", "clientPortAddress")?;
-    Ok((plain, pair(settings, "secureClientPort", "secureClientPortAddress")?))
+/// Reads an address that exists only if its port is set.
+pub(super) fn read(settings: &mut Settings, [address, port]: [Key; 2]) -> Result<Option<Listen>, ConfigError> {
+    match (settings.text(port), settings.text(address)) {
+        (Some(port), host) => listen(&port, host, "2181").map(Some),
+        (None, None) => Ok(None),
+        (None, Some(host)) => {
+            let port = port.name;
+            Err(host.error(ErrorKind::Conflict, format!("is set but {port} is not"), format!("set {port} too")))
+        }
+    }
 }
 
-/// Reads a listen address from the two keys `address` and `port`. Both keys are optional: the defaults are all
-/// interfaces and `default_port`.
-pub(super) fn read_with_default(
-    settings: &mut Settings,
-    [address, port]: [&'static str; 2],
-    default_port: u16,
-) -> Result<Listen, ConfigError> {
-    let number = settings.int(port, &format!("use a TCP port, e.g. {default_port}"))?;
-    let host = settings.text(address);
-    listen(settings, port, number.unwrap_or_else(|| default_port.into()), host)
+/// Reads an address whose port is set or has a default.
+pub(super) fn read_with_default(settings: &mut Settings, [address, port]: [Key; 2]) -> Result<Listen, ConfigError> {
+    listen(&settings.get(port), settings.text(address), port.default.unwrap_or("7443"))
 }
 
-/// Builds a listen address from the port `number` and `host`. Fails if `number` is not a valid TCP port, or if `host`
-/// cannot be resolved.
-///
-/// `port` is the name of the setting that `number` came from, such as `clientPort`. It is used only for the error
-/// message.
-fn listen(
-    settings: &mut Settings,
-    port: &'static str,
-    number: i32,
-    host: Option<Setting>,
-) -> Result<Listen, ConfigError> {
-    let port = u16::try_from(number).map_err(|_| {
-        let setting = settings.text(port).expect("a default is a valid port");
-        setting.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535")
-    })?;
+fn listen(port: &Setting, host: Option<Setting>, example: &str) -> Result<Listen, ConfigError> {
+    let number = port.int(&format!("use a TCP port, e.g. {example}"))?;
+    let port = u16::try_from(number)
+        .map_err(|_| port.refuse(format!("{number} is not a TCP port"), "use a number from 0 to 65535"))?;
     let host = match host {
         None => None,
         Some(host) => resolve(&host.value)

@@ -4,30 +4,32 @@
 //! `ServerConfig.parse`, `ZooKeeperServerMain`, and the classes that read the system properties.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use zoo_runtime::rt::backend::Choice;
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::PeerType;
+use zoo_runtime::admin::status::MemberStatus;
+use zoo_runtime::server::options::Options;
 
-use super::access::AccessConfig;
 use super::audit::AuditConfig;
-use super::backup::BackupConfig;
-use super::client::ClientConfig;
-use super::cores::{Cores, Machine};
+use super::cores::Machine;
+use super::credentials::Monitors;
 use super::ensemble::{MemberLine, is_member_key};
 use super::env_file::Variables;
 use super::error::{ConfigError, ErrorKind, Location};
-use super::http::HttpConfig;
 use super::jvm_flags::Flags;
 use super::listen::Listen;
-use super::members::MemberLines;
+use super::members::{self, MemberLines};
 use super::my_id::read_my_id;
 use super::notices::{Notice, NoticeKind, Notices};
 use super::properties_file::read_properties;
 use super::quorum::{self, Participation, QuorumConfig};
-use super::session::SessionConfig;
 use super::settings::Settings;
-use super::storage::StorageConfig;
-use super::tree::TreeConfig;
-use super::{Config, listen, protections, security};
+use super::storage::{self, Folders};
+use super::{
+    Config, access, backup, client, cores, disclosure, http, ignored, listen, protections, quorum_tls, sasl, security,
+    session, sharing, throttling, tls, tree,
+};
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,15 @@ pub enum Source {
     },
 }
 
+impl Source {
+    fn file(&self) -> Option<&Path> {
+        if let Self::File(path) = self { Some(path) } else { None }
+    }
+}
+
+/// The server id in the session ids of a standalone server. As in Apache, it does not depend on `myid`.
+const STANDALONE_ID: ServerId = ServerId(1);
+
 /// The client port if there is no configuration file.
 const PORT_DEFAULT: &str = "2181";
 
@@ -69,17 +80,37 @@ pub fn load_with_environment(
     overrides: &[(String, String)],
     machine: &Machine,
 ) -> Result<Config, ConfigError> {
+    let (mut settings, lines, flags) = collect(source, environment, overrides)?;
+    let dropped = flags.check_protections(&settings).err();
+    let config = protections::check(&settings).and_then(|()| assemble(&mut settings, lines, source.file(), machine));
+    let mut config = config.map_err(|error| dropped.clone().unwrap_or_else(|| ignored::explain(error, &settings)))?;
+    ignored::notice(&mut settings, config.quorum.is_none());
+    #[cfg(test)]
+    tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
+    (config.notices, config.dropped_protection) = (Notices(settings.notices), dropped);
+    Ok(config)
+}
+
+/// Reads only the folders. Unlike [`load()`], this needs neither `myid` nor access to key stores.
+pub fn load_folders(source: &Source, overrides: &[(String, String)]) -> Result<Folders, ConfigError> {
     let mut settings = Settings::default();
-    let file = match source {
-        Source::File(path) => Some(path.as_path()),
-        Source::Default | Source::Arguments { .. } => None,
-    };
-    let flags = Flags::read(environment, file.and_then(Path::parent), &mut settings.notices)?;
+    read_source(source, &mut settings, &mut Vec::new())?;
+    overrides.iter().for_each(|(key, value)| settings.add(key, value, Location::CommandLine));
+    Folders::read(&mut settings).map_err(|error| ignored::explain(error, &settings))
+}
+
+/// Collects the settings of all sources.
+fn collect(
+    source: &Source,
+    environment: &Variables,
+    overrides: &[(String, String)],
+) -> Result<(Settings, Vec<MemberLine>, Flags), ConfigError> {
+    let (mut settings, mut member_lines) = (Settings::default(), Vec::new());
+    let flags = Flags::read(environment, source.file().and_then(Path::parent), &mut settings.notices)?;
     for (key, value, place) in flags.settings() {
         settings.add(key, value, place);
     }
     settings.properties = flags.system_properties();
-    let mut member_lines = Vec::new();
     read_source(source, &mut settings, &mut member_lines)?;
     for (key, value) in overrides {
         if is_member_key(key) {
@@ -87,19 +118,7 @@ pub fn load_with_environment(
         }
         settings.add(key, value, Location::CommandLine);
     }
-    flags.check_protections(|wanted| settings.iter().any(|(key, _)| key == wanted))?;
-    protections::check(&settings)?;
-    assemble(settings, member_lines, file, machine)
-}
-
-/// Reads only the storage settings. Unlike [`load()`], this needs neither `myid` nor access to key stores.
-pub fn load_storage(source: &Source, overrides: &[(String, String)]) -> Result<StorageConfig, ConfigError> {
-    let mut settings = Settings::default();
-    read_source(source, &mut settings, &mut Vec::new())?;
-    for (key, value) in overrides {
-        settings.add(key, value, Location::CommandLine);
-    }
-    StorageConfig::read(&mut settings)
+    Ok((settings, member_lines, flags))
 }
 
 fn read_source(
@@ -152,109 +171,139 @@ fn read_source(
 }
 
 /// The client port on which a server reports its state: the plaintext port if it has one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientPort {
-    /// `clientPort`, or the port in the server's own `server.N` line.
-    Plain(Listen),
-    /// `secureClientPort`.
-    Secure(Listen),
+#[derive(Clone, Debug)]
+pub struct OwnPort {
+    /// Its address.
+    pub listen: Listen,
+    /// For a TLS port: the server's stores, as properties of a client.
+    pub stores: Option<[Vec<(String, String)>; 2]>,
 }
 
-/// Finds the client port of the server that `file` configures. Unlike [`load()`], this reads no key stores and no JAAS
+/// Finds the client port of the server with this configuration. Unlike [`load()`], this reads no key stores and no JAAS
 /// file, which often only the server's user may read.
-pub fn client_port(file: &Path) -> Result<ClientPort, ConfigError> {
-    let (mut settings, mut lines) = (Settings::default(), Vec::new());
-    read_source(&Source::File(file.to_owned()), &mut settings, &mut lines)?;
-    read_basics(&mut settings, lines, Some(file))?.client_port(&settings)
+pub fn own_port(
+    source: &Source,
+    environment: &Variables,
+    overrides: &[(String, String)],
+) -> Result<OwnPort, ConfigError> {
+    // The same goes for java.env.
+    let (mut settings, lines) =
+        collect(source, environment, overrides).map(|(all, lines, _)| (all, lines)).or_else(|_| {
+            let (mut settings, mut lines) = (Settings::default(), Vec::new());
+            read_source(source, &mut settings, &mut lines).map(|()| (settings, lines))
+        })?;
+    let basics =
+        read_basics(&mut settings, lines, source.file()).map_err(|error| ignored::explain(error, &settings))?;
+    let Options { listen, secure_listen, .. } = basics.options;
+    let stores = listen.is_none().then(|| tls::client_stores(&mut settings));
+    Ok(OwnPort { listen: listen.or(secure_listen).expect("the server has a client port").into(), stores })
 }
 
 /// The topics that determine the server's identity and its client ports.
 struct Basics {
-    storage: StorageConfig,
+    options: Options,
+    folders: Folders,
     my_id: Option<i64>,
-    session: SessionConfig,
     quorum: Option<QuorumConfig>,
-    listen: Option<Listen>,
-    secure_listen: Option<Listen>,
-}
-
-impl Basics {
-    fn client_port(&self, settings: &Settings) -> Result<ClientPort, ConfigError> {
-        let port = self.listen.map(ClientPort::Plain).or_else(|| self.secure_listen.map(ClientPort::Secure));
-        port.ok_or_else(|| {
-            settings.missing("clientPort", "is not set, so no client could connect", "set it: clientPort=2181")
-        })
-    }
 }
 
 fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Path>) -> Result<Basics, ConfigError> {
-    let storage = StorageConfig::read(settings)?;
-    let my_id = read_my_id(&storage.data_dir)?;
-    let lines = MemberLines::read(settings, lines, &storage.data_dir, file)?;
-    let (static_listen, secure_listen) = listen::read(settings)?;
-    let session = SessionConfig::read(settings)?;
-    let Participation { quorum, own_address } = quorum::read(settings, &lines, file, my_id, session.tick_ms)?;
-    let listen = match own_address {
-        Some((own, line)) => {
-            Some(listen::client_address(&own, static_listen.filter(|_| !lines.is_in_data_dir()), &line)?)
-        }
-        None => static_listen,
-    };
-    Ok(Basics { storage, my_id, session, quorum, listen, secure_listen })
+    let folders = Folders::read(settings)?;
+    let layout = folders.layout();
+    let mut options =
+        Options { log_folder: layout.log, server_id: STANDALONE_ID, ..Options::in_folder(&layout.snapshots) };
+    storage::read(settings, &mut options)?;
+    let my_id = read_my_id(&folders.data_dir)?;
+    let lines = MemberLines::read(settings, lines, &folders.data_dir, file)?;
+    options.pipeline.reconfig_enabled = settings.boolean(members::RECONFIG)?;
+    let mut plain = listen::read(settings, [listen::ADDRESS, listen::PORT])?;
+    options.secure_listen = listen::read(settings, [listen::SECURE_ADDRESS, listen::SECURE_PORT])?.map(Listen::address);
+    session::read(settings, &mut options)?;
+    let Participation { quorum, own_address } = quorum::read(settings, &lines, file, my_id, &mut options)?;
+    if let Some((own, line)) = own_address {
+        plain = Some(listen::client_address(&own, plain.filter(|_| !lines.is_in_data_dir()), &line)?);
+    }
+    options.listen = plain.map(Listen::address);
+    if options.listen.or(options.secure_listen).is_none() {
+        return Err(settings.missing(
+            listen::PORT,
+            "is not set, so no client could connect",
+            "set it: clientPort=2181",
+        ));
+    }
+    Ok(Basics { options, folders, my_id, quorum })
 }
 
 fn assemble(
-    mut settings: Settings,
+    settings: &mut Settings,
     lines: Vec<MemberLine>,
     file: Option<&Path>,
     machine: &Machine,
 ) -> Result<Config, ConfigError> {
-    let basics = read_basics(&mut settings, lines, file)?;
-    basics.client_port(&settings)?;
-    let Basics { storage, my_id, session, quorum, listen, secure_listen } = basics;
-    let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
-    let security = security::load(&mut settings, secure_listen, quorum.is_some())?;
-    let access = AccessConfig::read(&mut settings, &security)?;
-    let http = HttpConfig::read(&mut settings, file)?;
-    let audit = AuditConfig::read(&mut settings)?;
-    let backup = BackupConfig::read(&mut settings, &storage)?;
-    let tree = TreeConfig::read(&mut settings)?;
-    let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
-    let io = read_io(&mut settings)?;
-    if tree.extended_types && my_id.is_some_and(|id| id > 254) {
-        return Err(ConfigError::new(
-            ErrorKind::Conflict,
-            format!("server id {} is too large for extendedTypesEnabled=true", my_id.unwrap_or_default()),
-            "use an id of at most 254 in myid",
-        ));
+    let Basics { options: mut server, folders, my_id, quorum } = read_basics(settings, lines, file)?;
+    let mut monitors = Monitors::read(settings, server.credentials.clone())?;
+    quorum_tls::read(settings, &mut monitors, &mut server)?;
+    tree::read(settings, &mut server);
+    client::read(settings, &mut server)?;
+    throttling::read(settings, &mut server.shard.core);
+    sharing::read(settings, &mut server.shard.core)?;
+    security::read(settings, &mut monitors, &mut server)?;
+    let pending_krb5_conf = sasl::read(settings, &mut server)?;
+    monitors.add_peer_login(&server);
+    access::read(settings, &mut server)?;
+    let mut http = http::read(settings, &mut monitors, &folders, &server)?;
+    disclosure::disclose(file, settings, &mut http.commands);
+    server.shard.is_inspected = http.admin.is_some() || http.metrics.is_some() || http.secure_metrics.is_some();
+    let audit = AuditConfig::read(settings)?;
+    let archive = backup::read(settings, &folders, &mut server)?;
+    cores::read(settings, machine, &folders.data_log_dir, &mut server)?;
+    if let Some(id) = my_id.filter(|id| *id > 254 && server.pipeline.extended_types) {
+        let problem = format!("server id {id} is too large for extendedTypesEnabled=true");
+        return Err(ConfigError::new(ErrorKind::Conflict, problem, "use an id of at most 254 in myid"));
     }
-    settings.notice_keys_without_effect();
-    #[cfg(test)]
-    tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
-    let notices = Notices(settings.notices);
+    if let Some(ensemble) = &mut server.ensemble {
+        ensemble.replica.packet_bytes_max = server.storage.record_len_max;
+    }
+    server.storage = server.storage.checked();
+    describe(&mut server, quorum.as_ref());
+    let (notices, dropped_protection) = Default::default();
     Ok(Config {
-        client,
-        session,
-        access,
-        security,
+        server,
         http,
-        audit,
-        backup,
-        tree,
-        storage,
-        cores,
-        io,
+        folders,
         my_id,
         quorum,
-        tls_ports: settings.tls_ports,
+        audit,
+        archive,
+        monitors,
+        pending_krb5_conf,
+        dropped_protection,
         notices,
     })
 }
 
-fn read_io(settings: &mut Settings) -> Result<Choice, ConfigError> {
-    let Some(setting) = settings.text("zoo.io") else { return Ok(Choice::Auto) };
-    Choice::parse(&setting.value)
-        .ok_or_else(|| setting.refuse(format!("\"{}\" is unknown", setting.value), "use auto, io_uring or epoll"))
+/// Notes what the command `conf` reports.
+fn describe(server: &mut Options, quorum: Option<&QuorumConfig>) {
+    let info = Arc::make_mut(&mut server.shard.info);
+    (info.client_port, info.log_folder) = (server.listen.map_or(0, |own| own.port()), server.log_folder.clone());
+    let conf = &mut info.about.conf;
+    conf.secure_client_port = server.secure_listen.map_or(-1, |own| own.port().into());
+    conf.data_dir = server.snapshot_folder.display().to_string();
+    conf.data_log_dir = server.log_folder.display().to_string();
+    (conf.tick_ms, conf.cnxns_per_address_max) = (server.shard.core.tick_ms, server.connections_per_address_max);
+    conf.timeout_min_ms = server.pipeline.session_timeout_min_ms.unsigned_abs();
+    conf.timeout_max_ms = server.pipeline.session_timeout_max_ms.unsigned_abs();
+    // A standalone server reports the id 0, regardless of `myid`.
+    let Some((QuorumConfig { own, ensemble, .. }, options)) = quorum.zip(server.ensemble.as_ref()) else { return };
+    conf.server_id = own.id.0;
+    conf.member = Some(MemberStatus {
+        init_limit: options.replica.zab.init_limit,
+        sync_limit: options.replica.zab.sync_limit,
+        election_port: own.addresses.first().map_or(0, |address| address.election.port),
+        quorum_port: own.addresses.first().map_or(0, |address| address.quorum.port),
+        is_observer: own.peer_type == PeerType::Observer,
+        membership: ensemble.to_text(),
+    });
 }
 
 #[cfg(test)]

@@ -13,9 +13,15 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Member, Membership};
 
 use super::ensemble::{self, MemberLine, is_member_key};
+use super::key::{declare, key};
 use super::properties_file::read_properties;
 use super::settings::Settings;
 use super::{ConfigError, ConfigFiles, ErrorKind, Location, Notice, NoticeKind, dynamic};
+
+declare! {
+    RECONFIG = key("reconfigEnabled").or("false").access().file_only();
+    DYNAMIC_FILE = key("dynamicConfigFile").file_only();
+}
 
 /// The membership lines from the configuration files.
 #[derive(Clone, Debug, Default)]
@@ -98,7 +104,7 @@ impl MemberLines {
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
         let mut read = Self { committed, in_zoo_cfg: in_zoo_cfg.clone(), file, has_overrides, ..Self::default() };
-        let is_enabled = settings.boolean("reconfigEnabled", false)?;
+        let is_enabled = settings.boolean(RECONFIG)?;
         let Some(members) = in_zoo_cfg else { return Ok(read) };
         let list = OperatorList { members, is_seeds: read.file.as_deref().and_then(dynamic::own_line).is_some() };
         let in_data_dir = dynamic::in_data_dir(data_dir, zoo_cfg);
@@ -157,7 +163,7 @@ impl MemberLines {
     /// members, the server leaves zoo.cfg unchanged and saves the list in `dataDir` instead. The reason is that a
     /// rewritten zoo.cfg would contradict the command line at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
-        match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
+        match (zoo_cfg.map(Path::to_owned), settings.text(DYNAMIC_FILE)) {
             (Some(file), None) if !self.has_overrides => ConfigFiles::Static(file),
             (Some(file), Some(dynamic))
                 if !matches!(dynamic.place, Location::CommandLine | Location::Environment(_)) =>
@@ -181,8 +187,8 @@ fn of_zoo_cfg(
         last.retain(|earlier| earlier.key != line.key);
         last.push(line);
     }
-    settings.text("version");
-    let Some(dynamic) = settings.text("dynamicConfigFile") else { return Ok((last, None)) };
+    settings.text(ensemble::VERSION);
+    let Some(dynamic) = settings.text(DYNAMIC_FILE) else { return Ok((last, None)) };
     if let Some(line) = last.iter().find(|line| line.key != "version") {
         return Err(ConfigError::new(
             ErrorKind::Conflict,

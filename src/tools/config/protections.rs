@@ -5,79 +5,32 @@
 //! applying it could open a server that was closed, or shut its peers out.
 
 use super::error::{ConfigError, ErrorKind, Location};
-use super::keys::{self, Effect, known_keys};
-use super::settings::{Setting, Settings};
+use super::http::ENABLE_SERVER;
+use super::key::{Flag, Key, Protection};
+use super::keys::{self, known_keys};
+use super::settings::Settings;
 use super::spelling;
 
-/// The boolean keys whose default is the weaker choice, each with the value that protects.
-pub(super) const SWITCHES: &[(&str, bool)] = &[
-    ("DigestAuthenticationProvider.enabled", false),
-    ("admin.console.browse", false),
-    ("admin.enableServer", false),
-    ("admin.forceHttps", true),
-    ("admin.needClientAuth", true),
-    ("admin.restore.enabled", false),
-    ("admin.snapshot.enabled", false),
-    ("audit.enable", true),
-    ("enforce.auth.enabled", true),
-    ("quorum.auth.enableSasl", true),
-    ("quorum.auth.learnerRequireSasl", true),
-    ("quorum.auth.serverRequireSasl", true),
-    ("sessionRequireClientSASLAuth", true),
-    ("ssl.clientHostnameVerification", true),
-    ("ssl.crl", true),
-    ("ssl.ocsp", true),
-    ("ssl.quorum.allowReverseDnsLookup", false),
-    ("ssl.quorum.crl", true),
-    ("ssl.quorum.ocsp", true),
-    ("sslQuorum", true),
-];
+/// Whether the operator evidently means to turn on a protection that is off by default.
+pub(super) fn is_requested(key: Key, value: &str) -> bool {
+    match key.protection {
+        Protection::Switch(on) => meaning(value) == Some(on) && !is_on_by_default(key),
+        Protection::Address => !matches!(value, "" | "0.0.0.0" | "::"),
+        Protection::None | Protection::Reload | Protection::Access => false,
+    }
+}
 
-/// The boolean keys that protect by default. Java reads an unclear or empty value as false.
-const ON_BY_DEFAULT: &[&str] =
-    &["ssl.hostnameVerification", "ssl.quorum.clientHostnameVerification", "ssl.quorum.hostnameVerification"];
+/// Whether the server could be less protected if it ignored this value.
+pub(super) fn may_protect(key: Key, value: &str) -> bool {
+    match key.protection {
+        Protection::None => false,
+        Protection::Switch(on) => meaning(value) != Some(!on),
+        Protection::Reload | Protection::Address | Protection::Access => true,
+    }
+}
 
-/// The boolean keys without which a CA stays trusted after it was removed from the trust store.
-const RELOADS: &[&str] = &["client.certReload", "sslQuorumReloadCertFiles"];
-
-/// How the other keys begin that decide who may connect, and what they may do.
-const ACCESS_KEYS: &[&str] = &[
-    "4lw.",
-    "DigestAuthenticationProvider.",
-    "IPAuthenticationProvider.",
-    "SASLAuthenticationProvider.",
-    "X509AuthenticationProvider.",
-    "admin.console.",
-    "admin.portUnification",
-    "allowSaslFailedClients",
-    "authProvider.",
-    "client.portUnification",
-    "clientPort",
-    "enforce.auth.",
-    "ensembleAuthName",
-    "kerberos.",
-    "letAnySaslUserDoX",
-    "metricsProvider.ssl.",
-    "portUnification",
-    "quorum.auth.",
-    "quorumListenOnAllIPs",
-    "reconfigEnabled",
-    "sasl.",
-    "secureClientPort",
-    "security.",
-    "skipACL",
-    "ssl",
-    "superUser",
-];
-
-/// The keys without which a port listens on all interfaces.
-const ADDRESSES: &[&str] =
-    &["admin.serverAddress", "clientPortAddress", "metricsProvider.httpHost", "secureClientPortAddress"];
-
-/// Whether the operator evidently means to protect something with this line.
-pub(super) fn is_requested(key: &str, value: &str) -> bool {
-    SWITCHES.iter().any(|&(switch, on)| switch == key && meaning(value) == Some(on))
-        || ADDRESSES.contains(&key) && !matches!(value, "" | "0.0.0.0" | "::")
+fn is_on_by_default(key: Key) -> bool {
+    key.default.and_then(meaning).is_some_and(|default| key.protection == Protection::Switch(default))
 }
 
 /// What a person would read in a boolean value, also in quotes or before a comment.
@@ -91,50 +44,51 @@ fn meaning(value: &str) -> Option<bool> {
 }
 
 pub(super) fn check(settings: &Settings) -> Result<(), ConfigError> {
-    let is_set = |wanted: &str| settings.iter().any(|(key, _)| key == wanted);
-    for (key, setting) in settings.iter() {
-        let value = setting.value.as_str();
-        if setting.key != key && setting.place != Location::CommandLine && is_about_access(key) {
+    let is_set = |wanted: &str| settings.iter().any(|(name, _)| name == wanted);
+    for (name, setting) in settings.iter() {
+        let (key, value) = (keys::find(name), setting.value.as_str());
+        let refuse = |problem: &str, right: &str| {
+            Err(setting.error(ErrorKind::Unprotected, problem, format!("write {right}, or remove the line")))
+        };
+        if setting.key != name && setting.place != Location::CommandLine && key.is_some_and(is_about_access) {
             let problem =
                 "Apache's server ignores this line because of its prefix, so applying it would change who has access";
-            return Err(refuse(setting, problem, format!("write {key}, or remove the line")));
+            return refuse(problem, name);
         }
-        if let Some(right) = right_value(key, value) {
-            let problem = "this value would leave the protection off";
-            return Err(refuse(setting, problem, format!("write exactly {key}={right}, or remove the line")));
+        if let Some(right) = key.and_then(|key| right_value(key, value)) {
+            return refuse("this value would leave the protection off", &format!("exactly {name}={right}"));
         }
-        if !known_keys().any(|known| known == key)
-            && let Some(meant) = spelling::nearest(key).filter(|meant| is_requested(meant, value) && !is_set(meant))
+        if !known_keys().any(|known| known == name)
+            && let Some(meant) = spelling::nearest(name).and_then(|meant| keys::find(&meant))
+            && is_requested(meant, value)
+            && !is_set(meant.name)
         {
-            let problem = "this key is unknown, so the protection would stay off";
-            return Err(refuse(setting, problem, format!("write {meant}, or remove the line")));
+            return refuse("this key is unknown, so the protection would stay off", meant.name);
         }
     }
     Ok(())
 }
 
-fn is_about_access(key: &str) -> bool {
-    keys::effect(key) == Effect::Applied
-        && (SWITCHES.iter().any(|(switch, _)| *switch == key)
-            || ADDRESSES.contains(&key)
-            || ACCESS_KEYS.iter().any(|start| key.starts_with(start)))
+/// Apache never reads a key from zoo.cfg that is a bare flag, so its prefix changes nothing.
+fn is_about_access(key: Key) -> bool {
+    !matches!(key.protection, Protection::None | Protection::Reload) && key.flag != Flag::Bare
 }
 
 /// If `value` would leave a protection off without clearly saying so, returns the value that turns it on.
-fn right_value(key: &str, value: &str) -> Option<bool> {
-    let on_if_true = ON_BY_DEFAULT.iter().chain(RELOADS).map(|key| (*key, true));
-    let (_, on) = SWITCHES.iter().copied().chain(on_if_true).find(|(switch, _)| *switch == key)?;
-    // Templates leave a value empty to get the default.
-    if meaning(value) == Some(!on) || value.is_empty() && !ON_BY_DEFAULT.contains(&key) {
+fn right_value(key: Key, value: &str) -> Option<bool> {
+    let on = match key.protection {
+        Protection::Switch(on) => on,
+        Protection::Reload => true,
+        Protection::None | Protection::Address | Protection::Access => return None,
+    };
+    // Templates leave a value empty to get the default. But Java reads it as false.
+    if meaning(value) == Some(!on) || value.is_empty() && !is_on_by_default(key) {
         return None;
     }
     // Java reads every word but `true` as false. Only this key is the other way around.
-    let works = if key == "admin.enableServer" { value == "false" } else { value.eq_ignore_ascii_case("true") == on };
+    let works =
+        if key.name == ENABLE_SERVER.name { value == "false" } else { value.eq_ignore_ascii_case("true") == on };
     (!works).then_some(on)
-}
-
-fn refuse(setting: &Setting, problem: &str, advice: String) -> ConfigError {
-    ConfigError { kind: ErrorKind::Unprotected, ..setting.refuse(problem, advice) }
 }
 
 #[cfg(test)]

@@ -1,20 +1,54 @@
 //! The settings of an ensemble member, and the decision whether the server runs as a member or standalone.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
-use zoo_core::quorum::{HostPort, Member, Membership, PeerType};
-use zoo_core::zab;
-use zoo_runtime::server::peer_tls::PeerTls;
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::{ChangeRules, Configurations, HostPort, Member, Membership, PeerType};
+use zoo_core::{replica, zab};
+use zoo_runtime::server::options::{EnsembleOptions, Options, PeerOptions};
 
 use super::dynamic::{self, ConfigFiles};
 use super::ensemble::{self, MemberLine};
 use super::error::{ConfigError, ErrorKind};
+use super::key::{declare, key};
 use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
-use super::quorum_tls;
-use super::settings::{Setting, Settings, parse_interval};
+use super::settings::{Settings, parse_interval};
+use super::{listen, session};
 
-/// Additional settings of an ensemble member.
+declare! {
+    STANDALONE = key("standaloneEnabled").or("true").file_only();
+    ELECTION_ALG = key("electionAlg").or("3").file_only();
+    PEER_TYPE = key("peerType").or("participant").file_only();
+    MULTI_ADDRESS = key("multiAddress.enabled").or("false");
+    INIT_LIMIT = key("initLimit").file_only();
+    SYNC_LIMIT = key("syncLimit").file_only();
+    CONNECT_LIMIT = key("connectToLearnerMasterLimit").file_only();
+    FAILOVER = key("zoo.failover").or("400ms");
+    EPOCH_WAIT = key("leader.maxTimeToWaitForEpoch").for_ensemble();
+    FORCE_SNAPSHOT = key("forceSnapshotSync").or("false").for_ensemble();
+    LOCAL_SESSIONS = key("localSessionsEnabled").or("false").file_only().for_ensemble();
+    SESSION_UPGRADES = key("localSessionsUpgradingEnabled").or("false").file_only().for_ensemble();
+    ORACLE = key("oraclePath").file_only().for_ensemble();
+    LISTEN_ON_ALL = key("quorumListenOnAllIPs").or("false").access().file_only().for_ensemble();
+    BIND_TRIES = key("electionPortBindRetry").or("3").for_ensemble();
+    CONNECT_TIMEOUT = key("cnxTimeout").or("5000").for_ensemble();
+    HANDSHAKE_TIMEOUT = key("quorumCnxnTimeoutMs").for_ensemble();
+    DIAL_PAUSE = key("leaderConnectDelayDuringRetryMs").or("100").for_ensemble();
+    NOTIFICATION_MIN = key("fastleader.minNotificationInterval").or("200").for_ensemble();
+    NOTIFICATION_MAX = key("fastleader.maxNotificationInterval").or("60000").for_ensemble();
+    LEADER_SERVES = key("leaderServes").or("yes").for_ensemble();
+    HISTORY_LEN = key("commitLogCount").or("500").for_ensemble();
+    OBSERVER_MASTER_PORT = key("observerMasterPort").file_only().for_ensemble();
+    AUTOCREATE = key("db.autocreate").or("true").for_ensemble();
+}
+
+/// How often a server tries to bind while DNS does not know its address yet. This outlasts a DNS cache of 30 s.
+const NAME_TRIES: u32 = 60;
+
+/// The members of this server's ensemble, and the files that list them.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
     /// All members.
@@ -24,8 +58,8 @@ pub struct QuorumConfig {
     /// This server's own `server.N` line. It is stored separately, because `ensemble` lacks it if the server has not
     /// joined yet or was removed.
     pub own: Member,
-    /// Whether a configuration with a single voter runs as a standalone server (`standaloneEnabled`).
-    pub standalone_enabled: bool,
+    /// `standaloneEnabled` and `multiAddress.enabled`.
+    pub rules: ChangeRules,
     /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
     /// The members that zoo.cfg lists, even if the server runs with a newer configuration from a dynamic file. The
@@ -33,229 +67,6 @@ pub struct QuorumConfig {
     pub in_zoo_cfg: Option<Membership>,
     /// If `ensemble` is from a file in `dataDir`: the path of such files, without their suffix.
     pub in_data_dir: Option<PathBuf>,
-    /// This server's id.
-    pub my_id: i64,
-    /// The settings for ZAB, including `initLimit` and `syncLimit`.
-    pub zab: zab::Settings,
-    /// `connectToLearnerMasterLimit`, in ticks. If it is 0, `initLimit` applies.
-    pub connect_to_learner_master_limit: u32,
-    /// Whether this server is a participant or an observer. Its `server.N` line decides this.
-    pub peer_type: PeerType,
-    /// Whether local sessions are allowed (`localSessionsEnabled`). A local session exists only on the server that its
-    /// client is connected to.
-    pub local_sessions: bool,
-    /// Whether a local session may be upgraded to a global session (`localSessionsUpgradingEnabled`).
-    pub local_sessions_upgrading: bool,
-    /// `quorumListenOnAllIPs`: whether the election port and the quorum port listen on all local addresses.
-    /// A wildcard host in this server's own `server.N` line implies it.
-    pub listen_on_all: bool,
-    /// `multiAddress.enabled`: whether a server lists all of its addresses in a handshake.
-    pub multi_address: bool,
-    /// Timeouts and flags that apply only to the server-to-server protocols.
-    pub tuning: QuorumTuning,
-    /// `db.autocreate`: whether a server with an empty data folder starts with an empty tree and may vote.
-    pub db_autocreate: bool,
-    /// TLS between servers, if `sslQuorum` or `portUnification` is set.
-    pub tls: Option<PeerTls>,
-}
-
-impl QuorumConfig {
-    /// The quorum, election and observer master ports of this server that other machines may reach.
-    pub fn exposed_ports(&self) -> Vec<u16> {
-        let addresses = self.own.addresses.iter().flat_map(|address| [&address.quorum, &address.election]);
-        let exposed = addresses.filter(|address| self.listen_on_all || !address.is_loopback());
-        let mut ports: Vec<_> = exposed.map(|address| address.port).collect();
-        ports.extend(self.tuning.observer_master_port.filter(|_| !ports.is_empty() && self.own.is_participant()));
-        ports
-    }
-}
-
-/// Timeouts and other settings for election and replication. All have defaults.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumTuning {
-    /// `electionPortBindRetry`: the maximum number of attempts to open the election port. 0 means no limit.
-    pub bind_tries_max: u32,
-    /// The same limit while DNS does not know this server's address yet. Its default outlasts a DNS cache of 30 s.
-    pub name_tries_max: u32,
-    /// `cnxTimeout`, milliseconds: how long it may take to connect to an election port.
-    pub connect_timeout_ms: u32,
-    /// How long a handshake at the election port may take, in milliseconds: `quorumCnxnTimeoutMs` if it is set,
-    /// otherwise `syncLimit` ticks.
-    pub handshake_timeout_ms: u64,
-    /// `leaderConnectDelayDuringRetryMs`: the pause between two attempts to connect to the leader, in milliseconds.
-    pub dial_pause_ms: u32,
-    /// `fastleader.minNotificationInterval`, milliseconds: initial delay before votes are resent.
-    pub notification_min_ms: u32,
-    /// `fastleader.maxNotificationInterval`, milliseconds.
-    pub notification_max_ms: u32,
-    /// `leaderServes`: whether clients may connect to the leader.
-    pub leader_serves: bool,
-    /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
-    pub history_len: u32,
-    /// `observerMasterPort`: the port on which followers accept observers.
-    pub observer_master_port: Option<u16>,
-}
-
-impl QuorumTuning {
-    fn read(settings: &mut Settings, sync_limit_ms: u64) -> Result<Self, ConfigError> {
-        let natural = |number: i32, default: u32| u32::try_from(number).unwrap_or(default);
-        let positive = |number: i32, default: u32| u32::try_from(number).ok().filter(|&it| it > 0).unwrap_or(default);
-        let bind_tries = settings.lenient_int("electionPortBindRetry", -1);
-        let mut tuning = Self {
-            bind_tries_max: natural(bind_tries, 3),
-            name_tries_max: natural(bind_tries, 60),
-            connect_timeout_ms: positive(settings.lenient_int("cnxTimeout", 5000), 5000),
-            handshake_timeout_ms: match u64::try_from(settings.lenient_int("quorumCnxnTimeoutMs", -1)) {
-                Ok(ms) if ms > 0 => ms,
-                _ => sync_limit_ms,
-            },
-            dial_pause_ms: natural(settings.lenient_int("leaderConnectDelayDuringRetryMs", 100), 100),
-            notification_min_ms: positive(settings.lenient_int("fastleader.minNotificationInterval", 200), 200),
-            notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
-            leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
-            history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
-            observer_master_port: read_observer_master_port(settings)?,
-        };
-        tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
-        Ok(tuning)
-    }
-}
-
-/// As in Apache, a number below 1 means that the key is not set.
-fn read_observer_master_port(settings: &mut Settings) -> Result<Option<u16>, ConfigError> {
-    const ADVICE: &str = "use a port from 1 to 65535, the same on all members";
-    let number = settings.int("observerMasterPort", ADVICE)?.filter(|&number| number > 0);
-    let Some((number, setting)) = number.zip(settings.text("observerMasterPort")) else { return Ok(None) };
-    u16::try_from(number).map(Some).map_err(|_| setting.refuse(format!("{number} is not a port"), ADVICE))
-}
-
-/// Keys that apply only to an ensemble. A standalone server reports them as ignored.
-const ENSEMBLE_KEYS: &[&str] = &[
-    "cnxTimeout",
-    "commitLogCount",
-    "db.autocreate",
-    "electionPortBindRetry",
-    "fastleader.maxNotificationInterval",
-    "fastleader.minNotificationInterval",
-    "forceSnapshotSync",
-    "leader.maxTimeToWaitForEpoch",
-    "leaderConnectDelayDuringRetryMs",
-    "leaderServes",
-    "localSessionsEnabled",
-    "localSessionsUpgradingEnabled",
-    "observerMasterPort",
-    "oraclePath",
-    "portUnification",
-    "quorumCnxnTimeoutMs",
-    "quorumListenOnAllIPs",
-    "sslQuorum",
-];
-
-/// The values of the ensemble's configuration keys. As in Apache ZooKeeper, a malformed value is an error even on a
-/// standalone server.
-struct QuorumKeys {
-    standalone_enabled: bool,
-    stated_role: PeerType,
-    zab: zab::Settings,
-    connect_limit: u32,
-    local_sessions: bool,
-    local_sessions_upgrading: bool,
-    oracle: Option<Setting>,
-    listen_on_all: bool,
-    tuning: QuorumTuning,
-    db_autocreate: bool,
-}
-
-impl QuorumKeys {
-    fn read(settings: &mut Settings, tick_ms: u32) -> Result<Self, ConfigError> {
-        let standalone_enabled = settings.boolean("standaloneEnabled", true)?;
-        if let Some(3) | None = settings.int("electionAlg", "only 3 is supported: remove the line")? {
-        } else {
-            let setting = settings.text("electionAlg").expect("it was just read");
-            return Err(setting.refuse(format!("{} is not supported", setting.value), "use 3, or remove the line"));
-        }
-        let stated_role = match settings.text("peerType") {
-            None => PeerType::Participant,
-            Some(setting) => PeerType::parse(&setting.value).ok_or_else(|| {
-                setting.refuse(format!("\"{}\" is not a role", setting.value), "write participant or observer")
-            })?,
-        };
-        // A negative limit counts as not set.
-        let ticks = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok()).unwrap_or(0);
-        let zab = zab::Settings {
-            tick_ms,
-            init_limit: ticks(settings.int("initLimit", "use a number of ticks, e.g. 10")?),
-            sync_limit: ticks(settings.int("syncLimit", "use a number of ticks, e.g. 5")?),
-            epoch_wait_max_ms: u64::try_from(settings.lenient_int("leader.maxTimeToWaitForEpoch", -1)).ok(),
-            force_snapshot_sync: settings.flag("forceSnapshotSync", false),
-            failover_ms: failover_ms(settings)?,
-        };
-        let connect_limit = ticks(settings.int("connectToLearnerMasterLimit", "use a number of ticks")?);
-        let local_sessions = settings.boolean("localSessionsEnabled", false)?;
-        let local_sessions_upgrading = settings.boolean("localSessionsUpgradingEnabled", false)?;
-        let oracle = settings.text("oraclePath");
-        check_quorum_sasl(settings)?;
-        Ok(Self {
-            standalone_enabled,
-            stated_role,
-            zab,
-            connect_limit,
-            local_sessions,
-            local_sessions_upgrading,
-            oracle,
-            listen_on_all: settings.boolean("quorumListenOnAllIPs", false)?,
-            tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(zab.sync_limit))?,
-            db_autocreate: settings.flag("db.autocreate", true),
-        })
-    }
-
-    /// Checks that the settings allow this server to run in an ensemble. Returns the server's id and its `server.N`
-    /// line.
-    fn check_member(
-        &self,
-        settings: &mut Settings,
-        lines: &[MemberLine],
-        my_id: Option<i64>,
-        own: Option<Own>,
-    ) -> Result<(i64, Member), ConfigError> {
-        let invalid = |problem: &str, advice: &str| Err(conflict(lines, problem, advice));
-        for (key, value) in [("initLimit", self.zab.init_limit), ("syncLimit", self.zab.sync_limit)] {
-            if value == 0 {
-                return invalid(
-                    &format!("an ensemble needs {key}"),
-                    &format!("set {key} to a number of ticks, e.g. 10"),
-                );
-            }
-        }
-        let Some(my_id) = my_id else {
-            return invalid(
-                "an ensemble needs the file myid in dataDir",
-                "write the N of this server's server.N line into it",
-            );
-        };
-        let Some(own) = own else {
-            return invalid(
-                &format!("myid is {my_id}, but no server.N line has this id"),
-                "add its line on all servers, or correct the file myid in dataDir",
-            );
-        };
-        if let Some(setting) = &self.oracle {
-            let problem = "is not supported, and without it two servers are no more available than one";
-            return Err(ConfigError::new(
-                ErrorKind::Ensemble,
-                problem,
-                "remove the line, and give the ensemble a third server",
-            )
-            .key(&setting.key)
-            .at(Some(setting.place.clone())));
-        }
-        if own.member.peer_type != self.stated_role
-            && let Some(setting) = settings.text("peerType")
-        {
-            settings.adjusted(&setting, "ignored, this server's server.N line sets a different role");
-        }
-        Ok((my_id, own.member))
-    }
 }
 
 /// How this server runs: standalone or as an ensemble member.
@@ -266,68 +77,161 @@ pub(super) struct Participation {
     pub(super) own_address: Option<(HostPort, MemberLine)>,
 }
 
+/// Call this after `session`, which reads the tick.
 pub(super) fn read(
     settings: &mut Settings,
     members: &MemberLines,
     file: Option<&Path>,
     my_id: Option<i64>,
-    tick_ms: u32,
+    options: &mut Options,
 ) -> Result<Participation, ConfigError> {
-    let multi_address = settings.flag("multiAddress.enabled", false);
-    let has_client_port = settings.text("clientPort").is_some();
-    let lines = &members.committed;
+    let (multi_address, lines) = (settings.flag(MULTI_ADDRESS), &members.committed);
     let ensemble = ensemble::parse(lines, multi_address)?;
-    let keys = QuorumKeys::read(settings, tick_ms)?;
-    let invalid = |problem: &str, advice: &str| Err(conflict(lines, problem, advice));
-    let (participants, observers) = (ensemble.participants().count(), ensemble.observers().count());
-    if participants == 0 && !keys.standalone_enabled {
-        return invalid(
-            "standaloneEnabled=false without a participant",
-            "add server.N lines, or remove standaloneEnabled=false to run standalone",
-        );
-    }
+    let rules = ChangeRules { standalone_enabled: settings.boolean(STANDALONE)?, multi_address };
+    // As in Apache, a malformed value is an error even on a standalone server.
+    let stated_role = read_role(settings)?;
+    let mut member = EnsembleOptions::new(ServerId(my_id.unwrap_or_default()), Arc::new(ensemble.clone()));
+    read_replica(settings, options.shard.core.tick_ms, &mut member.replica)?;
+    read_peers(settings, &member.replica.zab, &mut member.peers)?;
+    let (leader_serves, may_start_empty) = (settings.get(LEADER_SERVES).value != "no", settings.flag(AUTOCREATE));
+    let oracle = settings.text(ORACLE);
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // A server that is not listed in the configuration (`is_other`) must not run standalone, even if there is only one
-    // participant. Such a server is still joining an ensemble or was removed from one. It holds a copy of the
-    // ensemble's data, which clients could change if the server ran standalone.
-    let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
-    let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
-    if is_alone && observers > 0 {
-        return invalid(
-            "observers without a quorum of participants",
-            "add participants as server.N lines, or set standaloneEnabled=false",
-        );
-    }
+    let has_client_port = settings.text(listen::PORT).is_some();
     let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
     let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));
-    if is_alone {
-        quorum_tls::read(settings, None)?;
+    if is_alone(&ensemble, own.as_ref(), rules, lines)? {
         notice_standalone(settings, lines);
         return Ok(Participation { quorum: None, own_address });
     }
-    let (my_id, own) = keys.check_member(settings, lines, my_id, own)?;
-    let listen_on_all = keys.listen_on_all || dynamic::has_wildcard(&own, members.in_zoo_cfg.as_ref());
-    let quorum = QuorumConfig {
-        ensemble,
-        last_seen: members.last_seen(multi_address)?,
-        peer_type: own.peer_type,
-        tls: quorum_tls::read(settings, Some(&own))?,
-        own,
-        standalone_enabled: keys.standalone_enabled,
-        config_files: members.files(settings, file),
-        in_zoo_cfg: members.in_zoo_cfg.clone(),
-        in_data_dir: members.in_data_dir.clone(),
-        my_id,
-        zab: keys.zab,
-        connect_to_learner_master_limit: keys.connect_limit,
-        local_sessions: keys.local_sessions,
-        local_sessions_upgrading: keys.local_sessions_upgrading,
-        listen_on_all,
-        multi_address,
-        tuning: keys.tuning,
-        db_autocreate: keys.db_autocreate,
-    };
+    let own = check_member(&member.replica.zab, lines, my_id, own)?;
+    if let Some(oracle) = oracle {
+        let problem = "is not supported, and without it two servers are no more available than one";
+        return Err(oracle.error(
+            ErrorKind::Ensemble,
+            problem,
+            "remove the line, and give the ensemble a third server",
+        ));
+    }
+    if let Some(setting) = settings.text(PEER_TYPE).filter(|_| own.peer_type != stated_role) {
+        settings.adjusted(&setting, "ignored, this server's server.N line sets a different role");
+    }
+    let (last_seen, EnsembleOptions { replica, peers, .. }) = (members.last_seen(multi_address)?, &mut member);
+    replica.configurations = Configurations::new(Arc::new(ensemble.clone()), last_seen.clone().map(Arc::new));
+    (replica.change_rules, replica.has_observer_masters) = (rules, peers.observer_master_port.is_some());
+    (peers.configurations, peers.own) = (replica.configurations.clone(), Some(own.clone()));
+    peers.multi_address = multi_address;
+    peers.listen_on_all |= dynamic::has_wildcard(&own, members.in_zoo_cfg.as_ref());
+    (options.server_id, options.ensemble) = (own.id, Some(member));
+    (options.shard.core.leader_serves, options.rules.may_start_empty) = (leader_serves, may_start_empty);
+    let (config_files, in_zoo_cfg, in_data_dir) =
+        (members.files(settings, file), members.in_zoo_cfg.clone(), members.in_data_dir.clone());
+    let quorum = QuorumConfig { ensemble, last_seen, own, rules, config_files, in_zoo_cfg, in_data_dir };
     Ok(Participation { quorum: Some(quorum), own_address })
+}
+
+fn read_role(settings: &mut Settings) -> Result<PeerType, ConfigError> {
+    let algorithm = settings.get(ELECTION_ALG);
+    if algorithm.int("only 3 is supported: remove the line")? != 3 {
+        return Err(algorithm.refuse(format!("{} is not supported", algorithm.value), "use 3, or remove the line"));
+    }
+    let role = settings.get(PEER_TYPE);
+    PeerType::parse(&role.value).ok_or_else(|| role.is_not("a role", "write participant or observer"))
+}
+
+/// A negative limit counts as not set, which is 0.
+fn ticks(number: Option<i32>) -> u32 {
+    number.unwrap_or(0).max(0).unsigned_abs()
+}
+
+fn read_replica(
+    settings: &mut Settings,
+    tick_ms: u32,
+    options: &mut replica::EnsembleOptions,
+) -> Result<(), ConfigError> {
+    options.zab = zab::Settings {
+        tick_ms,
+        init_limit: ticks(settings.int(INIT_LIMIT, "use a number of ticks, e.g. 10")?),
+        sync_limit: ticks(settings.int(SYNC_LIMIT, "use a number of ticks, e.g. 5")?),
+        epoch_wait_max_ms: u64::try_from(settings.lenient_int(EPOCH_WAIT)).ok(),
+        force_snapshot_sync: settings.flag(FORCE_SNAPSHOT),
+        failover_ms: failover_ms(settings)?,
+    };
+    options.local_sessions = settings.boolean(LOCAL_SESSIONS)?;
+    options.local_session_upgrading = settings.boolean(SESSION_UPGRADES)?;
+    options.read_only_mode = settings.flag(session::READ_ONLY_MODE);
+    options.notification_min_ms = settings.at_least(NOTIFICATION_MIN, 1).into();
+    options.notification_max_ms = options.notification_min_ms.max(settings.at_least(NOTIFICATION_MAX, 1).into());
+    // The key sets only the minimum. The server keeps far more, so that a learner that was away gets a diff.
+    options.history.count_min = settings.at_least(HISTORY_LEN, 500) as usize;
+    options.history.count_max = options.history.count_max.max(options.history.count_min);
+    Ok(())
+}
+
+fn read_peers(settings: &mut Settings, zab: &zab::Settings, options: &mut PeerOptions) -> Result<(), ConfigError> {
+    const PORT_ADVICE: &str = "use a port from 1 to 65535, the same on all members";
+    let dial_ticks = ticks(settings.int(CONNECT_LIMIT, "use a number of ticks")?);
+    options.dial_budget = zab.ticks(if dial_ticks == 0 { zab.init_limit } else { dial_ticks });
+    options.listen_on_all = settings.boolean(LISTEN_ON_ALL)?;
+    options.bind_tries_max = settings.at_least(BIND_TRIES, 0);
+    let is_chosen = settings.text(BIND_TRIES).is_some() && settings.lenient_int(BIND_TRIES) >= 0;
+    options.name_tries_max = if is_chosen { options.bind_tries_max } else { NAME_TRIES };
+    options.connect_timeout = Duration::from_millis(settings.at_least(CONNECT_TIMEOUT, 1).into());
+    let handshake_ms = u64::try_from(settings.lenient_int(HANDSHAKE_TIMEOUT)).ok().filter(|ms| *ms > 0);
+    options.handshake_timeout = handshake_ms.map_or_else(|| zab.ticks(zab.sync_limit), Duration::from_millis);
+    options.dial_pause = Duration::from_millis(settings.at_least(DIAL_PAUSE, 0).into());
+    // As in Apache, a number below 1 means that the key is not set.
+    if let Some(number) = settings.int(OBSERVER_MASTER_PORT, PORT_ADVICE)?.filter(|number| *number > 0) {
+        let refuse = |_| settings.get(OBSERVER_MASTER_PORT).refuse(format!("{number} is not a port"), PORT_ADVICE);
+        options.observer_master_port = Some(u16::try_from(number).map_err(refuse)?);
+    }
+    Ok(())
+}
+
+/// Whether the server runs standalone.
+fn is_alone(
+    ensemble: &Membership,
+    own: Option<&Own>,
+    rules: ChangeRules,
+    lines: &[MemberLine],
+) -> Result<bool, ConfigError> {
+    let participants = ensemble.participants().count();
+    if participants == 0 && !rules.standalone_enabled {
+        let advice = "add server.N lines, or remove standaloneEnabled=false to run standalone";
+        return Err(conflict(lines, "standaloneEnabled=false without a participant", advice));
+    }
+    // A server that is not listed in the configuration (`is_other`) must not run standalone, even if there is only one
+    // participant. Such a server is still joining an ensemble or was removed from one. It holds a copy of the
+    // ensemble's data, which clients could change if the server ran standalone.
+    let is_other = own.is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
+    let is_alone = participants == 0 || (participants == 1 && rules.standalone_enabled && !is_other);
+    if is_alone && ensemble.observers().count() > 0 {
+        let advice = "add participants as server.N lines, or set standaloneEnabled=false";
+        return Err(conflict(lines, "observers without a quorum of participants", advice));
+    }
+    Ok(is_alone)
+}
+
+/// Checks that the settings allow this server to run in an ensemble. Returns its `server.N` line.
+fn check_member(
+    zab: &zab::Settings,
+    lines: &[MemberLine],
+    my_id: Option<i64>,
+    own: Option<Own>,
+) -> Result<Member, ConfigError> {
+    for (key, value) in [(INIT_LIMIT.name, zab.init_limit), (SYNC_LIMIT.name, zab.sync_limit)] {
+        if value == 0 {
+            let advice = format!("set {key} to a number of ticks, e.g. 10");
+            return Err(conflict(lines, &format!("an ensemble needs {key}"), &advice));
+        }
+    }
+    let my_id = my_id.ok_or_else(|| {
+        let advice = "write the N of this server's server.N line into it";
+        conflict(lines, "an ensemble needs the file myid in dataDir", advice)
+    })?;
+    own.map(|own| own.member).ok_or_else(|| {
+        let advice = "add its line on all servers, or correct the file myid in dataDir";
+        conflict(lines, &format!("myid is {my_id}, but no server.N line has this id"), advice)
+    })
 }
 
 /// Builds an error about the ensemble's configuration as a whole. The error's location is the first of the member
@@ -336,7 +240,6 @@ fn conflict(lines: &[MemberLine], problem: &str, advice: &str) -> ConfigError {
     ConfigError::new(ErrorKind::Conflict, problem, advice).at(lines.first().map(|line| line.place.clone()))
 }
 
-/// Adds notices for the ensemble settings that a standalone server ignores.
 fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
     if let Some(line) = lines.iter().find(|line| line.key.starts_with("server.")) {
         settings.notices.push(Notice {
@@ -346,39 +249,16 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
             text: "only one participant: running standalone, as Apache's server does".to_owned(),
         });
     }
-    for key in ENSEMBLE_KEYS {
-        if let Some(setting) = settings.text(key).filter(|setting| !setting.value.eq_ignore_ascii_case("false")) {
-            settings.notice(NoticeKind::EnsembleOnly, &setting, "");
-        }
-    }
 }
 
-/// `zoo.failover`. Below 100 ms, a delayed TCP acknowledgment would look like a host that is gone.
+/// Below 100 ms, a delayed TCP acknowledgment would look like a host that is gone.
 fn failover_ms(settings: &mut Settings) -> Result<u32, ConfigError> {
-    let Some(setting) = settings.text("zoo.failover") else { return Ok(zab::Settings::default().failover_ms) };
+    let setting = settings.get(FAILOVER);
     match parse_interval(&setting.value, 1).and_then(|ms| u32::try_from(ms).ok()) {
         Some(ms @ (0 | 100..=60_000)) => Ok(ms),
-        _ => Err(setting.refuse(
-            format!("\"{}\" is not a whole number of milliseconds or seconds from 100 ms to 60 s", setting.value),
+        _ => Err(setting.is_not(
+            "a whole number of milliseconds or seconds from 100 ms to 60 s",
             "write for example 1500ms or 2s; 0 leaves a silent leader to syncLimit",
         )),
     }
-}
-
-/// Rejects contradictory `quorum.auth.*` settings, such as requiring SASL without enabling it. Apache's server rejects
-/// the same three combinations.
-fn check_quorum_sasl(settings: &mut Settings) -> Result<(), ConfigError> {
-    let enabled = settings.boolean("quorum.auth.enableSasl", false)?;
-    let server = settings.boolean("quorum.auth.serverRequireSasl", false)?;
-    let learner = settings.boolean("quorum.auth.learnerRequireSasl", false)?;
-    let (key, without) = match (enabled, server, learner) {
-        (false, true, _) => ("quorum.auth.serverRequireSasl", "quorum.auth.enableSasl"),
-        (false, _, true) => ("quorum.auth.learnerRequireSasl", "quorum.auth.enableSasl"),
-        (true, true, false) => ("quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"),
-        _ => return Ok(()),
-    };
-    let setting = settings.text(key).expect("it was just read as true");
-    Err(ConfigError::new(ErrorKind::Conflict, format!("is true while {without} is not"), format!("set {without}=true"))
-        .key(key)
-        .at(Some(setting.place)))
 }

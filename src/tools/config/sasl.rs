@@ -8,16 +8,36 @@ use std::fs;
 use std::path::PathBuf;
 
 use zoo_core::pipeline::auth::digest_md5::{Account, Users};
+use zoo_runtime::client::sasl::Sasl;
 use zoo_runtime::rt::kerberos::{self, Login};
+use zoo_runtime::server::options::{Options, SaslOptions};
 use zoo_runtime::server::peer_sasl::{Check, PeerSasl, Proof};
 use zoo_runtime::server::principals::{IdRules, Rule};
 
 use super::error::{ConfigError, ErrorKind, Location};
 use super::jaas::{self, LoginModule};
+use super::key::{declare, key};
 use super::notices::NoticeKind;
 use super::settings::{Setting, Settings};
 
-const FILE_KEY: &str = "java.security.auth.login.config";
+declare! {
+    JAAS_FILE = key("java.security.auth.login.config").access().bare_flag();
+    KRB5_CONF = key("java.security.krb5.conf").bare_flag();
+    SECTION = key("sasl.serverconfig").or("Server").access();
+    SUPER_PASSWORD = key("SASLAuthenticationProvider.superPassword").secret();
+    RULES = key("security.auth_to_local").or("DEFAULT").access();
+    REMOVE_HOST = key("kerberos.removeHostFromPrincipal").or("false").access();
+    REMOVE_REALM = key("kerberos.removeRealmFromPrincipal").or("false").access();
+    PEERS_ANSWER = key("quorum.auth.enableSasl").switch(true).file_only().for_ensemble();
+    PEERS_DIAL = key("quorum.auth.learnerRequireSasl").switch(true).file_only();
+    PEERS_REQUIRE = key("quorum.auth.serverRequireSasl").switch(true).file_only();
+    DIALER_SECTION = key("quorum.auth.learner.saslLoginContext").or("QuorumLearner").access().file_only();
+    ACCEPTOR_SECTION = key("quorum.auth.server.saslLoginContext").or("QuorumServer").access().file_only();
+    PEER_SERVICE = key("quorum.auth.kerberos.servicePrincipal").or("zkquorum/localhost").access().file_only();
+    REALM = key("server.realm");
+}
+
+const FILE_KEY: &str = JAAS_FILE.name;
 
 const INSTALL: &str = "install libgssapi-krb5-2 or krb5-libs";
 
@@ -26,20 +46,6 @@ const USER_PREFIX: &str = "user_";
 
 /// The environment variable that names the configuration of MIT Kerberos.
 pub const KRB5_CONFIG: &str = "KRB5_CONFIG";
-
-/// Kerberos for clients, and SASL between servers.
-#[derive(Clone, Debug, Default)]
-pub struct SaslConfig {
-    /// The server's principal and keytab, if clients log in with Kerberos.
-    pub kerberos: Option<Login>,
-    /// How principals become `sasl` ids.
-    pub ids: IdRules,
-    /// SASL between servers (`quorum.auth.enableSasl`).
-    pub peers: Option<PeerSasl>,
-    /// `java.security.krb5.conf`, if [`KRB5_CONFIG`] does not name it yet. The library reads only the environment, so
-    /// the process must start again with that variable, and load its configuration again.
-    pub pending_krb5_conf: Option<PathBuf>,
-}
 
 /// The JAAS file.
 struct Jaas {
@@ -50,8 +56,8 @@ struct Jaas {
     checks_keytabs: bool,
 }
 
-/// Returns the clients' passwords for DIGEST-MD5, and the other settings.
-pub(super) fn load(settings: &mut Settings, is_member: bool) -> Result<(Option<Users>, SaslConfig), ConfigError> {
+/// Call this after `quorum`. Returns the [pending configuration of Kerberos](pending_krb5_conf).
+pub(super) fn read(settings: &mut Settings, options: &mut Options) -> Result<Option<PathBuf>, ConfigError> {
     let pending_krb5_conf = pending_krb5_conf(settings);
     let jaas = Jaas::read(settings, pending_krb5_conf.is_none())?;
     let (passwords, kerberos) = clients(settings, jaas.as_ref())?;
@@ -65,12 +71,36 @@ pub(super) fn load(settings: &mut Settings, is_member: bool) -> Result<(Option<U
             jaas.setting.refuse(problem, format!("{INSTALL}, or map the user with a RULE in security.auth_to_local"))
         })?;
     }
-    let peers = peers(settings, jaas.as_ref(), is_member)?;
-    Ok((passwords.map(Users::new), SaslConfig { kerberos, ids, peers, pending_krb5_conf }))
+    let peers = peers(settings, jaas.as_ref(), options.ensemble.is_some())?;
+    if let Some(ensemble) = &mut options.ensemble {
+        ensemble.peers.sasl = peers;
+    }
+    options.shard.sasl = (passwords.is_some() || kerberos.is_some()).then(|| SaslOptions {
+        users: Users::new(passwords.unwrap_or_default()),
+        kerberos,
+        ids,
+    });
+    Ok(pending_krb5_conf)
 }
 
-fn pending_krb5_conf(settings: &mut Settings) -> Option<PathBuf> {
-    let setting = settings.text("java.security.krb5.conf")?;
+/// The login of a built-in client in this section of the JAAS file. `None` if there is no such section.
+pub(super) fn client_login(
+    settings: &mut Settings,
+    section: &str,
+    service: String,
+) -> Result<Option<Sasl>, ConfigError> {
+    let jaas = Jaas::read(settings, false)?.filter(|jaas| jaas.sections.contains_key(section));
+    let Some(jaas) = jaas else { return Ok(None) };
+    Ok(Some(match jaas.login(section)? {
+        Some(login) => Sasl::Ticket { login, service },
+        None => Sasl::Password(jaas.account(section)?),
+    }))
+}
+
+/// `java.security.krb5.conf`, if [`KRB5_CONFIG`] does not name it yet. The library reads only the environment, so the
+/// process must start again with that variable.
+pub(super) fn pending_krb5_conf(settings: &mut Settings) -> Option<PathBuf> {
+    let setting = settings.text(KRB5_CONF)?;
     if let Err(error) = fs::File::open(&setting.value) {
         // Distributions pass this flag to every Java process, whether it uses Kerberos or not.
         settings.adjusted(&setting, format!("{} cannot be read, so Kerberos has no settings: {error}", setting.value));
@@ -81,8 +111,8 @@ fn pending_krb5_conf(settings: &mut Settings) -> Option<PathBuf> {
 type Passwords = BTreeMap<String, String>;
 
 fn clients(settings: &mut Settings, jaas: Option<&Jaas>) -> Result<(Option<Passwords>, Option<Login>), ConfigError> {
-    let section = settings.text("sasl.serverconfig");
-    let super_password = settings.text("SASLAuthenticationProvider.superPassword");
+    let section = settings.text(SECTION);
+    let super_password = settings.text(SUPER_PASSWORD);
     let Some(jaas) = jaas else {
         if let Some(section) = section {
             let text = format!("{FILE_KEY} does not name the file with this section: SASL is not offered to clients");
@@ -90,7 +120,7 @@ fn clients(settings: &mut Settings, jaas: Option<&Jaas>) -> Result<(Option<Passw
         }
         return Ok((None, None));
     };
-    let (name, path) = (section.as_ref().map_or("Server", |section| &section.value), jaas.path.display());
+    let (name, path) = (&settings.get(SECTION).value, jaas.path.display());
     if !jaas.sections.contains_key(name) {
         let text = format!("{path} has no section {name}: SASL is not offered to clients");
         settings.notice(NoticeKind::Different, &jaas.setting, text);
@@ -111,11 +141,9 @@ fn clients(settings: &mut Settings, jaas: Option<&Jaas>) -> Result<(Option<Passw
 }
 
 fn id_rules(settings: &mut Settings, has_principals: bool) -> Result<IdRules, ConfigError> {
-    let rules = match settings.text("security.auth_to_local") {
-        None => Rule::parse_all("DEFAULT").expect("the default rule is valid"),
-        Some(setting) => Rule::parse_all(&setting.value)
-            .map_err(|problem| setting.refuse(problem, "write DEFAULT or RULE:[n:format](regex)s/from/to/g"))?,
-    };
+    let setting = settings.get(RULES);
+    let rules = Rule::parse_all(&setting.value)
+        .map_err(|problem| setting.refuse(problem, "write DEFAULT or RULE:[n:format](regex)s/from/to/g"))?;
     let mut is_true = |key| {
         // Unlike most flags, Apache compares these with their case.
         let setting = settings.text(key).filter(|setting| setting.value != "false");
@@ -127,30 +155,32 @@ fn id_rules(settings: &mut Settings, has_principals: bool) -> Result<IdRules, Co
     Ok(IdRules {
         rules,
         default_realm: has_principals.then(kerberos::default_realm).flatten(),
-        remove_host: is_true("kerberos.removeHostFromPrincipal"),
-        remove_realm: is_true("kerberos.removeRealmFromPrincipal"),
+        remove_host: is_true(REMOVE_HOST),
+        remove_realm: is_true(REMOVE_REALM),
     })
 }
 
 fn peers(settings: &mut Settings, jaas: Option<&Jaas>, is_member: bool) -> Result<Option<PeerSasl>, ConfigError> {
-    let mut text = |key, default: &str| settings.text(key).map_or_else(|| default.to_owned(), |setting| setting.value);
-    let learner = text("quorum.auth.learner.saslLoginContext", "QuorumLearner");
-    let server = text("quorum.auth.server.saslLoginContext", "QuorumServer");
-    let mut service = text("quorum.auth.kerberos.servicePrincipal", "zkquorum/localhost");
-    let realm = settings.text("server.realm").map(|realm| realm.value);
-    if let Some(realm) = realm.or_else(|| settings.property("zookeeper.server.realm"))
-        && !service.contains('@')
-    {
-        service = format!("{service}@{realm}");
+    let [learner, server, service] =
+        [DIALER_SECTION, ACCEPTOR_SECTION, PEER_SERVICE].map(|key| settings.get(key).value);
+    let service = with_realm(settings, service);
+    let (answers, requires, dials) =
+        (settings.boolean(PEERS_ANSWER)?, settings.boolean(PEERS_REQUIRE)?, settings.boolean(PEERS_DIAL)?);
+    // Apache's server rejects the same three combinations.
+    let conflict = match (answers, requires, dials) {
+        (false, true, _) => Some((PEERS_REQUIRE, PEERS_ANSWER.name)),
+        (false, _, true) => Some((PEERS_DIAL, PEERS_ANSWER.name)),
+        (true, true, false) => Some((PEERS_REQUIRE, PEERS_DIAL.name)),
+        _ => None,
+    };
+    if let Some((key, without)) = conflict {
+        let problem = format!("is true while {without} is not");
+        return Err(settings.get(key).error(ErrorKind::Conflict, problem, format!("set {without}=true")));
     }
-    if !settings.boolean("quorum.auth.enableSasl", false)? {
+    if !answers || !is_member {
         return Ok(None);
     }
-    let enabled = settings.text("quorum.auth.enableSasl").expect("it was just read as true");
-    if !is_member {
-        settings.notice(NoticeKind::EnsembleOnly, &enabled, "");
-        return Ok(None);
-    }
+    let enabled = settings.get(PEERS_ANSWER);
     let advice = format!("set {FILE_KEY} to a file with the sections {server} and {learner}");
     let jaas = jaas.ok_or_else(|| enabled.refuse("needs a JAAS file", advice))?;
     let proof = match jaas.login(&learner)? {
@@ -166,11 +196,15 @@ fn peers(settings: &mut Settings, jaas: Option<&Jaas>, is_member: bool) -> Resul
     {
         return Err(fips.refuse("forbids DIGEST-MD5 between servers", "set it to false, or use Kerberos"));
     }
-    Ok(Some(PeerSasl {
-        proof: settings.boolean("quorum.auth.learnerRequireSasl", false)?.then_some(proof),
-        check,
-        is_required: settings.boolean("quorum.auth.serverRequireSasl", false)?,
-    }))
+    Ok(Some(PeerSasl { proof: dials.then_some(proof), check, is_required: requires }))
+}
+
+/// Adds `server.realm` to a principal that has no realm.
+pub(super) fn with_realm(settings: &mut Settings, principal: String) -> String {
+    match settings.text(REALM).filter(|_| !principal.contains('@')) {
+        Some(realm) => format!("{principal}@{}", realm.value),
+        None => principal,
+    }
 }
 
 /// The principals of both quorum sections, with their realms.
@@ -188,7 +222,7 @@ fn own_principals(acceptor: &Login, proof: &Proof) -> Vec<String> {
 
 impl Jaas {
     fn read(settings: &mut Settings, checks_keytabs: bool) -> Result<Option<Self>, ConfigError> {
-        let Some(setting) = settings.text(FILE_KEY) else { return Ok(None) };
+        let Some(setting) = settings.text(JAAS_FILE) else { return Ok(None) };
         // Java allows a `file:` URL, and a leading `=`, which means "use only this file".
         let path = setting.value.trim_start_matches('=');
         let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));

@@ -9,12 +9,11 @@
 //! malformed value is ignored. This server does the same, and adds a notice in the lenient case.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::error::{ConfigError, ErrorKind, Location};
-use super::keys::{self, Effect};
+use super::key::Key;
 use super::notices::{Notice, NoticeKind};
-use super::spelling;
-use super::tls_port::TlsPort;
 
 /// One value and where it came from.
 #[derive(Clone, Debug)]
@@ -26,8 +25,22 @@ pub(super) struct Setting {
 }
 
 impl Setting {
+    pub(super) fn error(&self, kind: ErrorKind, problem: impl Into<String>, advice: impl Into<String>) -> ConfigError {
+        ConfigError::new(kind, problem, advice).key(&self.key).at(Some(self.place.clone()))
+    }
+
     pub(super) fn refuse(&self, problem: impl Into<String>, advice: impl Into<String>) -> ConfigError {
-        ConfigError::new(ErrorKind::Value, problem, advice).key(&self.key).at(Some(self.place.clone()))
+        self.error(ErrorKind::Value, problem, advice)
+    }
+
+    /// The error for a value that is not what the key takes, such as "a whole number".
+    pub(super) fn is_not(&self, expected: &str, advice: impl Into<String>) -> ConfigError {
+        self.refuse(format!("\"{}\" is not {expected}", self.value), advice)
+    }
+
+    /// Parses an integer strictly (`Integer.parseInt`).
+    pub(super) fn int(&self, advice: &str) -> Result<i32, ConfigError> {
+        self.value.parse().map_err(|_| self.is_not("a whole number", advice))
     }
 }
 
@@ -39,8 +52,6 @@ pub(super) struct Settings {
     /// The system properties from the JVM flags, whether they are settings or not.
     pub(super) properties: BTreeMap<String, String>,
     pub(super) notices: Vec<Notice>,
-    /// The TLS ports that were set up so far.
-    pub(super) tls_ports: Vec<TlsPort>,
     read: BTreeSet<&'static str>,
 }
 
@@ -66,10 +77,31 @@ impl Settings {
         self.by_key.iter().map(|(key, setting)| (key.as_str(), setting))
     }
 
-    /// The value of `key`, if it is set.
-    pub(super) fn text(&mut self, key: &'static str) -> Option<Setting> {
-        self.read.insert(key);
-        self.by_key.get(key).cloned()
+    /// Whether `setting` is from zoo.cfg or the command line.
+    pub(super) fn overrides_flags(&self, setting: &Setting) -> bool {
+        match &setting.place {
+            Location::Line { file, .. } => self.file == Some(Location::File(file.clone())),
+            place => *place == Location::CommandLine,
+        }
+    }
+
+    /// The settings of a family of keys, such as `superUser.N`.
+    pub(super) fn family(&self, key: Key) -> impl Iterator<Item = &Setting> {
+        self.iter().filter(move |(name, _)| key.matches(name)).map(|(_, setting)| setting)
+    }
+
+    /// The value of `key`, if the operator has set it.
+    pub(super) fn text(&mut self, key: Key) -> Option<Setting> {
+        self.read.insert(key.name);
+        self.by_key.get(key.name).cloned()
+    }
+
+    /// The operator's value or the default. The key must have one of them.
+    pub(super) fn get(&mut self, key: Key) -> Setting {
+        self.text(key).unwrap_or_else(|| {
+            let value = key.default.unwrap_or_else(|| panic!("{} has no default", key.name));
+            Setting { key: key.name.to_owned(), value: value.to_owned(), place: Location::Default }
+        })
     }
 
     /// The value that the system property `name` would have in Apache's server.
@@ -87,60 +119,76 @@ impl Settings {
         })
     }
 
-    /// Parses an integer strictly (`Integer.parseInt`).
-    pub(super) fn int(&mut self, key: &'static str, advice: &str) -> Result<Option<i32>, ConfigError> {
-        let Some(setting) = self.text(key) else { return Ok(None) };
-        match setting.value.parse() {
-            Ok(number) => Ok(Some(number)),
-            Err(_) => Err(setting.refuse(format!("\"{}\" is not a whole number", setting.value), advice)),
-        }
+    /// Parses an integer strictly, if the operator has set it.
+    pub(super) fn int(&mut self, key: Key, advice: &str) -> Result<Option<i32>, ConfigError> {
+        self.text(key).map(|setting| setting.int(advice)).transpose()
     }
 
     /// Parses `true` or `false` strictly (`QuorumPeerConfig.parseBoolean`).
-    pub(super) fn boolean(&mut self, key: &'static str, default: bool) -> Result<bool, ConfigError> {
-        match self.text(key) {
-            None => Ok(default),
-            Some(setting) if setting.value.eq_ignore_ascii_case("true") => Ok(true),
-            Some(setting) if setting.value.eq_ignore_ascii_case("false") => Ok(false),
-            Some(setting) => {
-                Err(setting.refuse(format!("\"{}\" is neither true nor false", setting.value), "write true or false"))
-            }
-        }
+    pub(super) fn boolean(&mut self, key: Key) -> Result<bool, ConfigError> {
+        let setting = self.get(key);
+        setting.value.to_ascii_lowercase().parse().map_err(|_| {
+            setting.refuse(format!("\"{}\" is neither true nor false", setting.value), "write true or false")
+        })
     }
 
     /// Parses a boolean like Java's `Boolean.parseBoolean`: any value other than `true` counts as false.
-    pub(super) fn flag(&mut self, key: &'static str, default: bool) -> bool {
-        let Some(setting) = self.text(key) else { return default };
-        let value = setting.value.eq_ignore_ascii_case("true");
-        if !value && !setting.value.eq_ignore_ascii_case("false") {
+    pub(super) fn flag(&mut self, key: Key) -> bool {
+        let setting = self.get(key);
+        setting.value.to_ascii_lowercase().parse().unwrap_or_else(|_| {
             self.adjusted(&setting, format!("\"{}\" is treated as false, as in Apache's server", setting.value));
-        }
-        value
+            false
+        })
     }
 
-    /// Parses a number with Java's radix prefixes, like `Integer.getInteger` and `Long.getLong`. Falls back to
-    /// `default` if the value is missing, invalid or outside `min..=max`.
-    pub(super) fn lenient(&mut self, key: &'static str, default: i64, min: i64, max: i64) -> i64 {
-        let Some(setting) = self.text(key) else { return default };
-        match decode(&setting.value).filter(|number| (min..=max).contains(number)) {
-            Some(number) => number,
-            None => {
-                let text = format!("\"{}\" is not a number in the valid range, using {default}", setting.value);
-                self.adjusted(&setting, text);
-                default
-            }
-        }
+    /// The setting of a [flag](Self::flag), if it is true.
+    pub(super) fn enabled(&mut self, key: Key) -> Option<Setting> {
+        self.flag(key).then(|| self.get(key))
     }
 
-    /// Parses an `i32` like Java's `Integer.getInteger`. Falls back to `default` if the value is missing or invalid.
-    pub(super) fn lenient_int(&mut self, key: &'static str, default: i32) -> i32 {
-        let number = self.lenient(key, i64::from(default), i64::from(i32::MIN), i64::from(i32::MAX));
-        i32::try_from(number).expect("within the range just asked for")
+    /// Reads a key that has one of a few values, in any case.
+    pub(super) fn choice<T: Copy>(&mut self, key: Key, values: &[(&str, T)]) -> Result<Option<T>, ConfigError> {
+        let Some(setting) = self.text(key) else { return Ok(None) };
+        let found = values.iter().find(|(name, _)| setting.value.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| Some(*value)).ok_or_else(|| {
+            let mut names: Vec<_> = values.iter().map(|(name, _)| *name).collect();
+            let last = names.pop().unwrap_or_default();
+            setting.is_not("a valid value", format!("write {} or {last}", names.join(", ")))
+        })
     }
 
-    /// Parses an `i64` like Java's `Long.getLong`: a missing or invalid value gives `default`.
-    pub(super) fn lenient_long(&mut self, key: &'static str, default: i64) -> i64 {
-        self.lenient(key, default, i64::MIN, i64::MAX)
+    /// Falls back to the default, with a notice, if `parse` rejects the value. For Java, -1 stands for no default.
+    pub(super) fn parsed_or_default<T>(&mut self, key: Key, expected: &str, parse: impl Fn(&str) -> Option<T>) -> T {
+        let default = key.default.unwrap_or("-1");
+        let setting = self.get(key.or(default));
+        parse(&setting.value).unwrap_or_else(|| {
+            self.adjusted(&setting, format!("\"{}\" is not {expected}, using {default}", setting.value));
+            parse(default).unwrap_or_else(|| panic!("the default of {} is invalid", key.name))
+        })
+    }
+
+    /// Parses a number with Java's radix prefixes, like `Long.getLong`. An invalid value gives the default.
+    pub(super) fn lenient(&mut self, key: Key, range: RangeInclusive<i64>) -> i64 {
+        self.parsed_or_default(key, "a number in the valid range", |text| decode(text).filter(|it| range.contains(it)))
+    }
+
+    pub(super) fn lenient_int(&mut self, key: Key) -> i32 {
+        self.lenient(key, i32::MIN.into()..=i32::MAX.into()) as i32
+    }
+
+    pub(super) fn lenient_long(&mut self, key: Key) -> i64 {
+        self.lenient(key, i64::MIN..=i64::MAX)
+    }
+
+    /// A lenient `i64`, of which a negative value means 0.
+    pub(super) fn long_or_zero(&mut self, key: Key) -> u64 {
+        self.lenient_long(key).max(0).unsigned_abs()
+    }
+
+    /// A lenient `i32`, of which a value below `least` asks for the default.
+    pub(super) fn at_least(&mut self, key: Key, least: u32) -> u32 {
+        let own = u32::try_from(self.lenient_int(key)).ok().filter(|own| *own >= least);
+        own.or_else(|| key.default?.parse().ok()).unwrap_or_else(|| panic!("{} has no default", key.name))
     }
 
     pub(super) fn adjusted(&mut self, setting: &Setting, text: impl Into<String>) {
@@ -155,45 +203,9 @@ impl Settings {
         }
     }
 
-    /// Adds a notice for each key that has no effect on this server.
-    pub(super) fn notice_keys_without_effect(&mut self) {
-        let mut notices = Vec::new();
-        for (key, setting) in self.iter() {
-            let kind = match keys::effect(key) {
-                Effect::Applied => continue,
-                // Java's syntax allows an empty key. Skip it, because the notice would have no key to show.
-                Effect::None(_) if key.is_empty() => continue,
-                _ if keys::explanation(key) == Some("") => continue,
-                Effect::NoneUnlessFalse(_) if setting.value.eq_ignore_ascii_case("false") => continue,
-                Effect::None(kind) | Effect::NoneUnlessFalse(kind) => kind,
-            };
-            let text = match kind {
-                NoticeKind::Unknown => spelling::nearest(key)
-                    .map_or_else(String::new, |meant| format!("ignored, unknown key; did you mean {meant}?")),
-                _ => keys::explanation(key).map_or_else(String::new, |why| format!("ignored, {why}")),
-            };
-            let (key, place) = (setting.key.clone(), Some(setting.place.clone()));
-            notices.push(Notice { kind, key, place, text });
-        }
-        self.notices.extend(notices);
-    }
-
-    /// Builds the error for a required key that is missing. If the operator seems to have misspelled the key, the error
-    /// points to the misspelled line.
-    pub(super) fn missing(&self, key: &str, problem: &str, advice: &str) -> ConfigError {
-        let error = |advice: String, place| ConfigError::new(ErrorKind::Missing, problem, advice).key(key).at(place);
-        match self.misspelling_of(key) {
-            Some(typo) => error(format!("did you mean {key} instead of {}?", typo.key), Some(typo.place.clone())),
-            None => error(advice.to_owned(), self.file.clone()),
-        }
-    }
-
-    /// Finds an unknown key that may be a misspelling of the missing key `wanted`.
-    fn misspelling_of(&self, wanted: &str) -> Option<&Setting> {
-        let is_meant = |key: &str| {
-            keys::effect(key) == Effect::None(NoticeKind::Unknown) && spelling::nearest(key).as_deref() == Some(wanted)
-        };
-        self.iter().find(|(key, _)| is_meant(key)).map(|(_, setting)| setting)
+    /// The error for a required key that is missing.
+    pub(super) fn missing(&self, key: Key, problem: &str, advice: &str) -> ConfigError {
+        ConfigError::new(ErrorKind::Missing, problem, advice).key(key.name).at(self.file.clone())
     }
 
     /// The keys that were asked for so far.
@@ -251,6 +263,7 @@ pub(super) fn parse_interval(text: &str, bare: i64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::key::key;
 
     fn settings(pairs: &[(&str, &str)]) -> Settings {
         let mut settings = Settings::default();
@@ -263,8 +276,8 @@ mod tests {
     #[test]
     fn prefix_is_optional_and_the_last_value_wins() {
         let mut settings = settings(&[("snapCount", "1"), ("zookeeper.snapCount", " 7 ")]);
-        assert_eq!(settings.lenient_int("snapCount", 9), 7);
-        assert_eq!(settings.lenient_int("other", 9), 9);
+        assert_eq!(settings.lenient_int(key("snapCount").or("9")), 7);
+        assert_eq!(settings.lenient_int(key("other").or("9")), 9);
     }
 
     #[test]
@@ -295,14 +308,14 @@ mod tests {
     fn strict_and_lenient_reading() {
         let mut settings =
             settings(&[("tickTime", "2s"), ("snapCount", "many"), ("enforceQuota", "yes"), ("x", "TRUE")]);
-        let error = settings.int("tickTime", "give milliseconds").unwrap_err();
+        let error = settings.int(key("tickTime"), "give milliseconds").unwrap_err();
         assert_eq!(error.to_string(), "command line: tickTime: \"2s\" is not a whole number; give milliseconds");
-        assert_eq!(settings.lenient_int("snapCount", 100), 100);
-        assert!(!settings.flag("enforceQuota", true));
-        assert!(settings.flag("x", false));
+        assert_eq!(settings.lenient_int(key("snapCount").or("100")), 100);
+        assert!(!settings.flag(key("enforceQuota").or("true")));
+        assert!(settings.flag(key("x").or("false")));
         assert_eq!(settings.notices.len(), 2);
-        assert!(settings.boolean("enforceQuota", false).is_err());
-        assert_eq!(settings.boolean("x", false), Ok(true));
+        assert!(settings.boolean(key("enforceQuota").or("false")).is_err());
+        assert_eq!(settings.boolean(key("x").or("false")), Ok(true));
     }
 
     #[test]

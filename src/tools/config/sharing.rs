@@ -3,34 +3,35 @@
 use zoo_core::shard::{self, ClientName, LIMITS_MAX, Limit, TooManyLimits, WRITE_BYTES_MIN};
 
 use super::error::ConfigError;
+use super::key::{declare, key};
 use super::settings::{Setting, Settings};
 
-/// `zoo.fairShare`, in bytes.
-pub(super) fn share_bytes(settings: &mut Settings) -> Result<usize, ConfigError> {
-    let Some(setting) = settings.text("zoo.fairShare") else { return Ok(shard::Options::default().share_bytes) };
-    match setting.value.parse::<usize>() {
-        Ok(0) => Ok(usize::MAX),
-        Ok(writes) => Ok(writes.saturating_mul(WRITE_BYTES_MIN)),
-        Err(_) => {
-            Err(setting
-                .refuse(format!("\"{}\" is not valid", setting.value), "use a number of writes, or 0 for no limit"))
-        }
-    }
+declare! {
+    FAIR_SHARE = key("zoo.fairShare").or("512");
+    LIMITS = key("zoo.limit.N");
+    CLIENT_BUFFER = key("zoo.clientMaxBuffer");
 }
 
-/// `zoo.limit.N`.
-pub(super) fn limits(settings: &Settings) -> Result<Vec<Limit>, ConfigError> {
-    let mut all = Vec::<Limit>::new();
-    for (_, setting) in settings.iter().filter(|(key, _)| key.starts_with("zoo.limit.")) {
+/// Call this after `client`, because clients usually have the same `jute.maxbuffer` as the server.
+pub(super) fn read(settings: &mut Settings, options: &mut shard::Options) -> Result<(), ConfigError> {
+    let share = settings.get(FAIR_SHARE);
+    options.share_bytes = match share.value.parse::<usize>() {
+        Ok(0) => usize::MAX,
+        Ok(writes) => writes.saturating_mul(WRITE_BYTES_MIN),
+        Err(_) => return Err(share.is_not("valid", "use a number of writes, or 0 for no limit")),
+    };
+    for setting in settings.family(LIMITS) {
         let limit = limit(setting)?;
-        if all.iter().any(|own| own.client == limit.client) {
+        if options.limits.iter().any(|own| own.client == limit.client) {
             return Err(setting.refuse(format!("{} has two limits", limit.client), "give both rates in one line"));
-        } else if all.len() == LIMITS_MAX {
+        } else if options.limits.len() == LIMITS_MAX {
             return Err(setting.refuse(TooManyLimits.to_string(), "remove other limits"));
         }
-        all.push(limit);
+        options.limits.push(limit);
     }
-    Ok(all)
+    let buffer = settings.text(CLIENT_BUFFER).as_ref().map(buffer_bytes).transpose()?;
+    options.client_buffer_bytes = buffer.unwrap_or_else(|| shard::FRAME_BYTES_MAX.max(options.frame_bytes_max));
+    Ok(())
 }
 
 /// The rates are taken from the end, because a certificate's subject may contain spaces.
@@ -51,16 +52,12 @@ fn limit(setting: &Setting) -> Result<Limit, ConfigError> {
     Ok(Limit { client: client.parse::<ClientName>().map_err(|error| refuse(error.to_string()))?, requests, bytes })
 }
 
-/// `zoo.clientMaxBuffer`. Clients usually have the same `jute.maxbuffer` as the server.
-pub(super) fn client_buffer_bytes(settings: &mut Settings, request_len_max: u32) -> Result<usize, ConfigError> {
+fn buffer_bytes(setting: &Setting) -> Result<usize, ConfigError> {
     let least = shard::FRAME_BYTES_MAX;
-    let Some(setting) = settings.text("zoo.clientMaxBuffer") else { return Ok(least.max(request_len_max as usize)) };
     match setting.value.parse::<usize>() {
         Ok(0) => Ok(usize::MAX),
         Ok(bytes) if bytes >= least => Ok(bytes),
-        _ => Err(setting.refuse(
-            format!("\"{}\" is not valid", setting.value),
-            format!("use a number of bytes from {least} on, or 0 if the clients have no limit"),
-        )),
+        _ => Err(setting
+            .is_not("valid", format!("use a number of bytes from {least} on, or 0 if the clients have no limit"))),
     }
 }

@@ -1,9 +1,6 @@
 //! Suggestions for misspelled keys.
 
-use super::keys::known_keys;
-
-/// Keys with a numeric suffix.
-const NUMBERED: &[&str] = &["server", "authProvider", "superUser", "group", "weight", "zoo.limit"];
+use super::keys::{DECLARED, known_keys};
 
 /// Returns the known key that the operator probably meant by `key`. A key still matches if it has the wrong letter
 /// case, lacks its prefix, or has a few wrong letters.
@@ -12,7 +9,8 @@ pub(super) fn nearest(key: &str) -> Option<String> {
         && !number.is_empty()
         && number.bytes().all(|digit| digit.is_ascii_digit())
     {
-        return nearest_of(family, NUMBERED.iter().copied()).map(|family| format!("{family}.{number}"));
+        let families = DECLARED.iter().filter_map(|key| key.family()?.strip_suffix('.'));
+        return nearest_of(family, families).map(|family| format!("{family}.{number}"));
     }
     let tail = format!(".{}", key.to_lowercase());
     let mut longer = known_keys().filter(|known| known.to_lowercase().ends_with(&tail));

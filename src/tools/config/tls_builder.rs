@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use zoo_runtime::tls::Connector;
 
-use super::client_tls::{ClientSource, PRIVATE_KEY, client_tls};
+use super::client_login::ClientSettings;
+use super::client_tls::{ClientSource, PRIVATE_KEY};
 use super::error::{ConfigError, Location};
 
 /// Loads certificates and keys, and builds the [`Connector`] of a client.
@@ -46,7 +47,7 @@ impl TlsBuilder {
 
     /// Reads the private key from this PEM file. The property `ssl.keyStore.password` decrypts it.
     pub fn key_file(self, path: impl AsRef<Path>) -> Self {
-        self.path(PRIVATE_KEY, path.as_ref())
+        self.path(PRIVATE_KEY.name, path.as_ref())
     }
 
     /// Sets a property of Apache's client, such as `ssl.trustStore.location` or `ssl.hostnameVerification`. The prefix
@@ -67,7 +68,7 @@ impl TlsBuilder {
     /// # Errors
     /// If a file cannot be read or used, or a property is invalid.
     pub fn build(self) -> Result<Connector, TlsConfigError> {
-        let connector = self.secure().build_if_secure("").map_err(|error| {
+        let connector = self.secure().settings("").and_then(|mut all| all.connector()).map_err(|error| {
             // The caller has set these properties, and knows of no command line.
             TlsConfigError(ConfigError { place: error.place.filter(|place| *place != Location::CommandLine), ..error })
         })?;
@@ -78,9 +79,9 @@ impl TlsBuilder {
         self.property("client.secure", "true")
     }
 
-    /// Returns `None` unless `client.secure` is true. `java_flags` holds further properties, with the lowest priority.
-    pub(crate) fn build_if_secure(&self, java_flags: &str) -> Result<Option<Connector>, ConfigError> {
-        client_tls(ClientSource { java_flags, file: self.file.as_deref(), settings: &self.properties })
+    /// All properties. `java_flags` holds further ones, with the lowest priority.
+    pub(crate) fn settings(&self, java_flags: &str) -> Result<ClientSettings, ConfigError> {
+        ClientSettings::read(ClientSource { java_flags, file: self.file.as_deref(), settings: &self.properties })
     }
 
     fn path(self, key: &str, path: &Path) -> Self {

@@ -63,7 +63,7 @@ impl Context {
         Self {
             handshakes: Queue::default(),
             lookups: Arc::default(),
-            exporter: Exporter::new(options.exports_process, options.tls_ports.clone()),
+            exporter: Exporter::new(options.exports_process, options.credentials.clone()),
             options,
             budget: Budget::default(),
             console: Console::default(),

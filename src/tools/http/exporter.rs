@@ -1,18 +1,18 @@
 //! Converts the server's status into Prometheus metrics, and adds metrics of the process and its disks.
 
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use zoo_core::replica::message::{EnsembleReport, LearnerReport};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::Status;
+use zoo_runtime::admin::credentials::Credentials;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::metrics::{Counter, Latency, Measure, Metrics};
 use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progress, ScrapeData, Voting, Window};
 use zoo_runtime::monitor::Inspection;
 use zoo_runtime::rt::memory::{self, Memory};
 use zoo_runtime::rt::{clock, limits, process};
-use zoo_runtime::tls::Acceptor;
 
 /// The state that lasts from one scrape to the next.
 pub(super) struct Exporter {
@@ -20,17 +20,17 @@ pub(super) struct Exporter {
     memory: Memory,
     /// When the process started. `None` if the `process_*` metrics are disabled.
     started: Option<WallTime>,
-    tls_ports: Vec<(&'static str, Acceptor)>,
+    credentials: Arc<Credentials>,
 }
 
 impl Exporter {
     /// Call this when the process starts, because the current time is reported as the start time of the process.
-    pub(super) fn new(exports_process: bool, tls_ports: Vec<(&'static str, Acceptor)>) -> Self {
+    pub(super) fn new(exports_process: bool, credentials: Arc<Credentials>) -> Self {
         Self {
             window: Mutex::new(Window::new(clock::now())),
             memory: Memory::find(),
             started: exports_process.then(clock::wall),
-            tls_ports,
+            credentials,
         }
     }
 
@@ -65,8 +65,8 @@ impl Exporter {
             let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
             Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
         });
-        let certificates = self.tls_ports.iter().map(|(name, acceptor)| (*name, acceptor.expiry())).collect();
-        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()), certificates };
+        let credentials = self.credentials.all();
+        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()), credentials };
         let families = prometheus::families(status, &data, &self.window(), clock::now());
         format.encode(&families)
     }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use zoo_core::pipeline::auth;
 use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
+use zoo_runtime::admin::credentials::Credentials;
 use zoo_runtime::server::audit;
-use zoo_runtime::server::options::ClientNames;
+use zoo_runtime::server::options::{self, ClientNames};
 use zoo_runtime::tls::Acceptor;
 
 /// Options of all HTTP interfaces.
@@ -24,8 +25,8 @@ pub struct Options {
     pub secure_metrics: Option<(SocketAddr, Acceptor)>,
     /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
     pub exports_process: bool,
-    /// The name and the keys of each TLS port, for the metric of their expiry.
-    pub tls_ports: Vec<(&'static str, Acceptor)>,
+    /// The server's own credentials, for the metrics of their expiry.
+    pub credentials: Arc<Credentials>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.
@@ -57,9 +58,30 @@ pub struct ClientRules {
     pub names: ClientNames,
     /// The longest response that clients accept (`zoo.clientMaxBuffer`).
     pub buffer_bytes: usize,
+    /// Whether the operator means to keep out the clients of other machines, unless they log in or have a certificate.
+    pub requires_login: bool,
 }
 
-/// Who may run the admin command `snapshot` or `restore`.
+impl ClientRules {
+    /// The rules of the server with these options.
+    pub fn of(options::Options { shard, listen, secure_listen, .. }: &options::Options) -> Self {
+        let (sasl, tls, schemes) = (shard.sasl.as_ref(), shard.tls.as_ref(), &shard.core.enforced_schemes);
+        let is_local = listen.is_none_or(|plain| plain.ip().to_canonical().is_loopback());
+        let needs_certificate = secure_listen.is_some() && tls.is_some_and(|tls| tls.acceptor.requires_certificate());
+        Self {
+            auth: shard.core.auth.clone(),
+            enforced_schemes: schemes.clone(),
+            sasl_users: sasl.filter(|sasl| sasl.kerberos.is_none()).map(|sasl| sasl.users.clone()),
+            sasl_ids: sasl.map(|sasl| sasl.ids.clone()).unwrap_or_default(),
+            tls: tls.map(|tls| tls.acceptor.clone()),
+            names: tls.map(|tls| tls.client_names).unwrap_or_default(),
+            buffer_bytes: shard.core.client_buffer_bytes,
+            requires_login: !schemes.is_empty() && !schemes.contains("ip") || is_local && needs_certificate,
+        }
+    }
+}
+
+/// Who may run an admin command that needs an administrator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
     /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
@@ -80,6 +102,8 @@ pub struct CommandOptions {
     pub snapshot: Access,
     /// Who may run the `restore` command (`admin.restore.enabled`).
     pub restore: Access,
+    /// Who may run `limit` and `shed_connections` (`admin.clientControl.enabled`).
+    pub control: Access,
     /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
     pub interval: Duration,
     /// Whether the scheme `ip` uses the header `X-Forwarded-For` (`IPAuthenticationProvider.usexforwardedfor`).

@@ -48,6 +48,7 @@ impl FromStr for Location {
             None if text.starts_with("s3:") => Err("write an S3 address as s3://BUCKET/PREFIX".to_owned()),
             None => folder(text),
             Some(("file", path)) if path.starts_with('/') => folder(path),
+            Some(("s3", rest)) if rest.contains('?') => Err("an S3 address takes no query".to_owned()),
             Some(("s3", rest)) => {
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
                 if bucket.is_empty() || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || ".-_".contains(it)) {

@@ -38,12 +38,13 @@ pub struct Service {
 }
 
 impl Service {
-    const CLIENT: Self = Self { protocol: SERVICE, host: HOST };
+    /// The client ports.
+    pub const CLIENT: Self = Self { protocol: SERVICE, host: HOST };
     /// The ports between servers.
     pub const QUORUM: Self = Self { protocol: "zookeeper-quorum", host: "zk-quorum-sasl-md5" };
 }
 
-/// The user and password with which a server authenticates to its peers.
+/// The user and password with which a client or a member logs in.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     /// The user's name.
@@ -58,10 +59,15 @@ impl Account {
     ///
     /// # Errors
     /// If the challenge is malformed.
-    pub fn respond(&self, challenge: &[u8], random: [u8; NONCE_BYTES]) -> Result<(Vec<u8>, Vec<u8>), Refused> {
+    pub fn respond(
+        &self,
+        service: Service,
+        challenge: &[u8],
+        random: [u8; NONCE_BYTES],
+    ) -> Result<(Vec<u8>, Vec<u8>), Refused> {
         let nonce = parse(challenge)?.remove("nonce").ok_or(Refused::Missing("nonce"))?;
         let nonce = String::from_utf8(nonce).map_err(|_| Refused::Malformed("not UTF-8"))?;
-        let (Service { protocol, host }, own) = (Service::QUORUM, hex(&random));
+        let (Service { protocol, host }, own) = (service, hex(&random));
         let of = |method: &str| {
             let a2 = format!("{method}:{protocol}/{host}");
             digest(&self.user, host, &self.password, &nonce, own.as_bytes(), None, &a2)
@@ -93,6 +99,16 @@ impl Users {
     /// Takes a map from user name to password.
     pub const fn new(passwords: BTreeMap<String, String>) -> Self {
         Self(passwords)
+    }
+
+    /// Whether there is such a user.
+    pub fn contains(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
+    /// Whether anybody can log in as one of the users.
+    pub fn has_empty_password(&self) -> bool {
+        self.0.values().any(String::is_empty)
     }
 
     /// Whether `password` is the user's password. The time that the check takes reveals neither the password nor

@@ -15,7 +15,7 @@ imagePullSecrets: []
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Keys of zoo.cfg. The chart sets the members, dataDir and the ports itself. secureClientPort is added to the Services.
+# Keys of zoo.cfg. The chart sets the members, dataDir and the ports itself.
 config:
   tickTime: 2000
   initLimit: 10
@@ -37,6 +37,17 @@ tls:
   # By default the chart generates a CA and a certificate for ten years, and reads them back at each upgrade. Tools that
   # use `helm template` cannot. Give them a Secret with the keys ca.crt and tls-combined.pem.
   existingSecret: ""
+
+# TLS for clients, on port 2281. The security guide explains it, in the section "Helm chart".
+clientTls:
+  # disabled: only the chart's own scripts use that port. accepted: clients may use it too. required: port 2181 is closed
+  # to other pods. An upgrade may move only one step in this list.
+  mode: disabled
+  # By default the chart generates a CA, a certificate for the servers and one for clients. To use your own, give it a
+  # Secret with the keys ca.crt and tls-combined.pem.
+  existingSecret: ""
+  # Further CLIENT_JVMFLAGS of the chart's scripts, such as a JAAS file in extraVolumes if clients must use SASL.
+  scriptFlags: ""
 
 # Continuous archiving, so that any second can be restored. The backup guide explains it.
 backup:

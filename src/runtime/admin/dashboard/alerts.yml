@@ -388,3 +388,43 @@ groups:
           description: >-
             New connections fail after the certificate or its CA has expired. Replace it as the security guide describes.
             If the file is already new, search the log for "cannot reload certificates", and check that the reload is on.
+
+      - alert: ZooRevocationListExpiresSoon
+        expr: zoo:server:warning{warning="revocation_list_expiring"} == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A revocation list of {{ $labels.instance }} expires soon."
+          description: >-
+            Without a valid list, the server rejects all certificates of its CA, and the next election may fail. Publish
+            a new list. If there is one, search the log for "cannot load a revocation list".
+
+      - alert: ZooTicketExpiresSoon
+        expr: zoo:server:warning{warning="ticket_expiring"} == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "The Kerberos ticket of {{ $labels.instance }} expires soon."
+          description: >-
+            Without a ticket, the member cannot connect to the others. Run kinit, or give its JAAS section a keytab.
+
+      - alert: ZooCredentialsRejected
+        expr: zoo:server:warning{warning="credentials_rejected"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Peers would reject the credentials of {{ $labels.instance }}."
+          description: >-
+            Open connections still work, but the next election may fail. Restart no member. The server's log gives the
+            reason, and so does `zoo-server run ZOO_CFG --check`.
+
+      - alert: ZooReloadRefused
+        expr: zoo:server:warning{warning="reload_refused"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The new certificate files of {{ $labels.instance }} do not work."
+          description: >-
+            The server keeps the old ones, but only until it restarts. Search its log for "cannot reload certificates".

@@ -19,7 +19,8 @@ const SRVR_LIMITS: &str = "Limits: ";
 
 /// The label of the line that they add for the warnings that decide whether a member can stop.
 const SRVR_WARNINGS: &str = "Warnings: ";
-const GRAVE: [Warning; 3] = [Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged];
+const GRAVE: [Warning; 5] =
+    [Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged, Warning::CredentialsRejected, Warning::ReloadRefused];
 
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.

@@ -39,6 +39,16 @@ pub enum Warning {
     SequenceHigh,
     /// A znode's list of children takes three quarters of what clients accept.
     ListLong,
+    /// Peers would reject the server's certificate or its SASL login on a new connection.
+    CredentialsRejected,
+    /// The server keeps its old certificates, because the new files are worse.
+    ReloadRefused,
+    /// A certificate of the server, or its CA, expires soon.
+    CertificateExpiring,
+    /// A revocation list expires soon, or has expired.
+    RevocationListExpiring,
+    /// A Kerberos ticket that the server cannot renew expires soon.
+    TicketExpiring,
     /// A warning of a later release. No server reports it about itself.
     #[serde(other)]
     Unknown,
@@ -46,7 +56,7 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings that a server can report about itself.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 16] = [
         Self::DiskFull,
         Self::DiskLow,
         Self::DiskSlow,
@@ -58,7 +68,17 @@ impl Warning {
         Self::ScrubLate,
         Self::SequenceHigh,
         Self::ListLong,
+        Self::CredentialsRejected,
+        Self::ReloadRefused,
+        Self::CertificateExpiring,
+        Self::RevocationListExpiring,
+        Self::TicketExpiring,
     ];
+
+    /// Whether this warns of a credential's deadline.
+    pub const fn is_about_expiry(self) -> bool {
+        matches!(self, Self::CertificateExpiring | Self::RevocationListExpiring | Self::TicketExpiring)
+    }
 
     /// Parses the [names](Self::name) that another server has sent. The result has each warning at most once.
     pub(super) fn parse_all<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Self> {
@@ -138,6 +158,29 @@ impl Warning {
                 "`zoo-server top` names the znode. Delete children, or raise jute.maxbuffer on the clients and set \
                  zoo.clientMaxBuffer to that value.",
             ),
+            Self::CredentialsRejected => (
+                "credentials_rejected",
+                "peers would reject this server's credentials on a new connection",
+                "Restart no member, because the next election may fail. `zoo-server run ZOO_CFG --check` gives the reason.",
+            ),
+            Self::ReloadRefused => (
+                "reload_refused",
+                "the new certificate files do not work, so the old ones stay in use",
+                "Fix the files before this server restarts. Its log says why, under \"cannot reload certificates\".",
+            ),
+            Self::CertificateExpiring => (
+                "certificate_expiring",
+                "a certificate or its CA expires soon",
+                "Renew it as the security guide describes.",
+            ),
+            Self::RevocationListExpiring => (
+                "revocation_list_expiring",
+                "a revocation list expires soon",
+                "Publish a new list. Without a valid one, the server rejects all certificates of its CA.",
+            ),
+            Self::TicketExpiring => {
+                ("ticket_expiring", "the Kerberos ticket expires soon", "Run kinit, or give the server a keytab.")
+            }
             Self::Unknown => (
                 "unknown",
                 "it has a problem that this release does not know",

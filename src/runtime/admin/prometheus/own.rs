@@ -10,6 +10,7 @@ use zoo_core::replica::message::ServingState;
 use zoo_core::time::WallTime;
 
 use super::family::{Family, Kind, Series, Value, counter, gauge};
+use crate::admin::credentials::CredentialStatus;
 use crate::admin::metrics::{Counter, Metrics};
 use crate::admin::status::{MonitorStatus, Status};
 use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
@@ -31,8 +32,8 @@ pub struct ScrapeData {
     /// The memory that the process may use, in bytes: the lowest of the machine's memory, the cgroup limits and the
     /// process's resource limits.
     pub memory_limit: Option<u64>,
-    /// The name of each TLS port, and when its certificate chain expires, in Unix time.
-    pub certificates: Vec<(&'static str, i64)>,
+    /// The credentials of each port that has some.
+    pub credentials: Vec<(&'static str, CredentialStatus)>,
 }
 
 /// The role and counters of a server that has completed its startup.
@@ -102,15 +103,26 @@ impl ScrapeData {
     }
 }
 
+fn of_credentials(ports: &[(&'static str, CredentialStatus)]) -> [Family; 3] {
+    let deadlines = |of: fn(&CredentialStatus) -> Option<i64>| {
+        ports.iter().filter_map(move |(port, status)| Some((*port, of(status)? as f64)))
+    };
+    [
+        gauge("zoo_certificate_expiry_timestamp_seconds", "When the certificate of a TLS port or its CA expires.")
+            .by("port", deadlines(|status| status.certificate)),
+        gauge("zoo_revocation_list_expiry_timestamp_seconds", "When the first revocation list of a TLS port expires.")
+            .by("port", deadlines(|status| Some(status.list?.until))),
+        gauge("zoo_ticket_expiry_timestamp_seconds", "When the Kerberos ticket expires, if no keytab renews it.")
+            .by("port", deadlines(|status| Some(status.ticket?.until))),
+    ]
+}
+
 pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
     let mut families = Vec::from(of_identity(data));
     families.extend(of_requests(&status.monitor));
     families.extend(of_counters(&status.monitor.metrics));
     families.extend(of_resources(data));
-    families.push(
-        gauge("zoo_certificate_expiry_timestamp_seconds", "When the certificate of a TLS port or its CA expires.")
-            .by("port", data.certificates.iter().map(|&(port, expiry)| (port, expiry as f64))),
-    );
+    families.extend(of_credentials(&data.credentials));
     families.extend(status.io_backend.map(|backend| {
         gauge("zoo_io_backend_info", "Always 1. The label names the I/O backend.").by("backend", [(backend, true)])
     }));

@@ -36,9 +36,12 @@ impl CanStop {
         };
         let (unfit, unknown) =
             (|| others().filter(|own| !is_fit(own) && !is_unknown(own)), others().filter(is_unknown));
-        let mut own = servers.iter().filter(|server| server.id == Some(id)).filter_map(Server::health);
-        if own.any(|health| health.warnings.contains(&Warning::DataDamaged)) {
+        let own = servers.iter().filter(|server| server.id == Some(id)).filter_map(Server::health);
+        let has = |warning| own.clone().any(|health| health.warnings.contains(&warning));
+        if has(Warning::DataDamaged) {
             Self::No("its files are damaged, so it may not start again".to_owned())
+        } else if has(Warning::ReloadRefused) {
+            Self::No("its certificate files do not work, so it may not come back".to_owned())
         } else if is_quorum(false) {
             Self::Yes(format!("a quorum remains: {}", names(others().filter(is_fit), "and")))
         } else if is_quorum(true) {
@@ -53,5 +56,5 @@ impl CanStop {
 
 /// Whether a member with this warning may be unable to carry the writes.
 const fn threatens_service(warning: &Warning) -> bool {
-    matches!(warning, Warning::DiskFull | Warning::MemoryLow | Warning::Unknown)
+    matches!(warning, Warning::DiskFull | Warning::MemoryLow | Warning::CredentialsRejected | Warning::Unknown)
 }

@@ -112,7 +112,10 @@ impl Format {
 fn acl_text(acl: &AclList<'_>) -> String {
     let mut text = String::new();
     for entry in acl.iter() {
-        text.extend([&*entry.id.scheme, ":", &*entry.id.id, ":"]);
+        // zkCli's users write `auth:USER:PASSWORD`, although the server ignores that id.
+        let id =
+            if entry.id.scheme == "auth" { entry.id.id.split(':').next().unwrap_or_default() } else { &entry.id.id };
+        text.extend([&*entry.id.scheme, ":", id, ":"]);
         text.extend(PERMISSIONS.iter().filter(|(perms, _)| entry.perms.intersects(*perms)).map(|(_, letter)| letter));
     }
     text

@@ -1,7 +1,6 @@
 //! SASL between servers, like Apache's `SaslQuorumAuthLearner` and `SaslQuorumAuthServer`. It only authenticates: later
 //! traffic is neither signed nor encrypted.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -17,8 +16,7 @@ use crate::rt::kerberos::{Accepted, Acceptor, Initiator, Login, TOKEN_BYTES_MAX}
 use crate::rt::workers::Workers;
 use crate::rt::{clock, process};
 use crate::server::guesses::{Attempt, Guesses};
-use crate::server::peer_sasl::{Check, PeerSasl, Proof};
-use crate::server::principals::Principal;
+use crate::server::peer_sasl::{Check, PeerSasl, Proof, authorize, with_host};
 
 /// A `QuorumAuthPacket` has this magic, a status, the length of its token and the token.
 const MAGIC: [u8; 8] = [0x5f, 0x24, 0x35, 0x01, 0x35, 0x01, 0xed, 0xcc];
@@ -51,7 +49,8 @@ impl Sasl {
             Some(Proof::Password(account)) => {
                 let who = format!("the user {:?}", account.user);
                 let challenge = ask(channel, &[], IN_PROGRESS, &who).await?;
-                let (response, proof) = account.respond(&challenge, process::random_bytes()).map_err(denied)?;
+                let (response, proof) =
+                    account.respond(Service::QUORUM, &challenge, process::random_bytes()).map_err(denied)?;
                 if ask(channel, &response, SUCCESS, &who).await? == proof {
                     return Ok(());
                 }
@@ -108,7 +107,7 @@ impl Sasl {
                         let found = String::from_utf8_lossy(&authzid[..authzid.len().min(256)]);
                         return Err(denied(format!("expected the authzid {principal:?}, found {found:?}")));
                     }
-                    authorize(&principal, own, &self.view.hosts())?;
+                    authorize(&principal, own, &self.view.hosts()).map_err(denied)?;
                     return send(channel, SUCCESS, None).await;
                 }
             }
@@ -154,26 +153,6 @@ async fn check_password(channel: &Channel, users: &Users, guesses: &Arc<Guesses>
                 )));
             }
         }
-    }
-}
-
-/// Admits only a principal that differs from one of `own` in nothing but its host, which must be a member's.
-fn authorize(principal: &str, own: &[String], hosts: &BTreeSet<String>) -> io::Result<()> {
-    let own = || own.iter().filter_map(|own| Principal::parse(own));
-    if let Some(Principal { name, host: Some(host), realm }) = Principal::parse(principal)
-        && hosts.contains(host)
-        && own().any(|own| (own.name, own.realm) == (name, realm))
-    {
-        return Ok(());
-    }
-    let expected: BTreeSet<_> = own().map(|own| format!("{}/HOST@{}", own.name, own.realm)).collect();
-    Err(denied(format!("expected a principal in {expected:?} with HOST in {hosts:?}, found {principal:?}")))
-}
-
-fn with_host(service: &str, host: &str) -> String {
-    match service.split_once("/_HOST") {
-        Some((name, realm)) if realm.is_empty() || realm.starts_with('@') => format!("{name}/{host}{realm}"),
-        _ => service.to_owned(),
     }
 }
 

@@ -1,8 +1,6 @@
 //! `zoo-server backup create`: runs the archiver until the store has everything that was committed at the start.
 
 use std::fs::{File, TryLockError};
-use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -14,7 +12,7 @@ use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, 
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::srvr::Srvr;
-use zoo_runtime::client::{HostPort, four_letter_command};
+use zoo_runtime::client::four_letter_command;
 use zoo_runtime::datadir::archived;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::ring::LOCK_FILE;
@@ -24,11 +22,13 @@ use zoo_runtime::server::options::Options;
 use super::common::{ProgressLine, failure, mebibytes, stamp_text};
 use crate::cli::advice::data_failed;
 use crate::cli::args::ConfigArgs;
-use crate::cli::client_tls::TlsArgs;
+use crate::cli::configure::environment;
+use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
 use crate::cli::takeover::configured;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::config;
 use crate::store::Location;
 
 /// The command gives up after this many rounds in a row that write nothing.
@@ -56,15 +56,13 @@ pub(in crate::cli) struct CreateArgs {
     #[arg(long)]
     new_timeline: bool,
 
-    /// For a running server that has only a TLS port: the client's TLS settings, in the format of zkCli's
-    /// -client-configuration.
-    #[arg(long, value_name = "FILE")]
-    client_configuration: Option<PathBuf>,
+    #[command(flatten)]
+    connect: ConnectArgs,
 }
 
 pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
-    let Some(store) = args.to.clone().or_else(|| config.backup.as_ref().map(|backup| backup.store.clone())) else {
+    let Some(store) = args.to.clone().or_else(|| config.archive.clone()) else {
         let advice = "name it with --to, or set zoo.backup.store";
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
@@ -142,16 +140,10 @@ fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Fail
     if !is_running(options) {
         return Ok(None);
     }
-    let address = options.listen.or(options.secure_listen).expect("a server has a client port");
-    let host = if address.ip().is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { address.ip() };
-    let host = HostPort { host: host.to_string(), port: address.port() };
-    // The certificate names the machine, and not this local address.
-    let client_configuration = args.client_configuration.clone();
-    let tls = TlsArgs { tls: true, no_hostname_check: true, client_configuration, ..TlsArgs::default() };
-    let tls = if options.listen.is_some() { Ok(None) } else { tls.connector() };
-    let answer = tls.and_then(|tls| {
-        four_letter_command(&host, "srvr", tls.as_ref(), ANSWER_TIME_MAX).map_err(|error| error.to_string())
-    });
+    let port =
+        config::own_port(&config::Source::File(args.config.file.clone()), &environment(), &args.config.settings)?;
+    let (host, credentials) = args.connect.for_own(&port).map_err(|it| Failure::new(EXIT_CONFIG, it, None, None))?;
+    let answer = four_letter_command(&host, "srvr", credentials.tls.as_ref(), ANSWER_TIME_MAX);
     let answer = answer.map_err(|error| {
         let problem = format!("cannot ask the running server at {host} what is committed: {error}");
         Failure::new(EXIT_FAILED, problem, None, Some("wait until it has started, and run this on its machine"))

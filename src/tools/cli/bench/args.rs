@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::connection::Op;
 use super::keys::Distribution;
-use crate::cli::client_tls::TlsArgs;
+use crate::cli::connect::ConnectArgs;
 
 const AFTER_HELP: &str = "\
 A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time
@@ -54,7 +54,7 @@ pub(crate) struct BenchArgs {
     // The TLS options are kept outside `LoadArgs` because of a clap limitation. If `LoadArgs` contained another
     // flattened group of options, clap would always set `load` to `None`.
     #[command(flatten)]
-    pub(super) tls: TlsArgs,
+    pub(super) connect: ConnectArgs,
 }
 
 #[cfg(test)]

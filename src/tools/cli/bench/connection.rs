@@ -6,10 +6,12 @@ use std::time::Duration;
 use zoo_core::ids::Zxid;
 use zoo_core::wire::header::Xid;
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::AuthRequest;
 use zoo_runtime::client::frames::{next_xid, put_ping, put_request};
 use zoo_runtime::client::handshake::{self, Credentials};
+use zoo_runtime::client::sasl::Exchange;
 
-use super::socket::Socket;
+use super::socket::{Access, Socket};
 use super::template::Template;
 
 /// The requested session timeout.
@@ -106,10 +108,17 @@ pub(super) enum State {
     Down { retry_at: u64 },
     /// The socket is being connected.
     Connecting,
-    /// Waiting for the connect response.
+    /// Waiting for the connect response, or logging in.
     Opening,
     /// The connection may send requests.
     Open,
+}
+
+#[derive(Debug)]
+enum Awaited {
+    Session,
+    Sasl(Box<Exchange>),
+    Digest,
 }
 
 #[derive(Debug)]
@@ -136,6 +145,8 @@ pub(super) struct Connection {
     xid_answered: i32,
     pub(super) zxid_seen: i64,
     credentials: Credentials,
+    /// What the next response answers while the connection opens.
+    awaited: Awaited,
     pub(super) timeout_ms: u32,
     /// The time of the last write to the socket.
     pub(super) written_at: u64,
@@ -170,6 +181,7 @@ impl Connection {
             xid_answered: 0,
             zxid_seen: 0,
             credentials: Credentials::NONE,
+            awaited: Awaited::Session,
             timeout_ms: 0,
             written_at: 0,
             open_since: 0,
@@ -242,19 +254,43 @@ impl Connection {
 
     /// Queues a connect request that opens a session or resumes the previous one.
     pub(super) fn request_session(&mut self) {
-        self.state = State::Opening;
+        (self.state, self.awaited) = (State::Opening, Awaited::Session);
         handshake::put_request(&mut self.output, &self.credentials, Zxid(self.zxid_seen), SESSION_TIMEOUT, false);
     }
 
-    /// Handles the connect response. Returns false if the previous session has expired.
-    pub(super) fn session_granted(&mut self, frame: &[u8]) -> Result<bool, &'static str> {
-        let Some(grant) = handshake::decode_response(frame).map_err(|_| "malformed connect response")? else {
-            self.forget_session();
-            return Ok(false);
+    /// Handles a response while the connection opens, and queues the next step. Returns false if the previous session has
+    /// expired.
+    pub(super) fn open(&mut self, frame: &[u8], Access { credentials, names }: &Access) -> io::Result<bool> {
+        let exchange = match std::mem::replace(&mut self.awaited, Awaited::Session) {
+            Awaited::Session => {
+                let grant =
+                    handshake::decode_response(frame).map_err(|_| io::Error::other("malformed connect response"))?;
+                let Some(grant) = grant else {
+                    self.forget_session();
+                    return Ok(false);
+                };
+                (self.credentials, self.timeout_ms) = (grant.credentials, grant.timeout_ms);
+                let start = |(sasl, is_optional): &(_, _)| {
+                    Exchange::start(sasl, *is_optional, &names[self.host], &mut self.output)
+                };
+                credentials.sasl.as_ref().map(start).transpose()?
+            }
+            Awaited::Sasl(exchange) => exchange.step(frame, &mut self.output)?,
+            // The server closes the connection if it rejects the credentials.
+            Awaited::Digest => {
+                self.state = State::Open;
+                return Ok(true);
+            }
         };
-        self.credentials = grant.credentials;
-        self.timeout_ms = grant.timeout_ms;
-        self.state = State::Open;
+        match (exchange, credentials.digest()) {
+            (Some(exchange), _) => self.awaited = Awaited::Sasl(Box::new(exchange)),
+            (None, Some(digest)) => {
+                let request = AuthRequest { kind: 0, scheme: "digest".into(), auth: Some(digest.as_bytes()) };
+                put_request(&mut self.output, Xid::AUTH, OpCode::AUTH, |out| request.encode(out));
+                self.awaited = Awaited::Digest;
+            }
+            (None, None) => self.state = State::Open,
+        }
         Ok(true)
     }
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use zoo_runtime::client::{AclList, Builder, Client, CreateMode, Error, ErrorCode, HostPort};
-use zoo_runtime::tls::Connector;
+
+use crate::cli::connect::Credentials;
 
 /// How long a server may take to answer one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -16,11 +17,9 @@ pub(super) struct Control {
 }
 
 impl Control {
-    pub(super) fn connect(host: &HostPort, tls: Option<&Connector>) -> Result<Self, String> {
-        let builder = Client::builder(&host.to_string())
-            .tls(tls.cloned())
-            .connect_timeout(Duration::ZERO)
-            .request_timeout(REQUEST_TIMEOUT);
+    pub(super) fn connect(host: &HostPort, credentials: &Credentials) -> Result<Self, String> {
+        let builder =
+            credentials.client(&host.to_string()).connect_timeout(Duration::ZERO).request_timeout(REQUEST_TIMEOUT);
         Ok(Self { client: open_session(&builder)?, builder })
     }
 

@@ -53,7 +53,7 @@ const EXIT_USAGE: u8 = 2;
 pub(super) fn run(args: &BenchArgs) -> ExitCode {
     let done = match (&args.command, &args.load) {
         (Some(args::BenchCommand::Report(words)), _) => report::run(words),
-        (None, Some(load)) => runner::run(load, &args.tls),
+        (None, Some(load)) => runner::run(load, &args.connect),
         (None, None) => {
             Err(runner::Failure::Usage("no workload given: zoo-server bench --help lists the workloads".to_owned()))
         }

@@ -17,7 +17,6 @@ use zoo_runtime::rt::limits;
 use zoo_runtime::rt::process::cpu_time;
 use zoo_runtime::rt::resolver;
 use zoo_runtime::rt::signal;
-use zoo_runtime::tls::Connector;
 
 use super::args::{LoadArgs, Workload};
 use super::churn::Churn;
@@ -29,13 +28,13 @@ use super::recipe::{Election, Lock};
 use super::record::{Faults, Recorder, histogram};
 use super::requests::{Deletes, Layout, Requests, create, delete};
 use super::setup::{Batch, Closing, Numbers, Opening};
-use super::socket::Tls;
+use super::socket::Access;
 use super::stages::{self, ServerStages, Stages};
 use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
-use crate::cli::client_tls::TlsArgs;
 use crate::cli::columns::grouped;
+use crate::cli::connect::{ConnectArgs, Credentials};
 use crate::cli::logging::print_text;
 
 /// The number of file descriptors that this process needs in addition to those of its connections.
@@ -82,10 +81,10 @@ impl fmt::Display for Failure {
 }
 
 /// Runs the benchmark. Returns true if there were no faults.
-pub(super) fn run(args: &LoadArgs, tls: &TlsArgs) -> Result<bool, Failure> {
+pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failure> {
     let hosts = check(args)?;
-    let tls = tls.connector().map_err(Failure::Usage)?;
-    let mut runner = Runner::connect(args, &hosts, tls)?;
+    let credentials = connect.credentials().map_err(Failure::Usage)?;
+    let mut runner = Runner::connect(args, &hosts, credentials)?;
     let mut created = CreatedZnodes { is_kept: args.keep || args.prepare_only, ..CreatedZnodes::default() };
     let outcome = match runner.prepare(&mut created) {
         Ok(()) if args.prepare_only => Ok(None),
@@ -179,7 +178,7 @@ struct Runner<'a> {
     args: &'a LoadArgs,
     layout: Layout,
     hosts: Vec<HostPort>,
-    tls: Option<Arc<Tls>>,
+    access: Arc<Access>,
     workers: Vec<Worker>,
     control: Control,
     screen: Screen,
@@ -189,10 +188,9 @@ struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    fn connect(args: &'a LoadArgs, hosts: &[HostPort], tls: Option<Connector>) -> Result<Self, Failure> {
+    fn connect(args: &'a LoadArgs, hosts: &[HostPort], credentials: Credentials) -> Result<Self, Failure> {
         let addresses = resolve(hosts)?;
-        let names = || hosts.iter().map(|host| host.host.clone()).collect();
-        let tls = tls.map(|connector| Arc::new(Tls { connector, names: names() }));
+        let access = Arc::new(Access { credentials, names: hosts.iter().map(|host| host.host.clone()).collect() });
         let limit = limits::raise_open_files().or_else(|_| limits::open_files());
         let limit = limit.map_err(|error| format!("cannot read the open file limit: {error}"))?;
         if limit.soft < u64::from(args.connections()) + FILES_SPARE {
@@ -210,7 +208,7 @@ impl<'a> Runner<'a> {
         for thread in 0..args.threads {
             let numbers = (thread..args.connections()).step_by(args.threads as usize);
             let slots = args.outstanding.max(batch_outstanding(args)) as usize;
-            let worker = Worker::new(base, &addresses, tls.as_ref(), numbers, slots);
+            let worker = Worker::new(base, &addresses, &access, numbers, slots);
             workers.push(worker.map_err(|error| format!("cannot poll sockets: {error}"))?);
         }
         let asked = Arc::clone(&stop);
@@ -223,14 +221,14 @@ impl<'a> Runner<'a> {
         // Open the load connections before the control connection, which is mostly idle. A server may assign its best
         // core to the first connection that it accepts. That core should serve a load connection.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
-        let connector = tls.as_ref().map(|tls| &tls.connector);
-        let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));
+        let control =
+            hosts.iter().map(|host| Control::connect(host, &access.credentials)).reduce(|found, next| found.or(next));
         let control = control.expect("a connect string has at least one host")?;
         Ok(Self {
             args,
             layout: Layout::new(args, &scratch),
             hosts: hosts.to_vec(),
-            tls,
+            access,
             workers,
             control,
             screen: Screen::new(args.quiet),
@@ -427,7 +425,7 @@ impl<'a> Runner<'a> {
             }
         }
         let mut options = args.to_json();
-        options["tls"] = json!(self.tls.is_some());
+        options["tls"] = json!(self.access.credentials.tls.is_some());
         Ok(Outcome {
             name: args.label(),
             workload: args.workload.name(),
@@ -454,7 +452,7 @@ impl<'a> Runner<'a> {
         if !self.args.server_stages {
             return Vec::new();
         }
-        let connector = self.tls.as_ref().map(|tls| &tls.connector);
+        let connector = self.access.credentials.tls.as_ref();
         let ask = |host: &HostPort| stages::ask(host, connector).map_err(|error| error.to_string());
         self.hosts.iter().map(|host| (host.to_string(), ask(host))).collect()
     }

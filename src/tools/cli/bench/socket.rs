@@ -3,15 +3,17 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-use zoo_runtime::tls::{Connector, Session};
+use zoo_runtime::tls::Session;
+
+use crate::cli::connect::Credentials;
 
 /// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
 const ENCRYPT_LEN_MAX: usize = 64 << 10;
 
-/// The TLS settings for the connections to the servers under test.
+/// What the connections to the servers under test need to get in.
 #[derive(Debug)]
-pub(super) struct Tls {
-    pub(super) connector: Connector,
+pub(super) struct Access {
+    pub(super) credentials: Credentials,
     /// Each server's host name as the user gave it, by server index. A server's certificate must be valid for that host
     /// name.
     pub(super) names: Vec<String>,
@@ -38,9 +40,9 @@ struct TlsState {
 impl Socket {
     /// Wraps a stream whose connection is still being established. `server` is the index of the target host, and
     /// selects the host name for TLS.
-    pub(super) fn new(stream: TcpStream, tls: Option<&Tls>, server: usize) -> io::Result<Self> {
-        let Some(tls) = tls else { return Ok(Self { stream, tls: None }) };
-        let session = Session::connect(&tls.connector, &tls.names[server]).map_err(invalid)?;
+    pub(super) fn new(stream: TcpStream, access: &Access, server: usize) -> io::Result<Self> {
+        let Some(connector) = &access.credentials.tls else { return Ok(Self { stream, tls: None }) };
+        let session = Session::connect(connector, &access.names[server]).map_err(invalid)?;
         let secured = TlsState {
             session,
             received: vec![0; ENCRYPT_LEN_MAX],

@@ -22,7 +22,7 @@ use zoo_runtime::rt::poller::{Poller, Ready, connect};
 
 use super::connection::{Connection, Op, Slot, State};
 use super::record::Recorder;
-use super::socket::{Socket, Tls};
+use super::socket::{Access, Socket};
 
 /// Size of the read buffer.
 const READ_LEN: usize = 256 << 10;
@@ -177,7 +177,7 @@ pub(super) struct Worker {
     base: Instant,
     poller: Poller,
     hosts: Arc<[SocketAddr]>,
-    tls: Option<Arc<Tls>>,
+    access: Arc<Access>,
     pub(super) connections: Vec<Connection>,
     buffer: Vec<u8>,
     /// `down` lists the connections that must be opened. `opening` counts the attempts in progress.
@@ -201,7 +201,7 @@ impl Worker {
     pub(super) fn new(
         base: Instant,
         hosts: &Arc<[SocketAddr]>,
-        tls: Option<&Arc<Tls>>,
+        access: &Arc<Access>,
         numbers: impl Iterator<Item = u32>,
         outstanding: usize,
     ) -> std::io::Result<Self> {
@@ -211,7 +211,7 @@ impl Worker {
             base,
             poller: Poller::new()?,
             hosts: Arc::clone(hosts),
-            tls: tls.cloned(),
+            access: access.clone(),
             down: Vec::new(),
             connections,
             buffer: vec![0; READ_LEN],
@@ -527,7 +527,7 @@ impl Worker {
             self.received_at = now;
             record.received(len, now);
             let was_opening = connection.state == State::Opening;
-            let mut context = ReadContext { connection, work, plan, record, now };
+            let mut context = ReadContext { access: &self.access, connection, work, plan, record, now };
             let end = if context.connection.input.is_empty() {
                 context.frames(&self.buffer[..len]).map(|(used, end)| {
                     context.connection.input.extend_from_slice(&self.buffer[used..len]);
@@ -587,7 +587,7 @@ impl Worker {
         connection.written_at = now;
         let begun = connect(self.hosts[connection.host]).and_then(|stream| {
             self.poller.add(&stream, at)?;
-            Socket::new(stream, self.tls.as_deref(), connection.host)
+            Socket::new(stream, &self.access, connection.host)
         });
         match begun {
             Ok(stream) => {
@@ -704,6 +704,7 @@ fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
 
 /// The state needed to process the bytes that one socket read returned.
 struct ReadContext<'a, 'p, W> {
+    access: &'a Access,
     connection: &'a mut Connection,
     work: &'a mut W,
     plan: &'a Plan<'p>,
@@ -731,14 +732,14 @@ impl<W: Work> ReadContext<'_, '_, W> {
         Ok((at, after))
     }
 
-    /// Handles the connect response.
+    /// Handles the connect response, or that to a step of the login.
     fn session(&mut self, frame: &[u8]) -> Result<(), Lost> {
-        if !self.connection.session_granted(frame).map_err(Lost::Protocol)? {
+        if !self.connection.open(frame, self.access).map_err(Lost::Socket)? {
             self.record.faults.sessions_lost += 1;
             // The session has expired, so the server will close this connection. Reconnecting opens a new session.
             return Ok(());
         }
-        if W::CHURNS {
+        if W::CHURNS && self.connection.is_open() {
             let slot = Slot { since: self.connection.open_since, key: 0, op: Op::Connect };
             self.good(slot);
         }

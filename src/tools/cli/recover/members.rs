@@ -25,13 +25,13 @@ impl NewMembers {
             Failure::new(EXIT_CONFIG, format!("--members: {problem}"), None, Some(advice))
         };
         let list = text.map_or_else(|| Ok(quorum.ensemble.clone()), |text| list_of(text, quorum)).map_err(invalid)?;
-        let (my_id, id) = (ServerId(quorum.my_id), quorum.my_id);
+        let (my_id, id) = (quorum.own.id, quorum.own.id.0);
         let has_observers = list.observers().next().is_some();
         if !list.members.contains_key(&my_id) {
             Err(invalid(format!("this member, server {id}, is not listed")))
         } else if is_chosen && !list.is_participant(my_id) {
             Err(invalid(format!("the chosen server {id} must vote; write {id}=HOST:PORT:PORT:participant")))
-        } else if list.participants().count() < if quorum.standalone_enabled && has_observers { 2 } else { 1 } {
+        } else if list.participants().count() < if quorum.rules.standalone_enabled && has_observers { 2 } else { 1 } {
             Err(invalid("too few servers would vote".to_owned()))
         } else {
             Ok(Self { list, my_id })
@@ -83,7 +83,7 @@ fn list_of(text: &str, quorum: &QuorumConfig) -> Result<Membership, String> {
         let id = id.strip_prefix("server.").unwrap_or(id);
         let id = ServerId(id.parse().map_err(|_| format!("\"{id}\" is not a server id"))?);
         let member = match address {
-            Some(address) => Member::parse(id, address, quorum.multi_address).map_err(|error| error.problem)?,
+            Some(address) => Member::parse(id, address, quorum.rules.multi_address).map_err(|error| error.problem)?,
             None => {
                 let mut lists = [Some(&quorum.ensemble), quorum.last_seen.as_ref()].into_iter().flatten();
                 let known = lists.find_map(|list| list.members.get(&id)).cloned();

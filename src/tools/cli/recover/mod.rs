@@ -58,7 +58,7 @@ impl<'a> Recovery<'a> {
     }
 
     fn refusal(&self, problem: &str, advice: &str) -> Failure {
-        Failure::new(EXIT_DATA, problem, Some(&self.config.storage.data_dir.display()), Some(advice))
+        Failure::new(EXIT_DATA, problem, Some(&self.config.folders.data_dir.display()), Some(advice))
     }
 
     fn new_members(&self) -> Result<NewMembers, Failure> {

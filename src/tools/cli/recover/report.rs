@@ -53,7 +53,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     }
     text += "Compare this line on all survivors. Choose a whole one with the highest epoch, and then the highest last zxid.\n";
     text += "Writes that only the lost servers have will be lost.\n";
-    text.extend(config.backup.as_ref().map(|backup| reach_of(&backup.store, last)));
+    text.extend(config.archive.as_ref().map(|store| reach_of(store, last)));
     let flag = if doubt(data).is_some() { " --even-in-doubt" } else { "" };
     let _ = writeln!(
         text,

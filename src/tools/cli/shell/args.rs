@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Command, FromArgMatches};
 
-use crate::cli::client_tls::TlsArgs;
-use crate::cli::setting::parse_setting;
+use crate::cli::connect::ConnectArgs;
 
 /// zkCli's default server.
 const SERVER_DEFAULT: &str = "localhost:2181";
@@ -31,8 +30,11 @@ TLS (-client-configuration, the properties and CLIENT_JVMFLAGS work as in zkCli)
   -client-configuration FILE     properties such as zookeeper.client.secure=true, zookeeper.ssl.trustStore.location
   -D KEY=VALUE                   one such property
 
-Kerberos (with the ticket from kinit; KRB5CCNAME and KRB5_CONFIG apply):
-  --kerberos                     log in to the service zookeeper/HOST, with HOST as in -server
+Login (the section Client of a JAAS file in CLIENT_JVMFLAGS works as in zkCli):
+  --auth digest:USER:PASSWORD    like the command addauth; the variable ZOO_AUTH keeps the password out of the process list
+  --auth sasl:USER:PASSWORD      with SASL DIGEST-MD5
+  --jaas FILE                    with the password or the Kerberos principal in the section Client of this file
+  --kerberos                     with the ticket from kinit, to the service zookeeper/HOST, with HOST as in -server
   --kerberos-service NAME        the same with another service, or with a whole principal such as zk/_HOST@REALM
 
 Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (with several commands, the last one), and 127 if there is no such command.
@@ -81,9 +83,7 @@ pub(super) struct Invocation {
     pub(super) wait_for_connection: bool,
     pub(super) quiet: bool,
     pub(super) json: bool,
-    pub(super) tls: TlsArgs,
-    /// The servers' Kerberos service, if the shell logs in with a ticket.
-    pub(super) kerberos: Option<String>,
+    pub(super) connect: ConnectArgs,
     /// The command to run. If it is empty, the shell is interactive.
     pub(super) command: Vec<String>,
 }
@@ -99,10 +99,11 @@ impl Invocation {
             wait_for_connection: false,
             quiet: false,
             json: false,
-            tls: TlsArgs::default(),
-            kerberos: None,
+            connect: ConnectArgs::default(),
             command: Vec::new(),
         };
+        // The options that all commands share. Their own parser gets them in its spelling.
+        let (parser, mut shared) = (ConnectArgs::augment_args(Command::new("shell").no_binary_name(true)), Vec::new());
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let Some(option) = word.strip_prefix('-') else {
@@ -116,17 +117,26 @@ impl Invocation {
                 Some((option, value)) => (option, Some(value)),
                 None => (option, None),
             };
-            let value = || match attached {
+            let mut value = || match attached {
                 Some(value) => Ok(value),
                 None => words
                     .next()
                     .map(String::as_str)
                     .ok_or_else(|| format!("Error: no argument found for option {word}")),
             };
-            invocation
-                .set(option, value)?
-                .ok_or_else(|| format!("Error: unknown option {word}; zoo-server shell --help lists all options"))?;
+            let is_named = |arg: &&clap::Arg| arg.get_long().map_or(option == "D", |long| long == option);
+            match parser.get_arguments().find(is_named) {
+                Some(_) if option == "D" => shared.push(format!("-D{}", value()?)),
+                Some(arg) if arg.get_action().takes_values() => shared.push(format!("--{option}={}", value()?)),
+                Some(_) => shared.push(format!("--{option}")),
+                None => invocation.set(option, value)?.ok_or_else(|| {
+                    format!("Error: unknown option -{option}; zoo-server shell --help lists all options")
+                })?,
+            }
         }
+        let matches = parser.args_override_self(true).try_get_matches_from(shared);
+        invocation.connect =
+            matches.and_then(|all| ConnectArgs::from_arg_matches(&all)).map_err(|it| it.to_string())?;
         invocation.take_json_option();
         Ok(invocation)
     }
@@ -149,15 +159,6 @@ impl Invocation {
             "waitforconnection" => self.wait_for_connection = true,
             "q" | "quiet" => self.quiet = true,
             "json" => self.json = true,
-            "kerberos" => _ = self.kerberos.get_or_insert_with(|| "zookeeper".to_owned()),
-            "kerberos-service" => self.kerberos = Some(value()?.to_owned()),
-            "tls" => self.tls.tls = true,
-            "cacert" => self.tls.cacert = Some(value()?.into()),
-            "cert" => self.tls.cert = Some(value()?.into()),
-            "key" => self.tls.key = Some(value()?.into()),
-            "no-hostname-check" => self.tls.no_hostname_check = true,
-            "client-configuration" => self.tls.client_configuration = Some(value()?.into()),
-            "D" => self.tls.properties.push(parse_setting(value()?).map_err(|error| format!("Error: {error}"))?),
             _ => return Ok(None),
         }
         Ok(Some(()))
@@ -199,10 +200,10 @@ mod tests {
         let line = "-q --json --cacert ca.pem -client-configuration c -Dzookeeper.client.secure=true -D a=b=c --server=x:1 ls /";
         let parsed = parse(line).expect("valid arguments");
         assert!(parsed.quiet && parsed.json);
-        assert_eq!(parsed.tls.cacert.as_deref(), Some("ca.pem".as_ref()));
-        assert_eq!(parsed.tls.client_configuration.as_deref(), Some("c".as_ref()));
+        assert_eq!(parsed.connect.cacert.as_deref(), Some("ca.pem".as_ref()));
+        assert_eq!(parsed.connect.client_configuration.as_deref(), Some("c".as_ref()));
         let own = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        assert_eq!(parsed.tls.properties, [own("zookeeper.client.secure", "true"), own("a", "b=c")]);
+        assert_eq!(parsed.connect.properties, [own("zookeeper.client.secure", "true"), own("a", "b=c")]);
         assert_eq!((parsed.server.as_str(), parsed.command.len()), ("x:1", 2));
         let behind = parse("ls --json /").expect("valid arguments");
         assert!(behind.json && behind.command == ["ls", "/"]);

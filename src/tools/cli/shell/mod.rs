@@ -303,12 +303,13 @@ impl Shell {
 /// Starts a client. If `invocation.wait_for_connection` is set, waits until the client is connected.
 fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
-    let builder = Client::builder(&invocation.server)
+    let builder = invocation
+        .connect
+        .credentials()?
+        .client(&invocation.server)
         .session_timeout(invocation.timeout)
         .connect_timeout(invocation.timeout)
         .allow_read_only(invocation.read_only)
-        .tls(invocation.tls.connector()?)
-        .kerberos(invocation.kerberos.clone())
         .listener(move |event| listener.show_event(event));
     Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
 }

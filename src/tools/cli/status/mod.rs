@@ -2,7 +2,6 @@
 
 mod print;
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,16 +11,16 @@ use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::Level;
 use zoo_runtime::admin::verdict::{CanStop, Verdict};
 use zoo_runtime::client::HostPort;
-use zoo_runtime::tls::Connector;
 
 use super::args::{StatusArgs, parse_wait};
-use super::client_tls::TlsArgs;
 use super::columns::printable;
+use super::configure::environment;
+use super::connect::Credentials;
 use super::failure::Failure;
 use super::logging::{print_error, print_text};
 use super::survey::{Survey, parse_hosts};
 use super::{EXIT_CONFIG, EXIT_FAILED};
-use crate::config::{self, ClientPort};
+use crate::config::{self, Source};
 
 /// The exit code if clients cannot write, or if no server responds.
 const EXIT_UNAVAILABLE: u8 = 3;
@@ -63,10 +62,10 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     {
         args.wait = parse_wait(&args.servers.remove(at)).ok();
     }
-    let (hosts, tls) = addresses(args).map_err(invalid)?;
+    let (hosts, credentials) = addresses(args).map_err(invalid)?;
     let (begun, mut shown) = (Instant::now(), String::new());
     loop {
-        let outcome = judge(args, &hosts, tls.clone()).map_err(invalid)?;
+        let outcome = judge(args, &hosts, credentials.clone()).map_err(invalid)?;
         if outcome.code() == 0 || args.wait.is_none_or(|wait| begun.elapsed() >= wait) {
             print_text(&if args.json { print::json(&outcome) } else { print::table(&outcome) });
             return Ok(ExitCode::from(outcome.code()));
@@ -79,8 +78,8 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn judge(args: &StatusArgs, hosts: &[HostPort], tls: Option<Connector>) -> Result<Outcome, String> {
-    let mut survey = Survey::of(hosts, tls, Duration::from_millis(args.timeout.into()));
+fn judge(args: &StatusArgs, hosts: &[HostPort], credentials: Credentials) -> Result<Outcome, String> {
+    let mut survey = Survey::of(hosts, credentials, Duration::from_millis(args.timeout.into()));
     if args.servers.is_empty()
         && let Some(first) = survey.answers.iter().position(|answer| answer.health().is_some())
     {
@@ -112,24 +111,14 @@ fn judge(args: &StatusArgs, hosts: &[HostPort], tls: Option<Connector>) -> Resul
     Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
 }
 
-fn addresses(args: &StatusArgs) -> Result<(Vec<HostPort>, Option<Connector>), String> {
+fn addresses(args: &StatusArgs) -> Result<(Vec<HostPort>, Credentials), String> {
     match &args.config {
-        Some(file) => configured(file, &args.tls),
-        None if args.servers.is_empty() => Ok((parse_hosts(&[LOCAL_PORTS])?, args.tls.connector()?)),
-        None => Ok((parse_hosts(&args.servers)?, args.tls.connector()?)),
+        Some(file) => {
+            let port =
+                config::own_port(&Source::File(file.clone()), &environment(), &[]).map_err(|it| it.to_string())?;
+            args.connect.for_own(&port).map(|(host, credentials)| (vec![host], credentials))
+        }
+        None if args.servers.is_empty() => Ok((parse_hosts(&[LOCAL_PORTS])?, args.connect.credentials()?)),
+        None => Ok((parse_hosts(&args.servers)?, args.connect.credentials()?)),
     }
-}
-
-/// The server that `file` configures. The kind of its port decides whether to use TLS, as in `zkServer.sh status`.
-fn configured(file: &Path, tls: &TlsArgs) -> Result<(Vec<HostPort>, Option<Connector>), String> {
-    let (listen, connector) = match config::client_port(file).map_err(|error| error.to_string())? {
-        ClientPort::Plain(listen) => (listen, None),
-        ClientPort::Secure(listen) => (listen, TlsArgs { tls: true, ..tls.clone() }.connector()?),
-    };
-    let host = match listen.host {
-        None => "localhost".to_owned(),
-        Some(host) if host.zone == 0 => host.ip.to_string(),
-        Some(host) => format!("{}%{}", host.ip, host.zone),
-    };
-    Ok((vec![HostPort { host, port: listen.port }], connector))
 }

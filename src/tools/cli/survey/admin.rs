@@ -10,7 +10,7 @@ use zoo_runtime::client::HostPort;
 use super::ask::Server;
 use super::{Answer, Survey, parse_hosts};
 use crate::cli::EXIT_CONFIG;
-use crate::cli::client_tls::TlsArgs;
+use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
 
 const CLIENT_PORT: u16 = 2181;
@@ -24,17 +24,12 @@ pub(in crate::cli) struct AdminArgs {
     #[arg(value_name = "HOST:PORT,...", default_value = "127.0.0.1:8080")]
     servers: Vec<String>,
 
-    /// Log in with digest:USER:PASSWORD, sasl:USER:PASSWORD, x509 or ip. The variable ZOO_AUTH keeps a password out of the
-    /// process list.
-    #[arg(long, value_name = "SCHEME[:CREDENTIALS]")]
-    auth: Option<String>,
-
     /// How long to wait for each response, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
 
     #[command(flatten)]
-    tls: TlsArgs,
+    connect: ConnectArgs,
 }
 
 /// The members of an ensemble, and the operator's credentials.
@@ -48,15 +43,15 @@ pub(in crate::cli) struct Members {
 }
 
 impl AdminArgs {
-    /// Finds the members. `default_auth` applies if the operator gives no credentials.
-    pub(in crate::cli) fn members(&self, default_auth: Option<&str>) -> Result<Members, Failure> {
+    /// Finds the members. `needs_identity` says whether the command is only for administrators.
+    pub(in crate::cli) fn members(&self, needs_identity: bool) -> Result<Members, Failure> {
         let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
-        let auth = self.auth.clone().or_else(|| std::env::var("ZOO_AUTH").ok().filter(|own| !own.is_empty()));
-        let authorization = auth.as_deref().or(default_auth).map(header).transpose().map_err(invalid)?;
+        let credentials = self.connect.credentials().map_err(invalid)?;
+        let authorization = credentials.authorization(needs_identity).map_err(invalid)?;
         let mut hosts = parse_hosts(&self.servers).map_err(invalid)?;
         hosts.iter_mut().filter(|host| host.port == CLIENT_PORT).for_each(|host| host.port = ADMIN_PORT);
         let timeout = Duration::from_millis(self.timeout.into());
-        let mut survey = Survey::of(&hosts, self.tls.connector().map_err(invalid)?, timeout);
+        let mut survey = Survey::of(&hosts, credentials, timeout);
         survey.complete();
         let (mut ports, mut missing, mut ids) = (Vec::new(), Vec::new(), Vec::new());
         for Answer { address, id, report, .. } in survey.answers.clone() {
@@ -78,20 +73,6 @@ impl AdminArgs {
             missing.push((hosts[0].clone(), "the other members could not be found".to_owned()));
         }
         Ok(Members { survey, authorization, ports, missing })
-    }
-}
-
-/// The value of the header `Authorization`.
-fn header(auth: &str) -> Result<String, String> {
-    match auth.split_once(':') {
-        _ if auth.contains(|letter: char| letter == ' ' || letter.is_control()) => {
-            Err("--auth: the admin port accepts no credentials with spaces or control characters".to_owned())
-        }
-        None if matches!(auth, "ip" | "x509") => Ok(auth.to_owned()),
-        Some((scheme @ ("digest" | "sasl"), credentials)) if credentials.contains(':') => {
-            Ok(format!("{scheme} {credentials}"))
-        }
-        _ => Err("--auth: use digest:USER:PASSWORD, sasl:USER:PASSWORD, x509 or ip".to_owned()),
     }
 }
 

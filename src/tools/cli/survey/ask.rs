@@ -12,10 +12,10 @@ use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
 use zoo_runtime::admin::verdict::Port;
-use zoo_runtime::client::{self, Client, HostPort};
-use zoo_runtime::tls::Connector;
+use zoo_runtime::client::{self, HostPort};
 
 use super::parse_hosts;
+use crate::cli::connect::Credentials;
 use crate::http::console::{OwnPorts, Target};
 
 pub(super) const TIMED_OUT: &str = "no response in time";
@@ -30,7 +30,7 @@ pub(super) struct View {
 
 pub(super) struct Server {
     pub(super) address: HostPort,
-    pub(super) tls: Option<Connector>,
+    pub(super) credentials: Credentials,
     pub(super) timeout: Duration,
 }
 
@@ -85,7 +85,9 @@ impl Server {
                 // Apache's admin server does not show the members' client ports.
                 let port = self.get("/commands/configuration").ok()?["client_port"].as_u64()?.try_into().ok()?;
                 let address = HostPort { port, ..self.address.clone() };
-                return Self { address, tls: None, timeout: self.timeout }.ensemble((Port::Client, health));
+                let mut credentials = self.credentials.clone();
+                credentials.tls = None;
+                return Self { address, credentials, timeout: self.timeout }.ensemble((Port::Client, health));
             };
             let membership = Membership::parse_text(membership).ok()?;
             let ports = |id: &ServerId| {
@@ -105,7 +107,7 @@ impl Server {
     /// By default, a client port shows the configuration only to a session. The first byte of that session's id is the last
     /// byte of the server's id.
     fn read_configuration(&self) -> Option<(Option<ServerId>, Membership)> {
-        let builder = Client::builder(&self.address.to_string()).tls(self.tls.clone()).connect_timeout(Duration::ZERO);
+        let builder = self.credentials.client(&self.address.to_string()).connect_timeout(Duration::ZERO);
         let client = builder.request_timeout(self.timeout).connect().ok()?;
         let (configuration, byte) = (client.config(), (client.session_id().0 >> 56) as u8);
         client.close();
@@ -130,7 +132,7 @@ impl Server {
     }
 
     fn send(&self, request: &str) -> Result<String, String> {
-        client::exchange(&self.address, request.as_bytes(), self.tls.as_ref(), self.timeout).map_err(
+        client::exchange(&self.address, request.as_bytes(), self.credentials.tls.as_ref(), self.timeout).map_err(
             |error| match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => TIMED_OUT.to_owned(),
                 ErrorKind::ConnectionRefused => "connection refused".to_owned(),
@@ -142,7 +144,8 @@ impl Server {
 
     fn unexpected(&self, response: &str) -> String {
         let problem = if response.is_empty() { "connection closed without a response" } else { "unexpected response" };
-        let hint = if self.tls.is_none() { "; if the port requires TLS, use --tls or --cacert" } else { "" };
+        let hint =
+            if self.credentials.tls.is_none() { "; if the port requires TLS, use --tls or --cacert" } else { "" };
         format!("{problem}{hint}")
     }
 }

@@ -21,9 +21,9 @@ use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::rt::resolver;
-use zoo_runtime::tls::Connector;
 
 use self::ask::{Server, TIMED_OUT};
+use super::connect::Credentials;
 
 /// What one address reported.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ pub(super) fn parse_hosts(lists: &[impl AsRef<str>]) -> Result<Vec<HostPort>, St
     let mut hosts = Vec::new();
     for list in lists.iter().map(AsRef::as_ref) {
         if list.contains("://") {
-            return Err(format!("{list}: expected HOST:PORT, not a URL; use --tls for HTTPS"));
+            return Err("expected HOST:PORT, not a URL; use --tls for HTTPS, and --auth for a login".to_owned());
         }
         for host in ConnectString::parse(list).map_err(|error| error.kind().to_string())?.hosts {
             if !hosts.contains(&host) {
@@ -82,14 +82,14 @@ pub(super) struct Survey {
     pub(super) answers: Vec<Answer>,
     /// If it is known, then each member has an answer with its id.
     pub(super) membership: Option<Membership>,
-    tls: Option<Connector>,
+    credentials: Credentials,
     timeout: Duration,
 }
 
 impl Survey {
     /// Asks these addresses.
-    pub(super) fn of(addresses: &[HostPort], tls: Option<Connector>, timeout: Duration) -> Self {
-        let mut survey = Self { answers: Vec::new(), membership: None, tls, timeout };
+    pub(super) fn of(addresses: &[HostPort], credentials: Credentials, timeout: Duration) -> Self {
+        let mut survey = Self { answers: Vec::new(), membership: None, credentials, timeout };
         let reports = survey.in_parallel(addresses.iter().map(|address| (address, Server::ask)));
         for (address, report) in addresses.iter().cloned().zip(reports) {
             let id = report.as_ref().ok().and_then(|(_, health)| health.id);
@@ -236,7 +236,8 @@ impl Survey {
         let mut started = Vec::new();
         for (address, job) in jobs {
             let (sender, receiver) = mpsc::channel();
-            let server = Server { address: address.clone(), tls: self.tls.clone(), timeout: self.timeout };
+            let server =
+                Server { address: address.clone(), credentials: self.credentials.clone(), timeout: self.timeout };
             // Never join this thread, because it may run past the deadline. The socket timeout does not limit a name
             // lookup, or a response that trickles in slowly.
             started.push(thread::Builder::new().spawn(move || sender.send(job(&server)).is_ok()).map(|_| receiver));

@@ -85,7 +85,7 @@ fn saves_proposed_and_committed_configurations() {
     files.save(&second, None).unwrap();
     assert_eq!(read("zoo.cfg.dynamic.next"), None);
     let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert!(names.iter().all(|name| !name.to_string_lossy().ends_with(".tmp")), "{names:?}");
+    assert!(names.iter().all(|name| !name.to_string_lossy().starts_with(".incomplete.")), "{names:?}");
 }
 
 #[test]
@@ -107,6 +107,10 @@ fn a_symbolic_link_is_kept() {
     std::os::unix::fs::symlink(&real, &link).unwrap();
     back_up(&link).unwrap();
     assert_eq!(fs::read_to_string(folder.path().join("zoo.cfg.bak")).unwrap(), "a=b\n");
+    fs::write(folder.path().join("zoo.cfg"), "password=c\n").unwrap();
+    (0..2).for_each(|_| back_up(&folder.path().join("zoo.cfg")).unwrap());
+    let copies = ["", ".2", ".3"].map(|end| fs::read_to_string(folder.path().join(format!("zoo.cfg.bak{end}"))).ok());
+    assert_eq!(copies, [Some("a=b\n".into()), Some("password=c\n".into()), None]);
     write(&link, b"c=d\n").unwrap();
     assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
     assert_eq!(fs::read_to_string(&real).unwrap(), "c=d\n");
@@ -128,7 +132,7 @@ impl Home {
             // Make writes fail by putting a folder at each temporary file's path. Read-only permissions would not work,
             // because the test may run as root.
             for version in ["next", "1", "2", "3"] {
-                fs::create_dir(beside(&home.cfg(), &format!(".dynamic.{version}.tmp"))).unwrap();
+                fs::create_dir(home.cfg().with_file_name(format!(".incomplete.zoo.cfg.dynamic.{version}"))).unwrap();
             }
         }
         home
@@ -267,7 +271,7 @@ fn the_servers_own_changes_of_zoo_cfg_are_no_edit() {
     let files = home.start().2;
     files.save(&voters(&[1, 2], 1), Some(&voters(&[1, 2, 4], 2))).unwrap();
     assert_eq!(home.start().1, Some(2));
-    fs::create_dir(beside(&home.cfg(), ".dynamic.2.tmp")).unwrap();
+    fs::create_dir(home.cfg().with_file_name(".incomplete.zoo.cfg.dynamic.2")).unwrap();
     files.save(&voters(&[1, 2, 4], 2), None).unwrap();
     assert_eq!(home.start().0, 2, "zoo.cfg has become read-only");
 }
@@ -381,7 +385,11 @@ fn a_server_with_a_wildcard_address_still_listens_on_all_after_a_reconfiguration
         for version in [1, 2] {
             files.save(&voters(&[1, 2], version), None).unwrap();
             let quorum = home.load().quorum.unwrap();
-            assert!(quorum.ensemble.version == version && quorum.listen_on_all && !quorum.own.has_wildcard());
+            assert!(
+                quorum.ensemble.version == version
+                    && home.load().server.ensemble.unwrap().peers.listen_on_all
+                    && !quorum.own.has_wildcard()
+            );
         }
         assert_eq!(fs::read_to_string(home.cfg()).unwrap().matches(LISTEN_ON_ALL).count(), usize::from(!is_read_only));
     }

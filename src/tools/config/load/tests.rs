@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use tempfile::TempDir;
 use zoo_core::pipeline::auth::DigestAlgorithm;
-use zoo_core::quorum::PeerType;
 use zoo_runtime::admin::{FourLetterCommand, Whitelist};
+use zoo_runtime::server::options::EnsembleOptions;
 
 use super::*;
 use crate::config::*;
@@ -57,6 +59,10 @@ fn with(lines: &str) -> Zoo {
     Zoo::new(&format!("dataDir=DIR/data\nclientPort=2181\n{lines}\n"))
 }
 
+fn shown(address: Option<SocketAddr>) -> String {
+    Listen::from(address.unwrap()).to_string()
+}
+
 fn notices(config: &Config) -> String {
     config.notices.lines().join("\n")
 }
@@ -64,9 +70,9 @@ fn notices(config: &Config) -> String {
 #[test]
 fn defaults_apply_without_a_configuration_file() {
     let config = load(&Source::Default, &[], &Machine::with_cores([0, 1])).unwrap();
-    assert_eq!(config.client.listen.unwrap().to_string(), "127.0.0.1:2181");
-    assert_eq!(config.storage.data_dir, std::env::current_dir().unwrap().join("data"));
-    assert_eq!(config.client.cnxns_per_address_max, Some(60));
+    assert_eq!(shown(config.server.listen), "127.0.0.1:2181");
+    assert_eq!(config.folders.data_dir, std::env::current_dir().unwrap().join("data"));
+    assert_eq!(config.server.connections_per_address_max, 60);
     assert_eq!(notices(&config), "");
 }
 
@@ -78,62 +84,43 @@ fn apaches_sample_file() {
     )
     .load()
     .unwrap();
-    assert_eq!(
-        config.session,
-        SessionConfig {
-            tick_ms: 2000,
-            timeout_min_ms: 4000,
-            timeout_max_ms: 40_000,
-            read_only_mode: false,
-            secret_passwords: true
-        }
-    );
-    assert_eq!(config.client.listen, Some(Listen { host: None, port: 2181 }));
+    let Options { pipeline, listen, .. } = &config.server;
+    assert_eq!((pipeline.session_timeout_min_ms, pipeline.session_timeout_max_ms), (4000, 40_000));
+    assert_eq!(shown(*listen), "*:2181");
     assert!(config.quorum.is_none());
     assert_eq!(notices(&config), "", "nothing to complain about");
 }
 
+/// An embedded server starts from the defaults of the modules, and they must agree with the declared ones.
 #[test]
-fn defaults() {
-    let config = with("").load().unwrap();
-    let Config { client, session, access, tree, storage, cores, my_id, .. } = config;
-    assert_eq!(session.tick_ms, 3000);
-    assert_eq!((session.timeout_min_ms, session.timeout_max_ms), (6000, 60_000));
-    assert_eq!((client.listen_backlog, client.cnxns_per_address_max, client.cnxns_max), (None, Some(60), None));
-    assert_eq!((client.request_len_max, client.sessionless_timeout_ms), (1_048_575, 10_000));
-    assert!(client.four_letter_whitelist.allows(FourLetterCommand::Srvr));
-    assert!(!client.four_letter_whitelist.allows(FourLetterCommand::Stat));
-    assert_eq!(
-        access,
-        AccessConfig {
-            enforced_schemes: BTreeSet::new(),
-            skip_acl: false,
-            digest_enabled: true,
-            digest_algorithm: DigestAlgorithm::Sha1,
-            super_digest: None,
-        }
+fn the_declared_defaults_are_those_of_the_modules() {
+    let Config { server, folders, .. } = with("tickTime=2000").load().unwrap();
+    let plain = Options::in_folder(&folders.layout().snapshots);
+    let text = |Options {
+                    rules,
+                    storage,
+                    sync_warning,
+                    session_keys,
+                    listen_backlog,
+                    replica,
+                    shard,
+                    pipeline,
+                    ..
+                }: &Options| {
+        let replica = (replica.snapshot_txns_max, replica.snapshot_bytes_max, replica.container_check_interval_ms);
+        let core = (shard.core.frame_bytes_max, shard.core.multi_read, shard.core.share_bytes, &shard.core.auth);
+        let pipeline = (pipeline.keeper_extensions, pipeline.close_session_txn, pipeline.session_timeout_max_ms);
+        let storage = (storage.segment_len, storage.record_len_max, storage.force_sync, storage.snapshots_retained);
+        format!("{:#?}", (rules, storage, sync_warning, session_keys, listen_backlog, replica, core, pipeline))
+    };
+    assert_eq!(text(&server), text(&plain));
+    assert_eq!((server.log_folder, server.server_id), (plain.log_folder, ServerId(1)));
+    assert!(
+        server.shard.whitelist.allows(FourLetterCommand::Srvr)
+            && !server.shard.whitelist.allows(FourLetterCommand::Stat)
     );
-    assert_eq!(
-        tree,
-        TreeConfig {
-            extended_types: false,
-            emulate_353: false,
-            reconfig_enabled: false,
-            enforce_quota: false,
-            digest_enabled: true,
-            close_session_txn: true,
-            container_check_interval_ms: 60_000,
-            container_removals_per_minute: 10_000,
-            container_never_used_ms: None,
-        }
-    );
-    assert_eq!(storage.data_log_dir, storage.data_dir);
-    assert_eq!((storage.autocreate, storage.force_sync, storage.sync_warning_ms), (true, true, 1000));
-    assert_eq!((storage.snap_count, storage.snap_log_bytes), (None, Some(4 << 30)));
-    assert_eq!(storage.segment_bytes, 64 << 20);
-    assert_eq!(storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::AfterSnapshot });
-    assert_eq!(cores, Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0, is_pinned: true });
-    assert_eq!(my_id, None);
+    assert_eq!((server.cores.shards, server.cores.replica), (vec![Some(1), Some(2), Some(3)], Some(0)));
+    assert_eq!(server.shard.info.about.conf.listen_backlog, -1);
 }
 
 #[test]
@@ -152,77 +139,45 @@ fn every_supported_key_takes_effect() {
          zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.scrub.interval=1d\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
          enforce.auth.enabled=true\nenforce.auth.schemes=digest, ip",
     );
-    let Config { client, session, access, tree, storage, cores, .. } = zoo.load().unwrap();
+    let server = zoo.load().unwrap().server;
+    let Options { pipeline, replica, storage, rules, cores, tree, .. } = &server;
+    let (shard, auth) = (&server.shard.core, &pipeline.auth);
+    assert_eq!((shard.tick_ms, pipeline.session_timeout_min_ms, pipeline.session_timeout_max_ms), (100, 300, 2000));
+    assert_eq!((server.listen_backlog, server.connections_per_address_max, server.connections_max), (9, 7, 8));
+    assert_eq!((shard.frame_bytes_max, shard.sessionless_timeout.as_millis(), server.session_keys), (4096, 500, false));
+    assert_eq!(server.shard.whitelist, Whitelist::parse(Some("stat,ruok,isro"), false));
+    assert_eq!(shard.enforced_schemes, BTreeSet::from(["digest".to_owned(), "ip".to_owned()]));
+    assert_eq!((auth.skip_acl, auth.digest_enabled, auth.digest_algorithm), (true, false, DigestAlgorithm::Sha256));
+    assert_eq!((auth.super_digest.as_deref(), auth), (Some("super:xyz="), &shard.auth));
+    assert!(pipeline.extended_types && tree.owners.emulate_353 && pipeline.reconfig_enabled && pipeline.enforce_quota);
+    assert!(!tree.digest_enabled && !pipeline.close_session_txn);
+    let containers = (replica.container_check_interval_ms, replica.containers_per_minute_max);
+    assert_eq!((containers, pipeline.container_never_used_max_ms), ((11, 12), 13));
+    assert_eq!(server.log_folder, zoo.dir.path().join("log/zoo-1"));
+    assert_eq!(server.shard.info.about.conf.data_log_dir, server.log_folder.display().to_string());
+    assert!(!rules.creates_folders && rules.trusts_empty_snapshot && !storage.force_sync);
     assert_eq!(
-        session,
-        SessionConfig {
-            tick_ms: 100,
-            timeout_min_ms: 300,
-            timeout_max_ms: 2000,
-            read_only_mode: true,
-            secret_passwords: false
-        }
+        (server.sync_warning.as_millis(), replica.snapshot_txns_max, replica.snapshot_bytes_max),
+        (14, Some(15), 16 << 10)
     );
-    assert_eq!((client.listen_backlog, client.cnxns_per_address_max, client.cnxns_max), (Some(9), Some(7), Some(8)));
-    assert_eq!((client.request_len_max, client.sessionless_timeout_ms), (4096, 500));
-    assert_eq!(client.four_letter_whitelist, Whitelist::parse(Some("stat,ruok,isro"), false));
-    assert_eq!(
-        access,
-        AccessConfig {
-            enforced_schemes: BTreeSet::from(["digest".to_owned(), "ip".to_owned()]),
-            skip_acl: true,
-            digest_enabled: false,
-            digest_algorithm: DigestAlgorithm::Sha256,
-            super_digest: Some(Secret("super:xyz=".to_owned())),
-        }
-    );
-    assert!(!format!("{access:?}").contains("xyz"));
-    assert_eq!(
-        tree,
-        TreeConfig {
-            extended_types: true,
-            emulate_353: true,
-            reconfig_enabled: true,
-            enforce_quota: true,
-            digest_enabled: false,
-            close_session_txn: false,
-            container_check_interval_ms: 11,
-            container_removals_per_minute: 12,
-            container_never_used_ms: Some(13),
-        }
-    );
-    assert_eq!(
-        storage,
-        StorageConfig {
-            data_dir: zoo.dir.path().join("data"),
-            data_log_dir: zoo.dir.path().join("log"),
-            autocreate: false,
-            force_sync: false,
-            sync_warning_ms: 14,
-            snap_count: Some(15),
-            snap_log_bytes: Some(16 << 10),
-            segment_bytes: 128 << 10,
-            trusts_empty_snapshot: true,
-            scrub_interval: Some(std::time::Duration::from_hours(24)),
-            autopurge: Autopurge { retain: 5, when: PurgeWhen::EveryMs(7_200_000) },
-        }
-    );
-    assert_eq!(cores, Cores { shards: vec![2, 3], replica: 1, log: 0, spin_us: 5, is_pinned: true });
+    assert_eq!((storage.scrub_interval, storage.snapshots_retained), (Some(Duration::from_hours(24)), 5));
+    assert_eq!((&cores.shards, cores.replica, cores.log), (&vec![Some(2), Some(3)], Some(1), Some(0)));
+    assert_eq!((cores.spin.as_micros(), replica.shards), (5, 2));
+    let large = with("jute.maxbuffer=20000000").load().unwrap().server.storage;
+    assert!(large.record_len_max == 40_000_000 && large.segment_len > 80_000_000, "two of the longest records fit");
 }
 
 #[test]
 fn list_of_supported_keys_matches_the_keys_that_are_read() {
     with("dynamicConfigFile=DIR/members.0").file("members.0", "").load().unwrap();
-    let read: Vec<_> = READ.with(|read| read.borrow().iter().copied().collect());
-    let mut listed = keys::APPLIED.to_vec();
-    listed.sort_unstable();
-    assert_eq!(read, listed);
+    let declared = keys::DECLARED.iter().filter(|key| key.family().is_none()).map(|key| key.name);
+    assert_eq!(READ.take(), declared.collect());
 }
 
 #[test]
 fn file_with_bom_and_crlf_is_accepted() {
     let config = Zoo::new("\u{feff}dataDir=DIR\r\nclientPort=7\r\n# x\r\ntickTime = 500 \r\n").load().unwrap();
-    assert_eq!((config.client.listen.unwrap().port, config.session.tick_ms), (7, 500));
+    assert_eq!((config.server.listen.unwrap().port(), config.server.shard.core.tick_ms), (7, 500));
     assert_eq!(notices(&config), "");
 }
 
@@ -281,9 +236,9 @@ fn errors_include_location_and_cause() {
 #[test]
 fn last_value_wins_and_the_command_line_overrides_the_file() {
     let zoo = with("snapCount=5\nzookeeper.snapCount=6\n");
-    assert_eq!(zoo.load().unwrap().storage.snap_count, Some(6));
+    assert_eq!(zoo.load().unwrap().server.replica.snapshot_txns_max, Some(6));
     let config = zoo.load_with(&[("snapCount", "7"), ("zookeeper.clientPort", "9")]).unwrap();
-    assert_eq!((config.storage.snap_count, config.client.listen.unwrap().port), (Some(7), 9));
+    assert_eq!((config.server.replica.snapshot_txns_max, config.server.listen.unwrap().port()), (Some(7), 9));
     let error = zoo.load_with(&[("tickTime", "x")]).unwrap_err();
     assert_eq!(error.place, Some(Location::CommandLine));
 }
@@ -294,17 +249,16 @@ fn out_of_range_values_are_adjusted_as_in_apache() {
         with("autopurge.snapRetainCount=1\nautopurge.purgeInterval=0\nsnapCount=1\nmaxCnxns=-4\nmaxClientCnxns=0\nforceSync=NO")
             .load()
             .unwrap();
-    assert_eq!(config.storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::Never });
-    assert_eq!(config.storage.snap_count, Some(2));
-    assert_eq!((config.client.cnxns_max, config.client.cnxns_per_address_max), (None, None));
-    assert!(config.storage.force_sync, "only lowercase no disables forceSync");
+    let server = &config.server;
+    assert_eq!((server.storage.snapshots_retained, server.replica.snapshot_txns_max), (0, Some(2)));
+    assert_eq!((server.connections_max, server.connections_per_address_max), (0, 0));
+    assert!(server.storage.force_sync, "only lowercase no disables forceSync");
     let notices = notices(&config);
     assert!(notices.contains("zoo.cfg:3: autopurge.snapRetainCount: must be at least 3"), "{notices}");
     assert!(notices.contains("zoo.cfg:5: snapCount: must be at least 2"), "{notices}");
-    let segment = |lines: &str| with(lines).load().unwrap().storage.segment_bytes;
-    assert_eq!(segment("preAllocSize=100\ntxnLogSizeLimitInKb=80"), 80 << 10);
-    assert_eq!(segment("preAllocSize=100\ntxnLogSizeLimitInKb=8"), 64 << 10);
-    assert_eq!(segment("preAllocSize=-1"), 64 << 10);
+    let segment = |lines: &str| with(lines).load().unwrap().server.storage.segment_len;
+    assert_eq!(segment("preAllocSize=100000\ntxnLogSizeLimitInKb=80000"), 80_000 << 10);
+    assert_eq!(segment("preAllocSize=100000\ntxnLogSizeLimitInKb=8"), segment("preAllocSize=-1"));
     assert_eq!(segment("preAllocSize=99999999"), 1 << 30);
 }
 
@@ -339,13 +293,13 @@ fn single_server_line_runs_standalone() {
     let config = zoo.load().unwrap();
     assert!(config.quorum.is_none());
     assert_eq!(config.my_id, Some(1));
-    assert_eq!(config.client.listen.unwrap().to_string(), "127.0.0.1:2345");
+    assert_eq!(shown(config.server.listen), "127.0.0.1:2345");
     assert!(notices(&config).contains("server.1: only one participant: running standalone"));
 
     let both = |lines: &str| {
         Zoo::new(&format!("dataDir=DIR\nserver.1=localhost:2888:3888;2345\n{lines}")).file("myid", "1").load()
     };
-    assert_eq!(both("clientPort=2345").unwrap().client.listen.unwrap().to_string(), "*:2345");
+    assert_eq!(both("clientPort=2345").map(|config| shown(config.server.listen)).unwrap(), "*:2345");
     let error = both("clientPort=2346").unwrap_err();
     assert_eq!(error.kind, ErrorKind::Conflict);
     assert!(error.to_string().contains("*:2345 differs from *:2346"), "{error}");
@@ -363,21 +317,20 @@ fn complete_ensemble_configuration_is_loaded() {
     let zoo = zoo.file("data/myid", "2");
     let config = zoo.load().unwrap();
     let quorum = config.quorum.as_ref().unwrap();
-    assert_eq!((quorum.my_id, quorum.zab.init_limit, quorum.zab.sync_limit), (2, 10, 5));
+    let EnsembleOptions { replica, peers, .. } = config.server.ensemble.as_ref().unwrap();
+    assert_eq!((config.server.server_id, replica.zab.init_limit, replica.zab.sync_limit), (ServerId(2), 10, 5));
     assert_eq!((quorum.ensemble.participants().count(), quorum.ensemble.observers().count()), (2, 1));
-    assert!(quorum.local_sessions);
-    assert_eq!(quorum.peer_type, PeerType::Participant);
+    assert!(replica.local_sessions && quorum.own.is_participant());
     assert!(notices(&config).contains("peerType: ignored, this server's server.N line sets a different role"));
+    let times = [peers.connect_timeout, peers.handshake_timeout, peers.dial_pause, peers.dial_budget];
+    assert_eq!((times.map(|time| time.as_millis()), peers.bind_tries_max), ([5000, 15_000, 100, 30_000], 3));
     assert_eq!(
-        (quorum.tuning.connect_timeout_ms, quorum.tuning.handshake_timeout_ms, quorum.tuning.bind_tries_max),
-        (5000, 15_000, 3)
+        (replica.notification_min_ms, replica.notification_max_ms, replica.history.count_min),
+        (200, 60_000, 500)
     );
-    assert_eq!(
-        (quorum.tuning.notification_min_ms, quorum.tuning.notification_max_ms, quorum.tuning.dial_pause_ms),
-        (200, 60_000, 100)
-    );
-    assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
-    assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (None, 500));
+    assert!(config.server.shard.core.leader_serves && config.server.rules.may_start_empty && !peers.listen_on_all);
+    let conf = config.server.shard.info.about.conf.member.as_ref().unwrap();
+    assert_eq!((conf.quorum_port, conf.election_port, conf.init_limit), (2888, 3888, 10));
 }
 
 /// The configuration of ensemble member `my_id`, with `lines` added to zoo.cfg.
@@ -393,7 +346,7 @@ fn exposed_quorum_and_election_ports_are_detected() {
         let members = format!("server.1={hosts}:2888:3888\nserver.2=b:2888:3888\n");
         let zoo = with(&format!("initLimit=10\nsyncLimit=5\n{members}{lines}"));
         fs::create_dir(zoo.dir.path().join("data")).unwrap();
-        zoo.file("data/myid", "1").load().unwrap().quorum.unwrap().exposed_ports()
+        zoo.file("data/myid", "1").load().unwrap().server.ensemble.unwrap().peers.exposed_ports()
     };
     assert_eq!(ports("zk1", ""), [2888, 3888]);
     assert_eq!(ports("0.0.0.0", ""), [2888, 3888]);
@@ -405,7 +358,8 @@ fn exposed_quorum_and_election_ports_are_detected() {
 
 #[test]
 fn the_failover_limit_is_off_or_long_enough_for_a_delayed_ack() {
-    let limit = |lines| member("1", lines).load().ok().map(|config| config.quorum.unwrap().zab.failover_ms);
+    let limit =
+        |lines| member("1", lines).load().ok().map(|config| config.server.ensemble.unwrap().replica.zab.failover_ms);
     assert_eq!(["", "zoo.failover=0", "zoo.failover=250", "zoo.failover=2s"].map(limit), [400, 0, 250, 2000].map(Some));
     assert_eq!(["zoo.failover=20", "zoo.failover=2m", "zoo.failover=on"].map(limit), [None; 3]);
 }
@@ -418,19 +372,12 @@ fn ensemble_keys_take_effect() {
                  db.autocreate=false\nmultiAddress.enabled=true\nconnectToLearnerMasterLimit=13\n";
     let config = member("3", lines).load().unwrap();
     assert_eq!(notices(&config), "");
-    let quorum = config.quorum.unwrap();
-    assert_eq!(
-        (quorum.tuning.connect_timeout_ms, quorum.tuning.handshake_timeout_ms, quorum.tuning.bind_tries_max),
-        (7, 8, 0)
-    );
-    assert_eq!(
-        (quorum.tuning.notification_min_ms, quorum.tuning.notification_max_ms, quorum.tuning.dial_pause_ms),
-        (9, 10, 11)
-    );
-    assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (false, true, false));
-    assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (Some(12), 5000));
-    assert_eq!((quorum.multi_address, quorum.connect_to_learner_master_limit), (true, 13));
-    assert_eq!(quorum.peer_type, PeerType::Observer);
+    let EnsembleOptions { replica, peers, .. } = config.server.ensemble.unwrap();
+    let times = [peers.connect_timeout, peers.handshake_timeout, peers.dial_pause, peers.dial_budget];
+    assert_eq!((times.map(|time| time.as_millis()), peers.bind_tries_max), ([7, 8, 11, 39_000], 0));
+    assert_eq!((replica.notification_min_ms, replica.notification_max_ms, replica.history.count_min), (9, 10, 5000));
+    assert!(!config.server.shard.core.leader_serves && !config.server.rules.may_start_empty && peers.listen_on_all);
+    assert!(peers.multi_address && replica.zab.epoch_wait_max_ms == Some(12) && !peers.own.unwrap().is_participant());
 
     let alone = with("leaderServes=no\ncnxTimeout=7").load().unwrap();
     assert!(
@@ -500,7 +447,7 @@ fn newest_membership_is_used_from_any_file() {
         let zoo = member("2", &format!("reconfigEnabled=true\n{lines}"));
         let zoo = files.iter().fold(zoo, |zoo, (name, text)| zoo.file(name, text));
         let config = zoo.load().unwrap();
-        (notices(&config), config.client.listen.unwrap().port, config.quorum.unwrap())
+        (notices(&config), config.server.listen.unwrap().port(), config.quorum.unwrap())
     };
     // If zoo.cfg is not writable, a reconfiguration saves the members in `dataDir`, in files like the ones below. The
     // client port in such a file overrides the one in zoo.cfg.
@@ -553,7 +500,7 @@ fn joining_server_does_not_run_standalone() {
     let one = "server.1=a:1:2;2181\n";
     let joins = format!("{one}# not a member: server.2=127.0.0.1:5:6:participant;127.0.0.1:2182\n");
     let zoo = Zoo::new(text).file("myid", "2").file("zoo.cfg.dynamic.1a", &joins);
-    assert_eq!(zoo.load().unwrap().quorum.unwrap().own.id, zoo_core::ids::ServerId(2));
+    assert_eq!(zoo.load().unwrap().quorum.unwrap().own.id, ServerId(2));
     let zoo = zoo.file("zoo.cfg.dynamic.1a", &format!("{joins}server.3=c:1:2:observer;2181"));
     assert_eq!(zoo.load().unwrap().quorum.unwrap().ensemble.members.len(), 2);
     let alone = Zoo::new(text).file("myid", "1").file("zoo.cfg.dynamic.1a", "server.1=127.0.0.1:1:2;2181");
@@ -573,15 +520,15 @@ fn non_member_starts_if_its_own_server_line_is_known() {
     // Server 2 is joining the ensemble, so only the proposed configuration (`zoo.cfg.dynamic.next`) lists it.
     let next = format!("{file}server.2=127.0.0.1:5:6;127.0.0.1:2182\nversion=1b");
     let config = unnamed.file("zoo.cfg.dynamic.next", &next).load().unwrap();
-    assert_eq!(config.client.listen.unwrap().port, 2182);
+    assert_eq!(config.server.listen.unwrap().port(), 2182);
     let quorum = config.quorum.unwrap();
     assert_eq!((quorum.ensemble.members.len(), quorum.own.addresses[0].election.port), (2, 6));
     // The server is not a member: it was removed, or has not joined yet. It reads its addresses from a comment line in
     // the file.
     let left = format!("{file}# not a member: server.2=127.0.0.1:5:6:observer;127.0.0.1:2183\n");
     let config = zoo().file("zoo.cfg.dynamic.1a", &left).load().unwrap();
-    assert_eq!(config.client.listen.unwrap().port, 2183);
-    assert_eq!(config.quorum.unwrap().own.id, zoo_core::ids::ServerId(2));
+    assert_eq!(config.server.listen.unwrap().port(), 2183);
+    assert_eq!(config.quorum.unwrap().own.id, ServerId(2));
 }
 
 #[test]
@@ -589,15 +536,15 @@ fn apaches_four_arguments() {
     let source =
         Source::Arguments { port: 2222, data_dir: "/somewhere".into(), tick_ms: Some(500), max_client_cnxns: None };
     let config = load(&source, &[], &Machine::with_cores([0])).unwrap();
-    assert_eq!(config.client.listen, Some(Listen { host: None, port: 2222 }));
-    assert_eq!((config.session.tick_ms, config.client.cnxns_per_address_max), (500, None));
-    assert_eq!(config.storage.data_dir, PathBuf::from("/somewhere"));
+    assert_eq!(shown(config.server.listen), "*:2222");
+    assert_eq!((config.server.shard.core.tick_ms, config.server.connections_per_address_max), (500, 0));
+    assert_eq!(config.folders.data_dir, PathBuf::from("/somewhere"));
 }
 
 #[test]
 fn addresses() {
     let listen = |address: &str| {
-        with(&format!("clientPortAddress={address}")).load().unwrap().client.listen.unwrap().to_string()
+        with(&format!("clientPortAddress={address}")).load().map(|config| shown(config.server.listen)).unwrap()
     };
     assert_eq!(listen("0.0.0.0"), "*:2181");
     assert_eq!(listen("::"), "*:2181");
@@ -609,14 +556,14 @@ fn addresses() {
 #[test]
 fn non_ascii_bytes_are_read_as_latin_1_with_a_notice() {
     let config = with("dataLogDir=DIR/l\u{f6}g").load().unwrap();
-    assert!(config.storage.data_log_dir.ends_with("l\u{c3}\u{b6}g"));
+    assert!(config.folders.data_log_dir.ends_with("l\u{c3}\u{b6}g"));
     assert!(notices(&config).contains("read as ISO-8859-1"));
 }
 
 #[test]
 fn a_link_local_address_keeps_its_zone() {
     // On every machine, `lo` exists and has interface index 1.
-    let listen = |lines: &str| Zoo::new(lines).load().unwrap().client.listen.unwrap().to_string();
+    let listen = |lines: &str| Zoo::new(lines).load().map(|config| shown(config.server.listen)).unwrap();
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=fe80::1%lo"), "[fe80::1%1]:5");
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=[fe80::1%1]"), "[fe80::1%1]:5");
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=::1%lo"), "[::1]:5");

@@ -1,7 +1,10 @@
 //! Tests of the authentication and TLS settings.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
+
+use zoo_core::pipeline::auth::digest_md5::Users;
 
 use super::*;
 use crate::config::{Config, Location, Machine, Source, Variables, load, load_with_environment};
@@ -37,11 +40,11 @@ fn users(pairs: &[(&str, &str)]) -> Users {
 
 #[test]
 fn tls_and_sasl_are_disabled_unless_configured() {
-    let security = config(&[]).unwrap().security;
-    assert!(security.tls.is_none() && security.sasl_users.is_none() && !security.sasl_scheme && !security.x509_scheme);
+    let security = config(&[]).unwrap().http.clients;
+    assert!(security.tls.is_none() && security.sasl_users.is_none() && !security.auth.sasl && !security.auth.x509);
     // A key store alone opens no port.
     let config = config(&[("ssl.keyStore.location", "/nowhere.jks")]).unwrap();
-    assert!(config.security.tls.is_none());
+    assert!(config.http.clients.tls.is_none());
     assert!(config.notices.lines().iter().any(|line| line.contains("ignored without secureClientPort")));
 }
 
@@ -49,25 +52,26 @@ fn tls_and_sasl_are_disabled_unless_configured() {
 fn users_of_the_login_configuration() {
     let (_folder, path) = jaas(USERS);
     let key = "java.security.auth.login.config";
-    let security = config(&[SASL, (key, &path)]).unwrap().security;
-    assert!(security.sasl_scheme);
+    let security = config(&[SASL, (key, &path)]).unwrap().http.clients;
+    assert!(security.auth.sasl);
     assert_eq!(security.sasl_users, Some(users(&[("super", "s"), ("jack", "j")])));
-    let with_password = config(&[(key, &path), ("SASLAuthenticationProvider.superPassword", "x")]).unwrap().security;
+    let with_password =
+        config(&[(key, &path), ("SASLAuthenticationProvider.superPassword", "x")]).unwrap().http.clients;
     assert_eq!(with_password.sasl_users, Some(users(&[("super", "x"), ("jack", "j")])));
-    assert!(!with_password.sasl_scheme);
+    assert!(!with_password.auth.sasl);
     // The JAAS file can also be given as a URL, or in a JVM flag.
     let url = format!("=file:{path}");
-    assert!(config(&[(key, &url)]).unwrap().security.sasl_users.is_some());
+    assert!(config(&[(key, &url)]).unwrap().http.clients.sasl_users.is_some());
     let flags = format!("-Xmx1g -D{key}={path} -Dzookeeper.{}={}", SASL.0, SASL.1);
     let environment = Variables::from([("SERVER_JVMFLAGS".to_owned(), flags)]);
     let by_flags =
-        load_with_environment(&Source::Default, &environment, &[], &Machine::with_cores([0])).unwrap().security;
-    assert!(by_flags.sasl_users.is_some() && by_flags.sasl_scheme);
+        load_with_environment(&Source::Default, &environment, &[], &Machine::with_cores([0])).unwrap().http.clients;
+    assert!(by_flags.sasl_users.is_some() && by_flags.auth.sasl);
     // A file without the server's section has the same effect as no file.
     let (_folder, empty) = jaas("");
-    assert_eq!(config(&[(key, &empty)]).unwrap().security.sasl_users, None);
+    assert_eq!(config(&[(key, &empty)]).unwrap().http.clients.sasl_users, None);
     let other = config(&[(key, &path), ("zookeeper.sasl.serverconfig", "Other")]).unwrap();
-    assert_eq!(other.security.sasl_users, None);
+    assert_eq!(other.http.clients.sasl_users, None);
     assert!(other.notices.lines().iter().any(|line| line.contains("has no section Other")));
 }
 
@@ -90,7 +94,7 @@ fn enforced_auth_schemes_must_be_configured() {
     assert!(error(&[("sessionRequireClientSASLAuth", "true")]).contains("sasl is not set up"));
     assert!(error(&[("sessionRequireClientSASLAuth", "true"), file]).contains("sasl is not set up"));
     let enforced = config(&[("sessionRequireClientSASLAuth", "true"), SASL, file]).unwrap();
-    assert_eq!(enforced.access.enforced_schemes, BTreeSet::from(["sasl".to_owned()]));
+    assert_eq!(enforced.http.clients.enforced_schemes, BTreeSet::from(["sasl".to_owned()]));
     let both = [("enforce.auth.enabled", "true"), ("enforce.auth.schemes", "sasl,digest")];
     assert!(error(&both).contains("does not have the authentication scheme \"sasl\""));
     assert!(config(&[both[0], both[1], SASL]).is_ok());
@@ -106,11 +110,11 @@ fn super_users_are_read_and_unknown_auth_providers_are_refused() {
         ("authProvider.x509", "org.apache.zookeeper.server.auth.X509AuthenticationProvider"),
     ])
     .unwrap();
-    let security = &config.security;
-    assert_eq!(security.sasl_super_users, BTreeSet::from(["a".to_owned(), "b".to_owned()]));
-    assert_eq!(security.any_sasl_user.as_deref(), Some("any"));
-    assert_eq!(security.x509_super_user.as_deref(), Some("CN=root"));
-    assert!(security.x509_scheme && !security.sasl_scheme);
+    let security = &config.http.clients;
+    assert_eq!(security.auth.sasl_super_users, BTreeSet::from(["a".to_owned(), "b".to_owned()]));
+    assert_eq!(security.auth.any_sasl_user.as_deref(), Some("any"));
+    assert_eq!(security.auth.x509_super_user.as_deref(), Some("CN=root"));
+    assert!(security.auth.x509 && !security.auth.sasl);
     assert!(error(&[("authProvider.2", "com.example.Own")]).contains("cannot load the Java class \"com.example.Own\""));
 }
 
@@ -132,10 +136,9 @@ fn tls_with_stores_of_all_types() {
             ("ssl.trustStore.password", "apassword"),
         ])
         .unwrap_or_else(|error| panic!("{keys} {trust}: {error}"));
-        let security = config.security;
-        assert!(security.x509_scheme);
-        let tls = security.tls.unwrap();
-        assert_eq!((tls.listen, tls.port_unification), (Some(Listen { host: None, port: 0 }), false));
+        let security = config.http.clients;
+        assert!(security.auth.x509);
+        assert!(config.server.secure_listen.is_some() && !config.server.shard.tls.unwrap().port_unification);
     }
 }
 
@@ -172,7 +175,7 @@ fn store_password_can_come_from_a_file_and_store_type_from_a_setting() {
     let with = |more: &[(&str, &str)]| config(&[&base, more].concat());
     let tls =
         with(&[("ssl.keyStore.type", "JKS"), ("ssl.keyStore.passwordPath", &path), ("ssl.keyStore.password", "no")]);
-    assert!(tls.unwrap().security.tls.is_some_and(|tls| tls.port_unification && tls.listen.is_none()));
+    assert!(tls.unwrap().server.shard.tls.is_some_and(|tls| tls.port_unification));
     let refused = |more: &[(&str, &str)]| with(more).unwrap_err().to_string();
     assert!(refused(&[]).contains("unknown store type"));
     assert!(refused(&[("ssl.keyStore.type", "JKS")]).contains("the password is wrong, or the file was changed"));
@@ -225,7 +228,7 @@ fn unusable_tls_settings_are_rejected() {
 fn sasl_without_users_starts_with_a_warning() {
     let locked_out = |more: &[(&str, &str)]| {
         let config = config(&[&[SASL], more].concat()).unwrap_or_else(|error| panic!("{more:?}: {error}"));
-        assert!(config.access.enforced_schemes.contains("sasl"), "{more:?}");
+        assert!(config.http.clients.enforced_schemes.contains("sasl"), "{more:?}");
         config.notices.lines().iter().any(|line| line.contains("every client will be rejected"))
     };
     let (_folder, empty) = jaas("");
@@ -244,7 +247,7 @@ fn apaches_ensemble_auth_scheme_is_configurable() {
     let scheme = |more: &[(&str, &str)]| {
         let config = config(more).unwrap();
         assert_eq!(config.notices.lines(), Vec::<String>::new());
-        config.security.ensemble_scheme
+        config.http.clients.auth.ensemble
     };
     assert_eq!(scheme(&[]), EnsembleScheme::Unknown);
     assert_eq!(scheme(&[provider]), EnsembleScheme::AnyName);

@@ -9,7 +9,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
 use sha2::{Digest, Sha256};
 use zoo_core::time::Instant;
-use zoo_runtime::tls::Acceptor;
 use zoo_runtime::tls::revocation::{Request, Revocation};
 
 use crate::config::stores;
@@ -50,11 +49,6 @@ impl Lists {
             }
         }
     }
-}
-
-/// Peers usually have the same CA as this server. A check of its own chains requests their lists in advance.
-pub(super) fn request_own(acceptor: &Acceptor) {
-    acceptor.own_chains().iter().for_each(|chain| _ = acceptor.trusts(chain));
 }
 
 impl Download {

@@ -3,28 +3,38 @@
 //! Each function takes `by`, the setting that enables TLS on the port. With `None`, it loads nothing.
 
 mod handshake;
+mod keys;
 mod lists;
 mod reload;
 mod source;
 mod store;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use zoo_runtime::tls::{Acceptor, ClientAuth, Connector};
 
-pub(super) use handshake::{CLIENT, protocols, suites};
-use handshake::{KeyNames, METRICS, QUORUM};
+pub(super) use handshake::{protocols, suites};
+use keys::{
+    ADMIN_CRL, ADMIN_KEY_STORE, ADMIN_TRUST_STORE, METRICS_KEY_STORE, METRICS_NEED, METRICS_TRUST_STORE,
+    METRICS_VERSIONS, METRICS_WANT, PortKeys, QUORUM,
+};
+pub(super) use keys::{CLIENT, keys};
 use reload::Reloader;
-pub(super) use source::{Port, Source};
+pub(super) use source::OwnHosts;
+use source::{Port, Source};
 pub(super) use store::StoreSettings;
 
+use super::credentials::Monitors;
 use super::error::ConfigError;
 use super::notices::NoticeKind;
 use super::settings::{Setting, Settings};
-use super::tls_port::{Refresh, TlsPort};
 
 /// TLS for clients, from `ssl.*`.
-pub(super) fn client_port(settings: &mut Settings, by: Option<&Setting>) -> Result<Option<Acceptor>, ConfigError> {
+pub(super) fn client_port(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    by: Option<Setting>,
+) -> Result<Option<Acceptor>, ConfigError> {
     let port = Port { name: "client", dials: false, trust_advice: "set a trust store, or ssl.clientAuth=none" };
     let Some(source) = read(settings, &CLIENT, port, by)? else {
         if let Some(location) = StoreSettings::read(settings, CLIENT.key_store).location {
@@ -33,29 +43,60 @@ pub(super) fn client_port(settings: &mut Settings, by: Option<&Setting>) -> Resu
         }
         return Ok(None);
     };
-    Ok(Some(open(settings, source)?.0))
+    Ok(Some(open(settings, monitors, source)?.0))
 }
 
-/// HTTPS on the admin port. As in Apache's server, it uses `ssl.quorum.*`.
+/// The settings of the client port's key store, and those of its trust store.
+pub(super) fn client_stores(settings: &mut Settings) -> [Vec<(String, String)>; 2] {
+    let pairs = |store: store::StoreKeys| {
+        store.all().into_iter().filter_map(|key| Some((key.name.to_owned(), settings.text(key)?.value))).collect()
+    };
+    [CLIENT.key_store, CLIENT.trust_store].map(pairs)
+}
+
+/// HTTPS on the admin port. As in Apache's server, it uses `ssl.quorum.*`, unless it has stores of its own.
 pub(super) fn admin_port(
     settings: &mut Settings,
-    by: Option<&Setting>,
+    monitors: &mut Monitors,
+    by: Option<Setting>,
     client_auth: ClientAuth,
 ) -> Result<Option<Acceptor>, ConfigError> {
-    let port = Port { name: "admin", dials: false, trust_advice: "set a trust store, or admin.needClientAuth=false" };
-    let Some(source) = read(settings, &QUORUM, port, by)? else { return Ok(None) };
-    Ok(Some(open(settings, Source { client_auth, ..source })?.0))
+    let trust_advice = "set admin.ssl.trustStore.location, or admin.needClientAuth=false";
+    let [keys, trust] = [ADMIN_KEY_STORE, ADMIN_TRUST_STORE].map(|store| StoreSettings::read(settings, store));
+    let crl = settings.text(ADMIN_CRL).map(|_| settings.flag(ADMIN_CRL));
+    if let Some(location) = trust.location.as_ref().filter(|_| client_auth == ClientAuth::None) {
+        settings.notice(NoticeKind::Unprotected, location, "ignored without admin.needClientAuth=true");
+    }
+    let Some(mut source) = read(settings, &QUORUM, Port { name: "admin", dials: false, trust_advice }, by)? else {
+        if let Some(location) = &keys.location {
+            settings.notice(NoticeKind::Unprotected, location, "ignored without admin.forceHttps=true");
+        }
+        return Ok(None);
+    };
+    // Its own trust store is for clients. One that is revoked on the client port must not get in here.
+    let checks_lists =
+        crl.unwrap_or_else(|| settings.flag(if trust.location.is_some() { CLIENT.crl } else { QUORUM.crl }));
+    (source.client_auth, source.revocation) = (client_auth, checks_lists.then(Arc::default));
+    for (own, used) in [(keys, &mut source.keys), (trust, &mut source.trust)] {
+        if own.location.is_some() || used.location.is_none() {
+            source.reloads |= own.location.is_some();
+            *used = own;
+        }
+    }
+    Ok(Some(open(settings, monitors, source)?.0))
 }
 
 /// The HTTPS port for metrics. As in Apache's server, it requires a client certificate by default.
-pub(super) fn metrics_port(settings: &mut Settings, by: Option<&Setting>) -> Result<Option<Acceptor>, ConfigError> {
+pub(super) fn metrics_port(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    by: Option<Setting>,
+) -> Result<Option<Acceptor>, ConfigError> {
     let trust_advice = "set a trust store, or metricsProvider.ssl.need.client.auth=false";
-    let (keys, trust) =
-        (StoreSettings::read(settings, METRICS.key_store), StoreSettings::read(settings, METRICS.trust_store));
-    let needs = settings.boolean("metricsProvider.ssl.need.client.auth", true);
-    let wants = settings.boolean("metricsProvider.ssl.want.client.auth", true);
-    let (protocols, suites) = (protocols(settings, &METRICS), suites(settings, &METRICS));
-    let Some(by) = by.cloned() else {
+    let [keys, trust] = [METRICS_KEY_STORE, METRICS_TRUST_STORE].map(|store| StoreSettings::read(settings, store));
+    let (needs, wants) = (settings.boolean(METRICS_NEED), settings.boolean(METRICS_WANT));
+    let (protocols, suites) = (protocols(settings, METRICS_VERSIONS), suites(settings, METRICS_VERSIONS));
+    let Some(by) = by else {
         if let Some(location) = &keys.location {
             settings.notice(NoticeKind::Unprotected, location, "ignored without an HTTPS port for metrics");
         }
@@ -67,67 +108,54 @@ pub(super) fn metrics_port(settings: &mut Settings, by: Option<&Setting>) -> Res
         (false, _) => ClientAuth::None,
     };
     let (port, protocols, suites) = (Port { name: "metrics", dials: false, trust_advice }, protocols?, suites?);
-    let source = Source {
-        port,
-        by,
-        keys,
-        trust,
-        client_auth,
-        protocols,
-        suites,
-        revocation: None,
-        hosts: Vec::new(),
-        reloads: true,
-    };
-    Ok(Some(open(settings, source)?.0))
+    let (revocation, hosts) = (None, OwnHosts::default());
+    let source = Source { port, by, keys, trust, client_auth, protocols, suites, revocation, hosts, reloads: true };
+    Ok(Some(open(settings, monitors, source)?.0))
 }
 
-/// TLS between servers, from `ssl.quorum.*`. The connector does not check host names. `hosts` are those that
-/// other members expect in this server's certificate.
+/// TLS between servers, from `ssl.quorum.*`. The connector does not check host names.
 pub(super) fn quorum(
     settings: &mut Settings,
-    by: Option<&Setting>,
-    hosts: Vec<String>,
+    monitors: &mut Monitors,
+    by: Option<Setting>,
+    hosts: OwnHosts,
 ) -> Result<Option<(Acceptor, Connector)>, ConfigError> {
     let port = Port { name: "quorum", dials: true, trust_advice: "set a trust store with the CA of the members" };
     let Some(source) = read(settings, &QUORUM, port, by)? else { return Ok(None) };
-    let (acceptor, connector) = open(settings, Source { hosts, ..source })?;
+    let (acceptor, connector) = open(settings, monitors, Source { hosts, ..source })?;
     Ok(Some(acceptor).zip(connector))
 }
 
 fn read(
     settings: &mut Settings,
-    names: &KeyNames,
+    names: &PortKeys,
     port: Port,
-    by: Option<&Setting>,
+    by: Option<Setting>,
 ) -> Result<Option<Source>, ConfigError> {
-    let (keys, trust) =
-        (StoreSettings::read(settings, names.key_store), StoreSettings::read(settings, names.trust_store));
-    let (revocation, reloads) =
-        (settings.flag(names.crl, false).then(Arc::default), settings.flag(names.reload, false));
+    let [keys, trust] = [names.key_store, names.trust_store].map(|store| StoreSettings::read(settings, store));
+    let (revocation, reloads) = (settings.flag(names.crl).then(Arc::default), settings.flag(names.reload));
     let client_auth = handshake::client_auth(settings, names);
-    let (protocols, suites) = (protocols(settings, names), suites(settings, names));
+    let (protocols, suites) = (protocols(settings, names.versions), suites(settings, names.versions));
     let refused = handshake::refuse_unsupported(settings, names);
-    let Some(by) = by.cloned() else { return Ok(None) };
+    let Some(by) = by else { return Ok(None) };
     refused?;
-    let (client_auth, protocols, suites) = (client_auth?, protocols?, suites?);
-    Ok(Some(Source { port, by, keys, trust, client_auth, protocols, suites, revocation, hosts: Vec::new(), reloads }))
+    let (client_auth, protocols, suites, hosts) = (client_auth?, protocols?, suites?, OwnHosts::default());
+    Ok(Some(Source { port, by, keys, trust, client_auth, protocols, suites, revocation, hosts, reloads }))
 }
 
-/// Loads the files of a port, and registers it for the reload and the metrics.
-pub(super) fn open(settings: &mut Settings, source: Source) -> Result<(Acceptor, Option<Connector>), ConfigError> {
+/// Loads the files of a port, and has them monitored.
+fn open(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    source: Source,
+) -> Result<(Acceptor, Option<Connector>), ConfigError> {
     let files = source.fingerprint();
     let loaded = source.load()?;
     for problem in &loaded.unused_keys {
         let location = source.keys.location.as_ref().unwrap_or(&source.by);
         settings.notice(NoticeKind::Different, location, format!("one of several keys is not used: {problem}"));
     }
-    for doubt in &loaded.doubts {
-        settings.notice(NoticeKind::Different, &source.by, doubt);
-    }
-    let (name, acceptor) = (source.port.name, loaded.acceptor.clone());
-    let refresher = (source.reloads || source.revocation.is_some())
-        .then(|| Arc::new(Mutex::new(Reloader::new(source, loaded.clone(), files))) as Arc<Mutex<dyn Refresh>>);
-    settings.tls_ports.push(TlsPort { name, acceptor, refresher });
-    Ok((loaded.acceptor, loaded.connector))
+    let port = (loaded.acceptor.clone(), loaded.connector.clone());
+    monitors.add(source.port.name, true, Reloader::new(source, loaded, files));
+    Ok(port)
 }

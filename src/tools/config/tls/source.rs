@@ -1,10 +1,12 @@
 //! Builds the TLS configuration of a port from its files, at startup and at each reload.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
+use zoo_runtime::rt::resolver;
 use zoo_runtime::tls::revocation::Revocation;
-use zoo_runtime::tls::trust::{Trusted, own_problem};
+use zoo_runtime::tls::trust::{Trust, Trusted, own_problem};
 use zoo_runtime::tls::{Acceptor, ClientAuth, Connector, HostNames, Keys, Names, Protocol, TlsError};
 
 use super::store::StoreSettings;
@@ -14,30 +16,72 @@ use crate::config::stores::{self, Purpose};
 
 /// A kind of TLS port.
 #[derive(Clone, Copy)]
-pub(in crate::config) struct Port {
+pub(super) struct Port {
     /// Its name in the log and in metrics.
-    pub(in crate::config) name: &'static str,
+    pub(super) name: &'static str,
     /// Whether the server also connects to such ports.
-    pub(in crate::config) dials: bool,
+    pub(super) dials: bool,
     /// What the operator can do if the trust store is missing.
-    pub(in crate::config) trust_advice: &'static str,
+    pub(super) trust_advice: &'static str,
+}
+
+/// The hosts that other members expect in this server's certificate.
+#[derive(Default)]
+pub(in crate::config) struct OwnHosts {
+    pub(in crate::config) names: Vec<String>,
+    pub(in crate::config) allows_reverse_lookup: bool,
+}
+
+impl OwnHosts {
+    /// A host for which a peer would accept none of `names`. This may ask DNS.
+    fn missing_in(&self, names: &Names) -> Option<&String> {
+        self.names.iter().find(|host| {
+            let has_address = |address: &SocketAddr| {
+                let ip = address.ip().to_canonical();
+                let asks_for_name = self.allows_reverse_lookup && host.parse::<IpAddr>().is_ok();
+                names.matches(&ip.to_string())
+                    || asks_for_name && resolver::confirmed_name(ip).is_some_and(|name| names.matches(&name))
+            };
+            !names.matches(host) && !resolver::lookup_blocking(host, 0).is_ok_and(|all| all.iter().any(has_address))
+        })
+    }
+}
+
+/// What peers would make of the server's certificates. The variants are ordered from best to worst.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Accepted,
+    /// Only peers with other settings would accept them. Apache up to 3.9.5 checks no names by default, and a member
+    /// with a self-signed certificate need not trust itself.
+    Doubtful(String),
+    Rejected(String),
+}
+
+impl Verdict {
+    /// The problem, if this verdict is worse than `other`.
+    pub(super) fn worse_than(&self, other: &Self) -> Option<&str> {
+        match (self, other) {
+            (Self::Doubtful(problem), Self::Accepted)
+            | (Self::Rejected(problem), Self::Accepted | Self::Doubtful(_)) => Some(problem),
+            _ => None,
+        }
+    }
 }
 
 /// The settings of a TLS port.
-pub(in crate::config) struct Source {
-    pub(in crate::config) port: Port,
+pub(super) struct Source {
+    pub(super) port: Port,
     /// The setting that enables TLS.
-    pub(in crate::config) by: Setting,
-    pub(in crate::config) keys: StoreSettings,
-    pub(in crate::config) trust: StoreSettings,
-    pub(in crate::config) client_auth: ClientAuth,
-    pub(in crate::config) protocols: Vec<Protocol>,
-    pub(in crate::config) suites: Option<Vec<String>>,
+    pub(super) by: Setting,
+    pub(super) keys: StoreSettings,
+    pub(super) trust: StoreSettings,
+    pub(super) client_auth: ClientAuth,
+    pub(super) protocols: Vec<Protocol>,
+    pub(super) suites: Option<Vec<String>>,
     /// The revocation lists, if they are checked.
-    pub(in crate::config) revocation: Option<Arc<Revocation>>,
-    /// The hosts that the server's certificate should name.
-    pub(in crate::config) hosts: Vec<String>,
-    pub(in crate::config) reloads: bool,
+    pub(super) revocation: Option<Arc<Revocation>>,
+    pub(super) hosts: OwnHosts,
+    pub(super) reloads: bool,
 }
 
 /// One version of a port's files.
@@ -45,8 +89,10 @@ pub(in crate::config) struct Source {
 pub(super) struct Loaded {
     pub(super) acceptor: Acceptor,
     pub(super) connector: Option<Connector>,
-    /// Why peers may reject the server's certificates.
-    pub(super) doubts: Vec<String>,
+    /// The trust store, if the port uses it.
+    pub(super) trust: Option<Arc<Trust>>,
+    /// What is wrong with the names in the certificates.
+    wrong_names: Option<String>,
     /// Why some of several keys cannot be used.
     pub(super) unused_keys: Vec<TlsError>,
 }
@@ -78,25 +124,32 @@ impl Source {
         let connector =
             self.port.dials.then(|| Connector::new(Some(keys), trusted.clone(), HostNames::Ignored, protocols, suites));
         let (acceptor, connector) = (acceptor.map_err(refuse)?, connector.transpose().map_err(refuse)?);
-        Ok(Loaded { doubts: self.doubts(&acceptor, &trusted), acceptor, connector, unused_keys })
+        let trust = (!trusted.certificates.is_empty()).then(|| Trust::of(trusted)).flatten().map(Arc::new);
+        Ok(Loaded { wrong_names: self.wrong_names(&acceptor), acceptor, connector, trust, unused_keys })
     }
 
-    /// These are no errors, because peers may have other trust stores and settings. Apache up to 3.9.5 checks no names by
-    /// default, so an ensemble may have certificates with wrong names without knowing it.
-    fn doubts(&self, acceptor: &Acceptor, trusted: &Trusted) -> Vec<String> {
-        let members = self.port.dials.then_some(&trusted.certificates[..]);
-        let mut doubts = Vec::new();
-        for chain in acceptor.own_chains() {
-            doubts.extend(own_problem(&chain, members, self.client_auth != ClientAuth::None));
-            let Some(names) = chain.first().and_then(|own| Names::of(own)) else { continue };
-            doubts.extend(self.hosts.iter().find(|host| !names.matches(host)).map(|host| {
-                format!(
-                    "this server's certificate is for {names}, not for {host}: other members may reject it; issue a new \
-                     one, or set ssl.quorum.hostnameVerification=false on all members"
-                )
-            }));
+    fn wrong_names(&self, acceptor: &Acceptor) -> Option<String> {
+        acceptor.own_chains().iter().filter_map(|chain| Names::of(chain.first()?)).find_map(|names| {
+            let host = self.hosts.missing_in(&names)?;
+            Some(format!(
+                "this server's certificate is for {names}, not for {host}: other members may reject it; issue a new \
+                 one, or set ssl.quorum.hostnameVerification=false on all members"
+            ))
+        })
+    }
+
+    /// Verifies the server's certificates now. Members have the same settings, so their verifier is this server's own.
+    pub(super) fn judge(&self, loaded: &Loaded) -> Verdict {
+        let (members, chains) = (loaded.trust.as_deref().filter(|_| self.port.dials), loaded.acceptor.own_chains());
+        let is_client = self.client_auth != ClientAuth::None;
+        let problems: Vec<_> = chains.iter().filter_map(|chain| own_problem(chain, members, is_client)).collect();
+        // With several keys, a peer may choose one that works.
+        let is_certain = problems.len() == chains.len() && problems.iter().all(|problem| problem.is_certain);
+        match problems.into_iter().next().map(|problem| problem.text).or_else(|| loaded.wrong_names.clone()) {
+            None => Verdict::Accepted,
+            Some(problem) if is_certain => Verdict::Rejected(problem),
+            Some(problem) => Verdict::Doubtful(problem),
         }
-        doubts
     }
 
     fn trusted(&self) -> Result<Trusted, ConfigError> {

@@ -4,12 +4,24 @@ use std::fs;
 use std::path::Path;
 
 use crate::config::error::ConfigError;
-use crate::config::secret::Secret;
+use crate::config::key::Key;
 use crate::config::settings::{Setting, Settings};
 use crate::config::stores::{self, Purpose, Store, StoreType};
 
-/// The keys of a store: `location`, `password`, `passwordPath` and `type`.
-pub(in crate::config) type StoreKeys = [&'static str; 4];
+/// The keys of a store.
+#[derive(Clone, Copy)]
+pub(in crate::config) struct StoreKeys {
+    pub(in crate::config) location: Key,
+    pub(super) password: Key,
+    pub(super) password_path: Key,
+    pub(super) kind: Key,
+}
+
+impl StoreKeys {
+    pub(super) const fn all(self) -> [Key; 4] {
+        [self.location, self.password, self.password_path, self.kind]
+    }
+}
 
 /// The settings of a key store or trust store.
 pub(in crate::config) struct StoreSettings {
@@ -22,18 +34,10 @@ pub(in crate::config) struct StoreSettings {
 }
 
 impl StoreSettings {
-    pub(in crate::config) fn read(
-        settings: &mut Settings,
-        [location, password, password_path, kind]: StoreKeys,
-    ) -> Self {
-        let mut given = |key| settings.text(key).filter(|setting| !setting.value.is_empty());
-        Self {
-            location_key: location,
-            location: given(location),
-            password: given(password),
-            password_path: given(password_path),
-            kind: given(kind),
-        }
+    pub(in crate::config) fn read(settings: &mut Settings, keys: StoreKeys) -> Self {
+        let [location, password, password_path, kind] =
+            keys.all().map(|key| settings.text(key).filter(|setting| !setting.value.is_empty()));
+        Self { location_key: keys.location.name, location, password, password_path, kind }
     }
 
     /// The files that [`load`](Self::load) reads.
@@ -47,20 +51,22 @@ impl StoreSettings {
                 self.kind.as_ref().unwrap_or(location).refuse(problem, "set the store type: JKS, PEM or PKCS12")
             })?;
         let password = self.password()?;
-        stores::read(Path::new(&location.value), kind, &password.0, purpose).map_err(|error| {
+        stores::read(Path::new(&location.value), kind, &password, purpose).map_err(|error| {
             location.refuse(format!("{}: {error}", location.value), "fix the store, or use another one")
         })
     }
 
     /// Returns the store's password. A password file takes precedence over a password given directly in the
     /// configuration (`X509Util.getPasswordFromConfigPropertyOrFile`).
-    pub(in crate::config) fn password(&self) -> Result<Secret, ConfigError> {
+    pub(in crate::config) fn password(&self) -> Result<String, ConfigError> {
         let Some(path) = &self.password_path else {
-            return Ok(Secret(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default()));
+            return Ok(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default());
         };
         let text = fs::read_to_string(&path.value).map_err(|error| {
-            path.refuse(format!("{} cannot be read: {error}", path.value), "use a file that contains only the password")
+            // The operator may have written the password itself.
+            let file = if path.value.starts_with('/') { &path.value } else { "the file" };
+            path.refuse(format!("{file} cannot be read: {error}"), "use a file that contains only the password")
         })?;
-        Ok(Secret(text.strip_suffix('\n').map_or(text.as_str(), |text| text).to_owned()))
+        Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
     }
 }

@@ -33,9 +33,16 @@ pub(super) async fn authorize(
     let commands = &context.options.commands;
     let access = match command {
         Command::Restore => commands.restore,
-        Command::ShedConnections | Command::Limit => Access::RootAcl,
+        Command::ShedConnections | Command::Limit => commands.control,
         _ => commands.snapshot,
     };
+    let is_control = matches!(command, Command::ShedConnections | Command::Limit);
+    if is_control && access == Access::Nobody {
+        return Err(Refusal::Other(
+            StatusCode::FORBIDDEN,
+            "Not authorized: admin.clientControl.enabled is false".into(),
+        ));
+    }
     let options = context.options.clients.auth.clone();
     let identities = if command == Command::Limit && console::is_page(headers) {
         console::authorize_reader(context, peer, headers, Vec::new()).map_err(Refusal::from)
@@ -60,7 +67,10 @@ pub(super) async fn authorize(
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
         audit.finished(false);
-        if matches!(command, Command::ShedConnections | Command::Limit) {
+        if is_control && access == Access::SuperUser {
+            let advice = "Not authorized: log in as the super user, or see admin.clientControl.enabled";
+            return Err(Refusal::Other(StatusCode::FORBIDDEN, advice.to_owned()));
+        } else if is_control {
             let advice = format!(
                 "Not authorized: log in as the super user, or give your identity its own entry with all permissions in the \
                  ACL of /, such as ip:{}:cdrwa",
@@ -70,6 +80,13 @@ pub(super) async fn authorize(
         }
     }
     result.map(|()| audit)
+}
+
+/// Checks that the client may see the paths of ephemerals and watches.
+pub(super) async fn authorize_paths(context: &Context, peer: &Peer, headers: &HeaderMap) -> reply::Result<()> {
+    let has_login = context.options.clients.requires_login && headers.contains_key(AUTHORIZATION);
+    let proved = if has_login { identities(context, headers, peer).await? } else { Vec::new() };
+    Ok(console::authorize_paths(context, peer, headers, proved)?)
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.

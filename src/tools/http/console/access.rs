@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use zoo_core::pipeline::auth;
@@ -53,6 +54,27 @@ pub(in crate::http) fn authorize_reader(
         )?);
     }
     admitted(context, proved)
+}
+
+/// Where clients must log in, a stranger does not see the paths of ephemerals and watches either. A certificate that the admin
+/// port has accepted is enough.
+pub(in crate::http) fn authorize_paths(
+    context: &Context,
+    peer: &Peer,
+    headers: &HeaderMap,
+    mut proved: Vec<Id<'static>>,
+) -> Result<(), Failure> {
+    let rules = &context.options.clients;
+    let login =
+        |token: &HeaderValue| lock(&context.console.logins).find(token.as_bytes(), peer.address.ip(), clock::now());
+    proved.extend(headers.get(TOKEN).and_then(login).into_iter().flatten());
+    let counts = |id: &Id<'_>| ["super", "sasl"].contains(&&*id.scheme) || rules.enforced_schemes.contains(&*id.scheme);
+    if !rules.requires_login || peer.certificate_subject.is_some() || proved.iter().any(counts) {
+        return Ok(());
+    }
+    let message = "This server requires clients to authenticate, so paths need a login too. Log in at the console's tree, \
+                   send the header Authorization, or present a certificate (admin.needClientAuth).";
+    Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message))
 }
 
 /// The server's health, with the names of clients and znodes if this reader may see the tree.

@@ -46,7 +46,7 @@ use hyper::{Method, StatusCode};
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
 
-pub(super) use self::access::{authorize_reader, health_for};
+pub(super) use self::access::{authorize_paths, authorize_reader, health_for};
 pub use self::options::{Endpoint, Options, Policy};
 pub(super) use self::origin::{has_known_host, is_page, may_be_forged};
 pub(super) use self::others::others;
@@ -75,6 +75,11 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("member") => overview::member(context).await,
         Some("members") => overview::targets(context).await,
         Some("sessions") => clients::sessions(context, &request).await,
+        Some("session" | "watches")
+            if let Err(failure) = authorize_paths(context, peer, request.headers(), Vec::new()) =>
+        {
+            Err(failure)
+        }
         Some("session") => clients::session(context, &request).await,
         Some("watches") => clients::watches(context, &request).await,
         Some("identity") => access::identity(context, peer, &request),

@@ -2,12 +2,11 @@
 set -euo pipefail
 
 host() { echo "$STATEFUL_SET-$(($1 - 1)).$PEER_DOMAIN"; }
-member() { echo "server.$1=$(host "$1"):2888:3888:participant;2181"; }
+member() { echo "server.$1=$(host "$1"):2888:3888:participant$CLIENT_ADDRESS"; }
 
-# as_super COMMAND ID...: runs a command of the shell on one of these members.
+# as_super COMMAND ID...: runs a command of the shell on one of these members. CLIENT_JVMFLAGS names the certificates.
 as_super() {
     local id servers=
-    for id in "${@:2}"; do servers+="${servers:+,}$(host "$id"):2181"; done
-    printf 'addauth digest super:%s\n%s\n' "${SUPER_PASSWORD:-}" "$1" |
-        timeout 30 zoo-server shell -q -timeout 10000 -server "$servers"
+    for id in "${@:2}"; do servers+="${servers:+,}$(host "$id"):$TLS_PORT"; done
+    ZOO_AUTH="digest:super:${SUPER_PASSWORD:-}" timeout 30 zoo-server shell -q --tls -timeout 10000 -server "$servers" <<<"$1"
 }

@@ -14,7 +14,7 @@ write_config() {
     local peers peer digest
     peers=$(peers)
     digest=$(printf 'super:%s' "$SUPER_PASSWORD" | sha1sum | cut -c 1-40 | tr a-f A-F | basenc -d --base16 | base64)
-    { cat /chart/zoo.cfg; echo "DigestAuthenticationProvider.superDigest=super:$digest"; } >/conf/zoo.cfg
+    (umask 027; { cat /chart/zoo.cfg; echo "DigestAuthenticationProvider.superDigest=super:$digest"; } >/conf/zoo.cfg)
     # This list only says whom to ask for the membership. It omits this server, so it cannot make this server a voter.
     for peer in ${peers:-2}; do member "$peer"; done >/conf/seeds
     echo "# not a member: $(member "$id")" >>/conf/seeds
@@ -46,7 +46,7 @@ find_ensemble() {
         peers=$(peers)
         missing=
         for peer in $peers; do
-            if send "$peer" 2181; then
+            if send "$peer" 8080; then
                 kill $!
                 [ -s /conf/bootstrap ] || outlast_old_answers "$peer"
                 return
@@ -70,7 +70,7 @@ fi
 [ -s /data/myid ] || echo "$id" >/data/myid
 if ! grep -qsF "=$(host "$id"):" /data/zoo.cfg.dynamic.*[0-9a-f]; then
     # A volume that was copied from another release must not contact the members of that release.
-    rm -fv /data/zoo.cfg.dynamic.*
+    find /data -maxdepth 1 -regextype egrep -regex '.*/zoo\.cfg\.dynamic\.([0-9a-f]+|next)' -printf 'removed %p\n' -delete
     find_ensemble
 fi
 write_config

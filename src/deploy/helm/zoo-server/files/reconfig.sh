@@ -1,9 +1,11 @@
 # Makes the first REPLICA_COUNT pods the voters, in one reconfiguration. Helm runs it before an upgrade deletes pods
-# (PHASE=pre), where it only removes voters, and again after the upgrade has created pods (PHASE=post).
+# (PHASE=pre), where it adds no voter, and again after the upgrade has created pods (PHASE=post).
 wanted=$(seq "$REPLICA_COUNT")
 
 # An upgrade that removes no voter must be able to repair an ensemble that is down.
-if [ "$PHASE" = pre ] && [ "${INSTALLED_COUNT:-0}" -le "$REPLICA_COUNT" ]; then exit 0; fi
+# The members' lines must lose their client port before the pods restart, or the servers would open it again.
+closes=$([ -z "$CLIENT_ADDRESS" ] && [ "${INSTALLED_CLIENT_TLS:-}" = accepted ] && echo yes || true)
+if [ "$PHASE" = pre ] && [ "${INSTALLED_COUNT:-0}" -le "$REPLICA_COUNT" ] && [ -z "$closes" ]; then exit 0; fi
 
 reconfigure() {
     local config voters id add= remove= staying=
@@ -13,12 +15,13 @@ reconfigure() {
         if [ "$id" -gt "$REPLICA_COUNT" ]; then remove+="${remove:+,}$id"; else staying+=" $id"; fi
     done
     for id in $wanted; do
-        [ "$PHASE" = pre ] || grep -qx "$id" <<<"$voters" || add+="${add:+,}$(member "$id")"
+        [ "$PHASE" = post ] || grep -qx "$id" <<<"$voters" || continue
+        sed 's/;0\.0\.0\.0:/;/' <<<"$config" | grep -qxF "$(member "$id")" || add+="${add:+,}$(member "$id")"
     done
     [ -n "$add$remove" ] || { echo "the voters are" $voters; return; }
 
     # A voter that is down would use up the failures that the new ensemble tolerates.
-    for id in $wanted; do
+    for id in $([ "$PHASE" = pre ] && echo "$staying" || echo "$wanted"); do
         as_super config "$id" >/dev/null || { echo "waiting for $(host "$id") to serve"; return 1; }
     done
     as_super "reconfig -v ${config##*version=} ${add:+-add $add} ${remove:+-remove $remove}" $staying

@@ -39,10 +39,57 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
+{{/* config.secureClientPort offers TLS with the stores that `config` names. */}}
+{{- define "zoo-server.clientTlsMode" -}}
+{{- $mode := (.Values.clientTls | default dict).mode | default "disabled" -}}
+{{ and (eq $mode "disabled") (hasKey .Values.config "secureClientPort") | ternary "accepted" $mode }}
+{{- end }}
+
+{{- define "zoo-server.tlsPort" -}}
+{{ .Values.config.secureClientPort | default 2281 }}
+{{- end }}
+
+{{/* The Secret of the TLS client port. It is that of the members while only the chart's scripts use the port. */}}
+{{- define "zoo-server.clientSecretName" -}}
+{{- if hasKey .Values.config "ssl.keyStore.location" -}}
+{{- else if eq (include "zoo-server.clientTlsMode" .) "disabled" -}}
+{{ include "zoo-server.tlsSecretName" . }}
+{{- else -}}
+{{ (.Values.clientTls | default dict).existingSecret | default (printf "%s-client-tls" (include "zoo-server.fullname" .)) }}
+{{- end -}}
+{{- end }}
+
+{{/* The stores of the TLS client port. The chart's scripts use the same. */}}
+{{- define "zoo-server.clientStores" -}}
+{{- if include "zoo-server.clientSecretName" . }}
+ssl.keyStore.location: /client-tls/tls-combined.pem
+ssl.trustStore.location: /client-tls/ca.crt
+ssl.trustStore.type: PEM
+{{- end }}
+{{- end }}
+
+{{- define "zoo-server.secretVolume" -}}
+{{- $mode := .root.Values.podSecurityContext.fsGroup | empty | ternary 0644 0440 -}}
+- {name: {{ .name }}, secret: {secretName: {{ .secret | quote }}, defaultMode: {{ $mode }}, optional: {{ .optional | default false }}}}
+{{- end }}
+
+{{/* What the servers and the scripts need for the TLS client port. */}}
+{{- define "zoo-server.clientMounts" -}}
+{{- if include "zoo-server.clientSecretName" . }}
+- {name: client-tls, mountPath: /client-tls, readOnly: true}
+{{- end }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
 {{- define "zoo-server.clientPorts" -}}
+{{- $mode := include "zoo-server.clientTlsMode" . }}
+{{- if ne $mode "required" }}
 - {name: client, port: 2181}
-{{- with .Values.config.secureClientPort }}
-- {name: client-tls, port: {{ . }}}
+{{- end }}
+{{- if ne $mode "disabled" }}
+- {name: client-tls, port: {{ include "zoo-server.tlsPort" . }}}
 {{- end }}
 {{- end }}
 
@@ -69,6 +116,13 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "zoo-server.scriptEnv" -}}
 - {name: STATEFUL_SET, value: {{ include "zoo-server.fullname" . | quote }}}
 - {name: PEER_DOMAIN, value: {{ include "zoo-server.peerDomain" . | quote }}}
+- {name: TLS_PORT, value: {{ include "zoo-server.tlsPort" . | quote }}}
+- {name: CLIENT_ADDRESS, value: {{ eq (include "zoo-server.clientTlsMode" .) "required" | ternary "" ";2181" | quote }}}
+{{- $flags := list }}
+{{- range $key, $value := merge (include "zoo-server.clientStores" . | fromYaml) .Values.config }}
+{{- if regexMatch `^ssl\.(key|trust)Store\.` $key }}{{ $flags = append $flags (printf "-Dzookeeper.%s=%v" $key $value) }}{{ end }}
+{{- end }}
+- {name: CLIENT_JVMFLAGS, value: {{ append $flags ((.Values.clientTls | default dict).scriptFlags | default "") | join " " | trim | quote }}}
 - name: SUPER_PASSWORD
   valueFrom:
     secretKeyRef: {name: {{ include "zoo-server.secretName" . }}, key: password, optional: true}
@@ -98,6 +152,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "zoo-server.files" -}}
 {{- $fixed := dict
   "dataDir" "/data"
+  "clientPort" 2181
   "dynamicConfigFile" "/conf/seeds"
   "reconfigEnabled" true
   "standaloneEnabled" false
@@ -120,6 +175,12 @@ terminationMessagePolicy: FallbackToLogsOnError
   "ssl.quorum.clientHostnameVerification" "false"
 ) }}
 {{- end }}
+{{- $fixed = merge $fixed (include "zoo-server.clientStores" . | fromYaml) }}
+{{- if eq (include "zoo-server.clientTlsMode" .) "required" }}
+{{- /* The commands that `kubectl exec` runs in a pod then still need no options. */}}
+{{- $_ := set $fixed "clientPortAddress" "127.0.0.1" }}
+{{- end }}
+{{- $defaults := dict "secureClientPort" 2281 "client.certReload" "true" }}
 {{- $backup := .Values.backup | default dict }}
 {{- if $backup.store }}
 {{- range $key := list "store" "keep" "interval" "hold" }}
@@ -136,7 +197,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 {{- end -}}
 zoo.cfg: |
-  {{- range $key, $value := mergeOverwrite $fixed .Values.config }}
+  {{- range $key, $value := mergeOverwrite $defaults $fixed .Values.config }}
   {{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) }}
   {{- end }}
 init.sh: |

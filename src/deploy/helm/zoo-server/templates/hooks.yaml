@@ -40,9 +40,30 @@ spec:
             - name: INSTALLED_COUNT
               valueFrom:
                 configMapKeyRef: {name: {{ include "zoo-server.fullname" . }}, key: replicaCount, optional: true}
+            - name: INSTALLED_CLIENT_TLS
+              valueFrom:
+                configMapKeyRef: {name: {{ include "zoo-server.fullname" . }}, key: clientTlsMode, optional: true}
             - {name: TIMEOUT_SECONDS, value: {{ .Values.reconfigTimeoutSeconds | quote }}}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {cpu: 500m, memory: 128Mi}
+          {{- /* A Secret may not exist yet when the first hook runs. A claim may be in use on another node. */}}
+          {{- $volumes := list }}
+          {{- with include "zoo-server.clientSecretName" . }}
+          {{- $volumes = include "zoo-server.secretVolume" (dict "root" $ "name" "client-tls" "secret" . "optional" true) | fromYamlArray }}
+          {{- end }}
+          {{- range deepCopy .Values.extraVolumes }}
+          {{- with .secret | default .configMap }}{{ $_ := set . "optional" true }}{{ end }}
+          {{- if or .secret .configMap }}{{ $volumes = append $volumes . }}{{ end }}
+          {{- end }}
+          volumeMounts:
+            {{- range $mount := include "zoo-server.clientMounts" . | fromYamlArray }}
+            {{- range $volumes }}
+            {{- if eq .name $mount.name }}
+            - {{ toJson $mount }}
+            {{- end }}
+            {{- end }}
+            {{- end }}
+      volumes: {{ toJson $volumes }}
 {{- end }}
 {{- end }}

@@ -11,11 +11,11 @@ spec:
     matchLabels: {{- include "zoo-server.serverSelector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Servers do not authenticate each other, so only members may reach the ports between them.
+    # Only members may reach the ports between servers.
     - from:
         - podSelector:
             matchLabels: {{- include "zoo-server.serverSelector" . | nindent 14 }}
-    - ports: [{port: 2181}]
+    - ports: [{port: {{ include "zoo-server.tlsPort" . }}}]
       from:
         - podSelector:
             matchLabels: {{- include "zoo-server.releaseSelector" . | nindent 14 }}

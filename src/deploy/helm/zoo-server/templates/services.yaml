@@ -14,7 +14,7 @@ spec:
   clusterIP: {{ . }}
   {{- end }}
   selector: {{- include "zoo-server.serverSelector" . | nindent 4 }}
-  ports: {{- include "zoo-server.clientPorts" . | nindent 4 }}
+  ports: {{- include "zoo-server.clientPorts" . | trim | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
@@ -30,7 +30,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "zoo-server.serverSelector" . | nindent 4 }}
   ports:
-    {{- include "zoo-server.clientPorts" . | nindent 4 }}
+    {{- include "zoo-server.clientPorts" . | trim | nindent 4 }}
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}
     - {name: metrics, port: 7000}

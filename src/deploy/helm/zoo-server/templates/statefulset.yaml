@@ -63,6 +63,7 @@ spec:
             - {name: chart, mountPath: /chart}
             - {name: conf, mountPath: /conf}
             - {name: data, mountPath: /data}
+            {{- include "zoo-server.clientMounts" . | trim | nindent 12 }}
       containers:
         - name: server
           {{- include "zoo-server.container" . | nindent 10 }}
@@ -99,12 +100,15 @@ spec:
             {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
             - {name: quorum-tls, mountPath: /quorum-tls, readOnly: true}
             {{- end }}
-            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- include "zoo-server.clientMounts" . | trim | nindent 12 }}
       volumes:
         - {name: chart, configMap: {name: {{ include "zoo-server.fullname" . }}}}
         - {name: conf, emptyDir: {}}
         {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
-        - {name: quorum-tls, secret: {secretName: {{ include "zoo-server.tlsSecretName" . }}}}
+        {{- include "zoo-server.secretVolume" (dict "root" . "name" "quorum-tls" "secret" (include "zoo-server.tlsSecretName" .)) | nindent 8 }}
+        {{- end }}
+        {{- with include "zoo-server.clientSecretName" . }}
+        {{- include "zoo-server.secretVolume" (dict "root" $ "name" "client-tls" "secret" .) | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:

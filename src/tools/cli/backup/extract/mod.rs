@@ -20,14 +20,11 @@ use self::apply::Refusal;
 use self::later::{Later, Mistake};
 use self::plan::{Action, Conflict, Plan, Planner, Reset};
 use super::common::{self, TargetArgs};
-use crate::cli::client_tls::TlsArgs;
+use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::{print_error, print_text};
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::store::Location;
-
-/// The variable that replaces `--auth`, which other users of the machine can see.
-const AUTH_VARIABLE: &str = "ZOO_AUTH";
 
 /// A failed run lists at most this many znodes.
 const SHOWN_MAX: usize = 20;
@@ -74,12 +71,8 @@ pub(in crate::cli) struct ExtractArgs {
     #[arg(long, conflicts_with = "only_missing")]
     overwrite: bool,
 
-    /// Authenticate, as in digest:super:secret. The variable ZOO_AUTH does the same, and hides the password from `ps`.
-    #[arg(long, value_name = "SCHEME:CREDENTIALS")]
-    auth: Option<String>,
-
     #[command(flatten)]
-    tls: TlsArgs,
+    connect: ConnectArgs,
 }
 
 pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
@@ -90,11 +83,7 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
         return Err(usage("the znodes in /zookeeper belong to the servers, and cannot be extracted"));
     }
     // Connect first, so that a wrong address shows before the archive is read.
-    let mut builder = Client::builder(&args.into).tls(args.tls.connector().map_err(|problem| usage(&problem))?);
-    if let Some(auth) = args.auth.clone().or_else(|| std::env::var(AUTH_VARIABLE).ok()) {
-        let (scheme, credentials) = auth.split_once(':').ok_or_else(|| usage("write --auth SCHEME:CREDENTIALS"))?;
-        builder = builder.auth(scheme, credentials);
-    }
+    let builder = args.connect.credentials().map_err(|problem| usage(&problem))?.client(&args.into);
     let client = builder.connect().map_err(|error| failed(&error, args))?;
     if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
         return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&args.into), Some("create it first")));

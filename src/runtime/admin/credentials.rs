@@ -1,0 +1,107 @@
+//! The state of the server's own credentials, for its health and its metrics.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use zoo_core::time::WallTime;
+
+use super::health::Warning;
+
+/// The least notice for a revocation list or a ticket, in seconds.
+const NOTICE_MIN: i64 = 3600;
+
+/// The first and the last second of a credential, in Unix time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    /// When it was issued, or last seen.
+    pub from: i64,
+    /// When it expires.
+    pub until: i64,
+}
+
+/// The credentials of one port.
+#[derive(Clone, Debug, Default)]
+pub struct CredentialStatus {
+    /// When the certificate or its CA expires, in Unix time.
+    pub certificate: Option<i64>,
+    /// The revocation list that expires first.
+    pub list: Option<Validity>,
+    /// The Kerberos ticket, if the server cannot renew it from a keytab.
+    pub ticket: Option<Validity>,
+    /// Why peers would reject the credentials now.
+    pub rejection: Option<String>,
+    /// Whether the files have other contents than those in use, which a restart would load.
+    pub is_reload_refused: bool,
+}
+
+impl CredentialStatus {
+    /// The warnings at `now`. A certificate warns when `notice` is left. Lists and tickets live for hours or days, so they
+    /// warn only in the last quarter of that time.
+    pub fn warnings(&self, now: WallTime, notice: Duration) -> Vec<Warning> {
+        let (now, notice) = (now.0 / 1000, notice.as_secs() as i64);
+        let is_ending = |it: Validity| it.until - now < notice.min(NOTICE_MIN.max((it.until - it.from) / 4));
+        let all = [
+            (Warning::CredentialsRejected, self.rejection.is_some()),
+            (Warning::ReloadRefused, self.is_reload_refused),
+            (Warning::CertificateExpiring, self.certificate.is_some_and(|until| until - now < notice)),
+            (Warning::RevocationListExpiring, self.list.is_some_and(is_ending)),
+            (Warning::TicketExpiring, self.ticket.is_some_and(is_ending)),
+        ];
+        all.into_iter().filter_map(|(warning, applies)| applies.then_some(warning)).collect()
+    }
+}
+
+type Ports = BTreeMap<&'static str, (CredentialStatus, Vec<Warning>)>;
+
+/// The latest status of each port. The threads that check the credentials write it.
+#[derive(Debug, Default)]
+pub struct Credentials(Mutex<Ports>);
+
+impl Credentials {
+    /// Returns what was published before.
+    pub fn publish(
+        &self,
+        port: &'static str,
+        status: CredentialStatus,
+        warnings: Vec<Warning>,
+    ) -> (CredentialStatus, Vec<Warning>) {
+        self.ports().insert(port, (status, warnings)).unwrap_or_default()
+    }
+
+    /// Whether any port has this warning.
+    pub fn has(&self, warning: Warning) -> bool {
+        self.ports().values().any(|(_, warnings)| warnings.contains(&warning))
+    }
+
+    /// Each port's name and status.
+    pub fn all(&self) -> Vec<(&'static str, CredentialStatus)> {
+        self.ports().iter().map(|(port, (status, _))| (*port, status.clone())).collect()
+    }
+
+    fn ports(&self) -> MutexGuard<'_, Ports> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_deadline_warns_in_advance() {
+        const DAY: i64 = 86_400;
+        let status = CredentialStatus {
+            certificate: Some(100 * DAY),
+            list: Some(Validity { from: 70 * DAY, until: 98 * DAY }),
+            ticket: Some(Validity { from: 99 * DAY, until: 99 * DAY }),
+            ..CredentialStatus::default()
+        };
+        let count = |notice_days: u64, second: i64| {
+            status.warnings(WallTime(second * 1000), Duration::from_hours(24 * notice_days)).len()
+        };
+        let limits = [86 * DAY, 91 * DAY, 99 * DAY - 3600];
+        assert_eq!(limits.map(|limit| [count(14, limit), count(14, limit + 1)]), [[0, 1], [1, 2], [2, 3]]);
+        assert_eq!(count(1, 96 * DAY), 0);
+    }
+}

@@ -1,0 +1,168 @@
+"""A member notices credentials that would fail at the next election, and `certs` harms no file."""
+
+import contextlib
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from tests.clients.credentials import sasl_keys
+from tests.ensemble.secured import Authority
+from tests.ensemble.test_sasl import DIGEST, MEMBER, step_keys
+from tests.lib.commands import zoo_server
+from tests.lib.kdc import REALM, Kdc
+from tests.lib.wait import wait_for
+from tests.lib.web import admin_keys, fetch
+
+pytestmark = pytest.mark.openssl
+
+
+def certs(out, *words):
+    return zoo_server("certs", *words, "--out", out, check=True)
+
+
+def openssl_ca(out, *words):
+    (out / "revoked").touch()
+    (out / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=revoked\nunique_subject=no\ndefault_md=sha256\n")
+    subprocess.run(["openssl", "ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *words], cwd=out, check=True,
+                   capture_output=True)
+
+
+def publish(out, seconds=90 * 86400):
+    openssl_ca(out, "-gencrl", "-crlsec", str(seconds), "-out", "next.crl")
+    (out / "next.crl").rename(out / "list.crl")
+
+
+def warnings(member):
+    return set(fetch(member, "/health/ready").json()["warning_names"]) - {"disk_low", "disk_slow"}
+
+
+def wait_warnings(member, *names):
+    wait_for(f"the warnings are {names}", lambda: warnings(member) == set(names))
+
+
+def check(member):
+    done = zoo_server("run", member.config_file, "--check")
+    return done.returncode, done.stderr
+
+
+def start_with_admin_ports(ensemble):
+    for member in ensemble.members.values():
+        member.keys |= admin_keys()
+    return ensemble.start()
+
+
+@pytest.fixture
+def secured(new_ensemble, tmp_path):
+    """Three members that share the files in `tmp_path`, and check revocation lists. `certs` has its folder in `ca`."""
+    out = tmp_path / "ca"
+    certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--days", "100")
+    publish(out)
+    shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
+    ensemble = new_ensemble(config={
+        "sslQuorum": "true", "sslQuorumReloadCertFiles": "true", "ssl.quorum.crl": "true",
+        "ssl.quorum.keyStore.location": tmp_path / "member.pem", "ssl.quorum.trustStore.location": out / "ca.pem"})
+    start_with_admin_ports(ensemble)
+    return ensemble
+
+
+def test_a_renewal_that_would_not_work_is_not_loaded(secured, tmp_path):
+    out, member = tmp_path / "ca", secured[1]
+
+    def issued(host, *options):
+        certs(out, host, *options)
+        return out / host / "member.pem"
+
+    def revoked():
+        openssl_ca(out, "-revoke", issued("127.0.0.1", "--crl", f"file:{out}/list.crl"))
+        publish(out)
+        return out / "127.0.0.1/member.pem"
+
+    for make, reason, code in [
+        (lambda: issued("elsewhere.test"), "not for 127.0.0.1", 0),
+        (lambda: Authority(tmp_path).issue("IP:127.0.0.1"), "UnknownIssuer", 1),
+        (revoked, "Revoked", 1),
+        (lambda: issued("127.0.0.1", "--crl", f"file:{out}/missing.crl"), "its list is not loaded", 1),
+        (lambda: issued("127.0.0.1", "--crl", "none"), "names no CRL distribution point", 1),
+    ]:
+        store, seen = make(), member.log_length()
+        found, text = (shutil.copy(store, tmp_path / "member.pem"), check(member))[1]
+        assert (found, reason in text) == (code, True), text
+        wait_for(reason, lambda: re.search(f"keeping the old ones.*{reason}", member.log(seen)) or reason == "Revoked" and "Revoked" in member.log(seen))
+    for each in secured.members.values():
+        wait_warnings(each, "reload_refused")
+    secured.kill(secured.leader())
+    secured.wait_settled()
+
+
+def test_a_renewal_keeps_the_options_and_outlasts_an_election(secured, tmp_path):
+    def details():
+        text = subprocess.check_output(["openssl", "x509", "-noout", "-in", tmp_path / "member.pem", "-checkend", str(99 * 86400),
+                                        "-ext", "subjectAltName,crlDistributionPoints"], text=True)
+        assert subprocess.run(["openssl", "x509", "-in", tmp_path / "member.pem", "-checkend", str(101 * 86400)]).returncode
+        return text
+
+    before = details()
+    shutil.rmtree(tmp_path / "ca/127.0.0.1")
+    certs(tmp_path / "ca", "127.0.0.1")
+    shutil.copy(tmp_path / "ca/127.0.0.1/member.pem", tmp_path)
+    assert details() == before and "localhost" in before and "list.crl" in before
+    wait_for("all reload", lambda: all("reloaded certificates" in each.log() for each in secured.members.values()))
+    secured.kill(secured.leader())
+    assert not warnings(secured[secured.wait_settled()])
+
+
+def test_deadlines_warn_in_advance(secured, tmp_path):
+    out, member = tmp_path / "ca", secured[1]
+    assert not warnings(member)
+    certs(out, "127.0.0.1", "--days", "13")
+    shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
+    wait_warnings(member, "certificate_expiring")
+    publish(out, 3000)
+    wait_warnings(member, "certificate_expiring", "revocation_list_expiring")
+    metrics = fetch(member, "/metrics").body.decode()
+    certificate, revocation_list = (float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum"}} (\S+)', metrics)[1])
+                                    for name in ("certificate", "revocation_list"))
+    assert 12 * 86400 < certificate - revocation_list < 13 * 86400
+    openssl_ca(out, "-revoke", tmp_path / "member.pem")
+    publish(out)
+    wait_warnings(member, "certificate_expiring", "credentials_rejected")
+    assert check(member)[0] == 1
+
+
+def test_a_member_logs_in_to_itself_with_its_password(new_ensemble, tmp_path):
+    ensemble = new_ensemble(config=sasl_keys(tmp_path, DIGEST.replace('password="secret"', 'password="other"')) | step_keys(3))
+    ensemble[1].write_config()
+    code, text = check(ensemble[1])
+    assert code == 1 and "different passwords" in text, text
+
+
+@pytest.mark.kdc
+def test_a_member_logs_in_to_itself_with_its_ticket(new_ensemble, cleanup, tmp_path, monkeypatch):
+    kdc = cleanup.enter_context(contextlib.closing(Kdc(tmp_path / "kdc", [MEMBER], life=1800))).start()
+    for name, value in (kdc.kinit(MEMBER) | {"KRB5RCACHEDIR": str(tmp_path)}).items():
+        monkeypatch.setenv(name, value)
+    learner = "QuorumLearner { com.sun.security.auth.module.Krb5LoginModule required useTicketCache=true; };"
+    ensemble = new_ensemble(config=sasl_keys(tmp_path, kdc.section("QuorumServer", MEMBER) + learner) | step_keys(3)
+                            | {"quorum.auth.kerberos.servicePrincipal": f"zkquorum/_HOST@{REALM}"})
+    member = ensemble[start_with_admin_ports(ensemble)]
+    wait_warnings(member, "ticket_expiring")
+    assert b"zoo_ticket_expiry_timestamp_seconds{" in fetch(member, "/metrics").body and check(member)[0] == 0
+    # The KDC gets a new key, which the keytab lacks.
+    kdc.kinit(MEMBER)
+    kdc.run("kadmin.local", "-p", "admin", input=f"cpw -randkey -keepold {MEMBER}\n")
+    code, text = check(member)
+    assert code == 1 and "a ticket for zkquorum/127.0.0.1" in text, text
+
+
+def test_certs_overwrites_only_its_own_files(tmp_path):
+    theirs = [tmp_path / "zoo.cfg", tmp_path / "zoo.cfg.tmp", tmp_path / "zk2/member.pem"]
+    theirs[2].parent.mkdir()
+    for file in theirs:
+        file.write_text("mine")
+    assert "stays as it is" in certs(tmp_path, "zk1").stderr
+    before = (tmp_path / "zk1/member.pem").read_text()
+    refused = zoo_server("certs", "zk1", "zk2", "--out", tmp_path)
+    assert refused.returncode == 1 and "zk2/member.pem is not from this CA" in refused.stderr, refused
+    assert [file.read_text() for file in theirs] == ["mine"] * 3 and (tmp_path / "zk1/member.pem").read_text() == before
