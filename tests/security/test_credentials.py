@@ -4,6 +4,7 @@ import contextlib
 import re
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -101,13 +102,13 @@ def test_a_renewal_keeps_the_options_and_outlasts_an_election(secured, tmp_path)
         text = subprocess.check_output(["openssl", "x509", "-noout", "-in", tmp_path / "member.pem", "-checkend", str(99 * 86400),
                                         "-ext", "subjectAltName,crlDistributionPoints"], text=True)
         assert subprocess.run(["openssl", "x509", "-in", tmp_path / "member.pem", "-checkend", str(101 * 86400)]).returncode
-        return text
+        return sorted(re.split(r"[,\s]+", text))
 
     before = details()
     shutil.rmtree(tmp_path / "ca/127.0.0.1")
     certs(tmp_path / "ca", "127.0.0.1")
     shutil.copy(tmp_path / "ca/127.0.0.1/member.pem", tmp_path)
-    assert details() == before and "localhost" in before and "list.crl" in before
+    assert details() == before and {"DNS:localhost", f"URI:file:{tmp_path}/ca/list.crl"} <= set(before)
     wait_for("all reload", lambda: all("reloaded certificates" in each.log() for each in secured.members.values()))
     secured.kill(secured.leader())
     assert not warnings(secured[secured.wait_settled()])
@@ -122,7 +123,7 @@ def test_deadlines_warn_in_advance(secured, tmp_path):
     publish(out, 3000)
     wait_warnings(member, "certificate_expiring", "revocation_list_expiring")
     metrics = fetch(member, "/metrics").body.decode()
-    certificate, revocation_list = (float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum"}} (\S+)', metrics)[1])
+    certificate, revocation_list = (float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum",}} (\S+)', metrics)[1])
                                     for name in ("certificate", "revocation_list"))
     assert 12 * 86400 < certificate - revocation_list < 13 * 86400
     openssl_ca(out, "-revoke", tmp_path / "member.pem")
@@ -134,6 +135,8 @@ def test_deadlines_warn_in_advance(secured, tmp_path):
 def test_a_member_logs_in_to_itself_with_its_password(new_ensemble, tmp_path):
     ensemble = new_ensemble(config=sasl_keys(tmp_path, DIGEST.replace('password="secret"', 'password="other"')) | step_keys(3))
     ensemble[1].write_config()
+    Path(ensemble[1].data_folder).mkdir(exist_ok=True)
+    Path(ensemble[1].data_folder, "myid").write_text("1")
     code, text = check(ensemble[1])
     assert code == 1 and "different passwords" in text, text
 

@@ -183,7 +183,5 @@ def test_an_empty_password_between_servers_is_no_protection(new_ensemble, tmp_pa
     keys = sasl_keys(tmp_path, DIGEST.replace('"secret"', f'"{password}"')) | step_keys(3)
     ensemble = new_ensemble(config=keys)
     leader = ensemble.start()
-    stranger = Probe(ensemble, leader, "quorum")
-    _, challenge = stranger.ask(b"")
-    status, _ = stranger.ask(digest_md5(challenge, "peer", "", uri=b"zookeeper-quorum/zk-quorum-sasl-md5"))
-    assert (status == 1) == reports(ensemble[leader], "can pose as a member", "-DquorumListenOnAllIPs=true") == (not password)
+    has_joined = Probe(ensemble, leader, "quorum").log_in("peer", "") is not None
+    assert has_joined == reports(ensemble[leader], "can pose as a member", "-DquorumListenOnAllIPs=true") == (not password)
