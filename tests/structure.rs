@@ -161,7 +161,7 @@ fn replica_state_is_private() {
     assert_eq!(found, ["Context"], "make the fields private");
 }
 
-/// `rt::files` replaces whole files for `cli` and `config`: certificates, and the lists of members.
+/// `rt::files` replaces whole files for `cli` and `config`: certificates, saved subtrees, and the lists of members.
 #[test]
 fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
     const CALLS: [&str; 8] = [
@@ -178,7 +178,9 @@ fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
     for (module, text) in sources() {
         if ["cli", "config"].contains(&module[0].as_str()) && !module.contains(&"tests".to_owned()) {
             let (name, product) = (module.join("::"), text.split("\nmod tests {").next().unwrap_or_default());
-            let whole_files = ["files::"].into_iter().filter(|_| !["cli::certs", "config::dynamic"].contains(&&*name));
+            let whole_files = ["files::"]
+                .into_iter()
+                .filter(|_| !["cli::certs", "cli::shell::subtree", "config::dynamic"].contains(&&*name));
             let calls = CALLS.into_iter().chain(whole_files).filter(|call| product.contains(call));
             found.extend(calls.map(|call| format!("{name}: {call}")));
         }

@@ -590,3 +590,41 @@ def test_mixed(new_ensemble):
     ensemble.start()
     wait_for("the roles are known", lambda: roles(ensemble[1]) == ensemble.modes())
     wait_for("the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"]))
+
+
+@pytest.mark.chromium
+def test_finding_owners_and_json(browser, new_ensemble):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 2, "hosts")
+    ensemble.start()
+    own, other = ensemble[1], ensemble[2]
+    wait_started(own)
+    owner = Client(other, source="127.0.0.7", timeout_ms=600_000)
+    for path in "/app", "/app/deep":
+        create(owner, path, b'{"a": 1}')
+    create(owner, "/app/deep/needle-1", flags=1)
+    create(owner, "/private", acls=[(ALL, "ip", "127.0.0.7")])
+    create(owner, "/private/needle-2")
+    Client(own).sync()
+    assert api(own, "search", {"path": "/", "filter": "eedle"})["rows"] == [{"path": "/app/deep/needle-1"}]
+    assert api(own, "search", {"path": "/private", "filter": "eedle"})["code"] == "NOAUTH"
+    with watched(browser, own):
+        browser.open(url(own))
+        for identity in ensemble.ids:
+            browser.wait_text(f"[data-member='{identity}'] dd", "zoo-server 0.")
+        browser.wait_text("[data-member='2'] a", "console")
+        browser.open(tree(own, "/"))
+        browser.click("a", "Find by name")
+        browser.fill(".filter", "eedle")
+        browser.click("td a", "/app/deep/needle-1")
+        browser.wait_text("dd", "127.0.0.7:")
+        browser.wait_text("dd", "on server 2")
+        shoot(browser, "owner")
+
+        browser.open(tree(own, "/app"))
+        browser.click("button", "Edit data")
+        browser.fill("textarea", '{"a": 1')
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "was valid JSON")
+        assert Client(own).get("/app").data == b'{"a": 1}'
+        browser.click("[type=submit]")
+        wait_for("the second click saves", lambda: owner.get("/app").data == b'{"a": 1')

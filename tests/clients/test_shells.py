@@ -131,7 +131,7 @@ ZKCLI_SCRIPT = [
     ("history", [r"^\d+ - version$", r"^\d+ - history$"]),
     ("redo 1", ["^Node already exists: /a$"]),
     ("redo 9999", ["^Command index out of range$"]),
-    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] (\[-i\] )?\[-t ttl\] path \[data\] \[acl\]$", r"Command not found nonsense$"]),
+    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] (\[-i\] \[-p\] )?\[-t ttl\] path \[data(\|-f file)?\] \[acl\]$", r"Command not found nonsense$"]),
     ("deleteall /a", []),
     ("get /a", ["^Node does not exist: /a$"]),
     ("deleteall /box -b 1", []),
@@ -189,7 +189,7 @@ CLI_MT_SCRIPT = [
 
 def both_shells(*zkcli_marks):
     return pytest.mark.parametrize("shell", [pytest.param([ZKCLI], id="zkcli", marks=[pytest.mark.apache, *zkcli_marks]),
-                                             pytest.param([zoo_binary(), "shell"], id="shell")])
+                                             pytest.param([zoo_binary(), "shell", "--keep-going"], id="shell")])
 
 
 @pytest.fixture

@@ -58,6 +58,9 @@ export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStor
 CLIENT_JVMFLAGS+=" -Dzookeeper.ssl.keyStore.location=clients/admin/member.pem"
 zoo-server shell -server $clients get /app  # prints: first
 curl -fsS $admin https://localhost:8081/  # prints: html
+for n in 1 2 3; do
+    until curl -fsS $admin https://localhost:808$n/console/api/overview | grep -o '"console":"http' | wc -l | grep -x 2; do sleep 0.2; done
+done
 curl -fsS $admin https://localhost:8081/commands/dump  # prints: expiry_time_to_session_ids
 for stranger in "" "--cert clients/alice/member.pem" "--cert members/zk1/member.pem"; do
     if curl -fsS --cacert clients/ca.pem $stranger https://localhost:8081/metrics; then false; fi

@@ -13,6 +13,7 @@ from tests.ensemble.secured import Authority
 from tests.ensemble.test_sasl import DIGEST, MEMBER, step_keys
 from tests.lib.commands import zoo_server
 from tests.lib.kdc import REALM, Kdc
+from tests.lib.servers import free_port
 from tests.lib.wait import wait_for
 from tests.lib.web import admin_keys, fetch
 
@@ -169,3 +170,47 @@ def test_certs_overwrites_only_its_own_files(tmp_path):
     refused = zoo_server("certs", "zk1", "zk2", "--out", tmp_path)
     assert refused.returncode == 1 and "zk2/member.pem is not from this CA" in refused.stderr, refused
     assert [file.read_text() for file in theirs] == ["mine"] * 3 and (tmp_path / "zk1/member.pem").read_text() == before
+
+
+def test_a_member_with_another_ca_notices_that_the_others_refuse_it(new_ensemble, tmp_path):
+    own, other = Authority(tmp_path), Authority(tmp_path, "other")
+    ensemble = new_ensemble(config={"sslQuorumReloadCertFiles": "true"})
+    for member in ensemble.members.values():
+        member.keys |= own.keys() | {"ssl.quorum.trustStore.location": shutil.copy(own.certificate, tmp_path / f"{member.identity}.pem")}
+    start_with_admin_ports(ensemble)
+
+    def replace(member):
+        shutil.copy(other.issue("IP:127.0.0.1"), member.keys["ssl.quorum.keyStore.location"])
+        shutil.copy(other.certificate, member.keys["ssl.quorum.trustStore.location"])
+
+    replace(ensemble[1])
+    wait_for("the warning", lambda: "credentials_rejected" in warnings(ensemble[1]))
+    for identity in 2, 3:
+        replace(ensemble[identity])
+    wait_for("all agree again", lambda: "credentials_rejected" not in warnings(ensemble[1]))
+
+
+def test_the_client_port_keeps_a_certificate_that_works(start_server, tmp_path):
+    out, store = tmp_path / "ca", tmp_path / "server.pem"
+    certs(out, "localhost", "alice", "--crl", f"file:{out}/list.crl")
+    publish(out)
+    shutil.copy(out / "localhost/member.pem", store)
+    server = start_server(admin_keys() | {
+        "secureClientPort": free_port(), "client.certReload": "true", "ssl.crl": "true", "ssl.enabledProtocols": "TLSv1.2",
+        "ssl.ciphersuites": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "ssl.keyStore.location": store, "ssl.trustStore.location": out / "ca.pem"})
+
+    def issued(*options):
+        subprocess.run(["openssl", "req", "-x509", "-nodes", "-subj", "/CN=localhost", "-keyout", tmp_path / "key", "-out", tmp_path / "new",
+                        "-CA", out / "ca.pem", "-CAkey", out / "ca.key", *options], check=True, capture_output=True)
+        return (tmp_path / "key").read_text() + (tmp_path / "new").read_text()
+
+    for text, reason in [(issued("-newkey", "rsa:2048"), "suits none"), ((out / "alice/member.pem").read_text(), "for alice, not for localhost"),
+                         (issued("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-addext", "extendedKeyUsage=clientAuth"), "serverAuth")]:
+        store.write_text(text)
+        wait_for(reason, lambda: re.search(f"keeping the old ones.*{reason}", server.log()))
+    shutil.copy(out / "localhost/member.pem", store)
+    assert check(server)[0] == 0
+    (out / "list.crl").unlink()
+    code, text = check(server)
+    assert code == 1 and "rejects the clients of its CA" in text, text
+    wait_warnings(server, "revocation_list_expiring")

@@ -50,7 +50,7 @@ def transfers(server, headers):
 def test_cve_2016_5017_long_shell_commands(server):
     long = "x" * 100_000
     assert shell(server, "create", "/argument", long, stdin=subprocess.DEVNULL).returncode == 0
-    done = shell(server, input=f"{long}\ncreate /line {long}\n")
+    done = shell(server, "--keep-going", input=f"{long}\ncreate /line {long}\n")
     assert done.returncode in (0, 1) and "panicked" not in done.stderr, done.stderr[-500:]
     assert Client(server).get("/argument").data == Client(server).get("/line").data == long.encode()
 

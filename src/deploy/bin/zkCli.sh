@@ -5,4 +5,5 @@ ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 # shellcheck source=src/deploy/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh" || exit
 
-exec zoo-server shell "$@"
+# Scripts for zkCli rely on it to continue after a failure, such as a znode that exists.
+exec zoo-server shell --keep-going "$@"

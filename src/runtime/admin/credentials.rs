@@ -27,6 +27,8 @@ pub struct CredentialStatus {
     pub certificate: Option<i64>,
     /// The revocation list that expires first.
     pub list: Option<Validity>,
+    /// Whether a revocation list cannot be loaded anymore. It would be missing after a restart.
+    pub is_list_lost: bool,
     /// The Kerberos ticket, if the server cannot renew it from a keytab.
     pub ticket: Option<Validity>,
     /// Why peers would reject the credentials now.
@@ -45,7 +47,7 @@ impl CredentialStatus {
             (Warning::CredentialsRejected, self.rejection.is_some()),
             (Warning::ReloadRefused, self.is_reload_refused),
             (Warning::CertificateExpiring, self.certificate.is_some_and(|until| until - now < notice)),
-            (Warning::RevocationListExpiring, self.list.is_some_and(is_ending)),
+            (Warning::RevocationListExpiring, self.is_list_lost || self.list.is_some_and(is_ending)),
             (Warning::TicketExpiring, self.ticket.is_some_and(is_ending)),
         ];
         all.into_iter().filter_map(|(warning, applies)| applies.then_some(warning)).collect()

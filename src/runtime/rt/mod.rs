@@ -32,6 +32,7 @@
 //! | [`limits`], [`cgroup`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
 //! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
+//! | [`process_group`] | child processes that end with their owner |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
 pub mod archive_folder;
@@ -56,6 +57,7 @@ mod open_sockets;
 pub mod owner;
 pub mod poller;
 pub mod process;
+pub mod process_group;
 mod reactor;
 pub mod read_only;
 pub mod resolver;

@@ -19,6 +19,17 @@ pub enum Signal {
     HangUp,
 }
 
+impl Signal {
+    /// The signal's number in the kernel.
+    pub const fn number(self) -> i32 {
+        match self {
+            Self::Terminate => SIGTERM,
+            Self::Interrupt => SIGINT,
+            Self::HangUp => SIGHUP,
+        }
+    }
+}
+
 /// A guard that stops the delivery of signals when it is dropped.
 #[derive(Debug)]
 pub struct Subscription(Handle);

@@ -46,6 +46,11 @@ pub(super) fn translate(java: &str) -> Result<String, String> {
                 if *sign != '?' && Regex::new(&text[repeated..]).is_ok_and(|group| group.is_match("")) {
                     return Err("a repeated group must not match an empty text".to_owned());
                 }
+                // Java keeps what an inner group has captured in a repetition that it has given up.
+                let inner = &text[repeated + 1..];
+                if *sign != '?' && inner.matches('(').count() > inner.matches("(?").count() {
+                    return Err("a repeated group must not contain a capturing group; write (?: instead".to_owned());
+                }
                 rest = quantifier(*sign, rest, &mut text)?;
             }
             _ => {

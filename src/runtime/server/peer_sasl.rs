@@ -53,6 +53,16 @@ impl PeerSasl {
         }
     }
 
+    /// The dialer's user, if this server would not admit it. That works only if each member lists just the others.
+    pub fn unlisted_user(&self) -> Option<&str> {
+        match (&self.proof, &self.check) {
+            (Some(Proof::Password(Account { user, .. })), Check::Password(users)) if !users.contains(user) => {
+                Some(user)
+            }
+            _ => None,
+        }
+    }
+
     /// The seconds that the dialer's ticket has left, if no keytab renews it. 0 if there is no ticket.
     pub fn ticket_lifetime(&self) -> Option<u32> {
         match &self.proof {

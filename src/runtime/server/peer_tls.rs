@@ -40,7 +40,8 @@ pub enum TlsMode {
 }
 
 impl TlsMode {
-    pub(super) fn dials_with_tls(self) -> bool {
+    /// Whether this server opens its connections with TLS.
+    pub fn dials_with_tls(self) -> bool {
         self != Self::Accepted
     }
 

@@ -14,9 +14,12 @@ use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConnection,
+    SignatureScheme,
+};
 
-use super::acceptor::{Protocol, limited_provider, served_provider};
+use super::acceptor::{Acceptor, Protocol, limited_provider, served_provider};
 use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
@@ -84,8 +87,20 @@ impl Connector {
         self.config.set(newer.config());
     }
 
-    pub(super) fn config(&self) -> Arc<ClientConfig> {
+    /// The rustls configuration, for callers that run the TLS connection themselves.
+    #[doc(hidden)]
+    pub fn config(&self) -> Arc<ClientConfig> {
         self.config.get()
+    }
+
+    /// Why `acceptor` cannot even answer this connector's first message, as with a key that suits no cipher suite.
+    #[doc(hidden)]
+    pub fn mismatch_with(&self, acceptor: &Acceptor) -> Option<String> {
+        let (mut hello, name) = (Vec::new(), self.name("localhost").ok()?);
+        ClientConnection::new(self.config(), name).ok()?.write_tls(&mut hello).ok()?;
+        let mut server = ServerConnection::new(acceptor.config()).ok()?;
+        server.read_tls(&mut &hello[..]).ok()?;
+        server.process_new_packets().err().map(|error| error.to_string())
     }
 
     /// The name that the server's certificate must have.
@@ -169,6 +184,13 @@ pub(super) fn explain(error: &Error) -> String {
         Error::InvalidMessage(_) => "the server does not speak TLS on this port".to_owned(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "the server requires a client certificate".to_owned()
+        }
+        Error::AlertReceived(AlertDescription::UnknownCA) => {
+            "the server does not trust the CA of the client's certificate (UnknownCA)".to_owned()
+        }
+        Error::AlertReceived(AlertDescription::HandshakeFailure) => {
+            "the server refused the TLS connection: HandshakeFailure. Its log says why; it may lack a valid revocation list"
+                .to_owned()
         }
         Error::AlertReceived(alert) => format!("the server refused the TLS connection: {alert:?}"),
         _ => error.to_string(),

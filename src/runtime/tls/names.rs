@@ -29,6 +29,12 @@ impl Names {
         })
     }
 
+    /// Whether a host that one certificate is for also matches the other.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let covers = |one: &Self, other: &Self| other.hosts.iter().any(|host| one.matches(host));
+        covers(self, other) || covers(other, self) || self.addresses.iter().any(|it| other.matches(&it.to_string()))
+    }
+
     /// Whether the certificate is for `host`. An IP address matches only an address, and a name only a name.
     pub fn matches(&self, host: &str) -> bool {
         match host.parse::<IpAddr>() {

@@ -89,18 +89,40 @@ pub struct OwnProblem {
     pub is_certain: bool,
 }
 
-/// Verifies a server's own `chain`. `peers` is their verifier, if the server knows it. They are other members then, which
-/// also see the chain as a client's if `is_client` is set.
-pub fn own_problem(chain: &[CertificateDer<'_>], peers: Option<&Trust>, is_client: bool) -> Option<OwnProblem> {
+/// Who sees a server's certificate on a port.
+#[derive(Clone, Copy, Debug)]
+pub enum Peers {
+    /// Members with the same settings.
+    Members {
+        /// Whether they also see it as a client's certificate.
+        is_client: bool,
+    },
+    /// Clients, whose settings are unknown.
+    Clients,
+}
+
+/// Verifies a server's own `chain`. `trust` is the verifier of the port.
+pub fn own_problem(chain: &[CertificateDer<'_>], trust: Option<&Trust>, peers: Peers) -> Option<OwnProblem> {
     let ([own, issuers @ ..], now) = (chain, UnixTime::now()) else { return None };
     let parts = parse(own).ok()?;
     let [subject, issuer] = [parts.subject_text(), parts.issuer_text()].map(Result::unwrap_or_default);
-    let (problem, is_certain) = match check_validity(&parts, now) {
-        Err(CertificateError::ExpiredContext { .. }) => ("is not valid now: it has expired".to_owned(), true),
-        Err(_) => ("is not valid now: its validity has not begun; check the clock".to_owned(), true),
-        Ok(()) => {
-            let mut roles = [Role::Server].into_iter().chain(is_client.then_some(Role::Client));
-            let error = match roles.find_map(|role| peers?.verify(own, issuers, role, now).err())? {
+    let rejection = |role| trust?.verify(own, issuers, role, now).err();
+    let (problem, is_certain) = match (check_validity(&parts, now), peers) {
+        (Err(CertificateError::ExpiredContext { .. }), _) => ("is not valid now: it has expired".to_owned(), true),
+        (Err(_), _) => ("is not valid now: its validity has not begun; check the clock".to_owned(), true),
+        (Ok(()), Peers::Clients) if check_purpose(&parts, Role::Server).is_err() => {
+            ("is not for servers: its extended key usage lacks serverAuth".to_owned(), !parts.is_signed_by(&parts))
+        }
+        // Only if the clients have the same CA does the port's verifier get as far as the revocation list.
+        (Ok(()), Peers::Clients) => match rejection(Role::Server)? {
+            Error::InvalidCertificate(CertificateError::Revoked) => ("is revoked".to_owned(), true),
+            Error::Other(error) if !parts.distribution_points.is_empty() => {
+                (format!("shows that this port rejects the clients of its CA: {error}"), true)
+            }
+            _ => return None,
+        },
+        (Ok(()), Peers::Members { is_client }) => {
+            let error = match rejection(Role::Server).or_else(|| rejection(Role::Client).filter(|_| is_client))? {
                 Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => "its CA has expired".to_owned(),
                 Error::Other(error) => error.to_string(),
                 error => error.to_string(),

@@ -14,6 +14,7 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use zoo_runtime::rt::{files, owner};
+use zoo_runtime::tls::Names;
 use zoo_runtime::tls::certificate::Certificate;
 
 use super::EXIT_FAILED;
@@ -79,7 +80,7 @@ fn parse_member(text: &str) -> Result<String, String> {
 pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
     write_all(args).map_err(|error| {
         let problem = format!("cannot create certificates in {}: {error}", args.out.display());
-        Failure::new(EXIT_FAILED, problem, None, Some("fix the folder, or choose another one with --out"))
+        Failure::new(EXIT_FAILED, problem, None, Some("fix the folder. Another folder with --out gets a new CA"))
     })
 }
 
@@ -94,7 +95,12 @@ fn write_all(args: &CertsArgs) -> Result<()> {
     for (names, number) in members.into_iter().zip(earlier.len() + 1..) {
         let (folder, key) = (args.out.join(&names[0]), KeyPair::generate()?);
         let copy = args.out.join(ISSUED).join(format!("{number:04}-{}.pem", names[0]));
-        let certificate = parameters(names, args, &earlier)?.signed_by(&key, &issuer)?.pem();
+        let params = parameters(names, args, &earlier)?;
+        let (certificate, until) = (params.signed_by(&key, &issuer)?, params.not_after.date());
+        let list = params.crl_distribution_points.first().map_or("no revocation list", |point| &point.uris[0]);
+        let hosts = Names::of(certificate.der()).unwrap_or_default();
+        print_text(&format!("# {}: for {hosts}, valid until {until}, names {list}\n", folder.display()));
+        let certificate = certificate.pem();
         if !copy.exists() {
             replace(&copy, &certificate, 0o644)?;
         }
@@ -148,7 +154,8 @@ fn parameters(mut names: Vec<String>, args: &CertsArgs, earlier: &[Certificate])
     // A member both accepts and opens connections.
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    let url = args.crl.clone().or_else(|| like?.distribution_points.first().cloned()).filter(|url| url != NO_LIST);
+    let listed = own.or_else(|| earlier.iter().rfind(|it| !it.distribution_points.is_empty()));
+    let url = args.crl.clone().or_else(|| listed?.distribution_points.first().cloned()).filter(|url| url != NO_LIST);
     params.crl_distribution_points.extend(url.map(|url| CrlDistributionPoint { uris: vec![url] }));
     Ok(params)
 }
@@ -175,7 +182,8 @@ fn write_lines(args: &CertsArgs) -> Result<()> {
         print_error(format_args!("zoo-server: {} is your own file, and stays as it is", file.display()));
     }
     print_text(&format!(
-        "# Copy the files in {out}/HOST to {installed} on each member, and add these lines to its zoo.cfg.\n\
+        "# If this CA is for members, copy the files in {out}/HOST to {installed} on each, and add these lines to its zoo.cfg.\n\
+         # A revocation list also needs ssl.quorum.crl=true. Never use these lines for a CA that signs clients.\n\
          # Keep {out}/ca.key secret. A running ensemble needs the security guide's rolling upgrade.\n{lines}"
     ));
     Ok(())
@@ -188,7 +196,7 @@ fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
     let key = match fs::read_to_string(&key_file) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| format!("ca.key: {error}"))?,
         Err(error) if is_new && error.kind() == io::ErrorKind::NotFound => KeyPair::generate()?,
-        Err(error) => return Err(format!("ca.key: {error}").into()),
+        Err(error) => return Err(format!("ca.key: {error}; put the CA's key back, because it must sign").into()),
     };
     // The name follows from the key, so that a later run knows it, and two CAs have different names.
     let id = CertificateParams::default().key_identifier(&key);
@@ -202,6 +210,7 @@ fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
             replace(&key_file, &key.serialize_pem(), 0o600)?;
         }
         replace(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
+        print_text(&format!("# Created a new CA in {}. No running server trusts it yet.\n", folder.display()));
     } else if issued_in(&certificate_file, &subject).next().is_none() {
         return Err("ca.pem and ca.key are not a CA that this command has created".into());
     }

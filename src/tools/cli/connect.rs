@@ -109,7 +109,7 @@ impl Credentials {
             _ => (if self.has_certificate && self.tls.is_some() { "x509" } else { "ip" }, String::new()),
         };
         if credentials.contains(|letter: char| letter == ' ' || letter.is_control()) {
-            return Err("--auth: the admin port accepts no credentials with spaces or control characters".to_owned());
+            return Err("the admin port accepts no credentials with spaces or control characters".to_owned());
         }
         Ok(Some(format!("{scheme} {credentials}").trim_end().to_owned()))
     }

@@ -47,7 +47,10 @@ fn host(setting: &Setting, name: &str) -> Result<String, ConfigError> {
 
 fn member(item: &str) -> Option<(ServerId, Endpoint)> {
     let (id, address) = item.split_once('=')?;
-    let admin = address.strip_prefix("http://").map(|rest| rest.trim_end_matches('/'));
+    let admin = address
+        .strip_prefix("http://")
+        .or_else(|| address.strip_prefix("https://"))
+        .map(|rest| rest.trim_end_matches('/'));
     let (host, port) = admin.unwrap_or(address).rsplit_once(':')?;
     let ipv6 = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let host = ipv6.or_else(|| is_name(host).then_some(host))?;

@@ -3,14 +3,17 @@
 //! Connections between servers stay open for months. So a credential that has gone bad would otherwise show only at the
 //! next election, on all members at once.
 
-use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
+use rustls::ClientConfig;
 use zoo_core::time::Instant;
 use zoo_runtime::admin::credentials::{CredentialStatus, Credentials, Validity};
+use zoo_runtime::client::exchange;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::options::{Options, PeerOptions};
+use zoo_runtime::tls::Connector;
 
 use super::error::ConfigError;
 use super::key::{declare, key};
@@ -22,6 +25,10 @@ declare! {
 
 /// How often a member logs in to itself. Only a ticket that is missing in its cache costs a request to the KDC.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How much later another member may load the same files.
+const RELOAD_SKEW: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Something that the server proves its identity with.
 pub(super) trait Credential: Send {
@@ -64,7 +71,7 @@ impl Monitor {
 /// The monitors of all credentials of a server.
 #[derive(Clone)]
 pub struct Monitors {
-    /// One for each TLS port, and one for SASL between servers.
+    /// One for each TLS port, and those for the connections between servers.
     pub all: Vec<Arc<Monitor>>,
     published: Arc<Credentials>,
     notice: Duration,
@@ -84,10 +91,15 @@ impl Monitors {
         self.all.push(Arc::new(Monitor { port, is_urgent, credential, published, notice }));
     }
 
-    /// The server must start although the KDC is down, so this one is not urgent.
-    pub(super) fn add_peer_login(&mut self, options: &Options) {
-        if let Some(ensemble) = options.ensemble.as_ref().filter(|ensemble| ensemble.peers.sasl.is_some()) {
-            self.add("quorum-sasl", false, PeerLogin { peers: ensemble.peers.clone(), last: None });
+    /// These checks need the network. The server must start although the KDC is down, so they are not urgent.
+    pub(super) fn add_peers(&mut self, options: &Options) {
+        let Some(peers) = options.ensemble.as_ref().map(|ensemble| &ensemble.peers) else { return };
+        if peers.sasl.is_some() {
+            self.add("quorum-sasl", false, PeerLogin { peers: peers.clone(), last: None });
+        }
+        if let Some(tls) = peers.tls.as_ref().filter(|tls| tls.mode.dials_with_tls()) {
+            let (peers, connector, tried) = (peers.clone(), tls.connector.clone(), tls.connector.config());
+            self.add("quorum-peers", false, PeerHandshakes { peers, connector, tried, due: None, rejection: None });
         }
     }
 }
@@ -106,6 +118,10 @@ struct PeerLogin {
 
 impl Credential for PeerLogin {
     fn refresh(&mut self, now: Instant) -> CredentialStatus {
+        let user = self.peers.sasl.as_ref().and_then(|sasl| sasl.unlisted_user()).filter(|_| self.last.is_none());
+        if let Some(user) = user {
+            tracing::warn!(target: "server", user, "members with the same JAAS file would reject this server's user");
+        }
         self.last.take_if(|(at, _)| now.since(*at) >= LOGIN_INTERVAL);
         let Some((sasl, own)) = self.peers.sasl.as_ref().zip(self.peers.own.as_ref()) else {
             return CredentialStatus::default();
@@ -117,5 +133,34 @@ impl Credential for PeerLogin {
             (now, CredentialStatus { ticket, rejection, ..CredentialStatus::default() })
         };
         self.last.get_or_insert_with(check).1.clone()
+    }
+}
+
+/// Connects to the other members after a reload, until none refuses. Files can agree with each other, and still be from a
+/// CA that the others do not know. They cannot be refused, because all members may get them at once.
+struct PeerHandshakes {
+    peers: PeerOptions,
+    connector: Connector,
+    tried: Arc<ClientConfig>,
+    due: Option<Instant>,
+    rejection: Option<String>,
+}
+
+impl Credential for PeerHandshakes {
+    fn refresh(&mut self, now: Instant) -> CredentialStatus {
+        if !Arc::ptr_eq(&self.tried, &self.connector.config()) {
+            (self.tried, self.due) = (self.connector.config(), Some(now + RELOAD_SKEW));
+        }
+        if self.due.is_some_and(|due| due <= now) {
+            let others = self.peers.configurations.committed().members.values().filter(|it| it.id != self.peers.my_id);
+            self.rejection = others.flat_map(|member| &member.addresses).find_map(|address| {
+                // A member that accepts the certificate waits for a vote.
+                let error = exchange(&address.election, &[], Some(&self.connector), HANDSHAKE_TIMEOUT).err()?;
+                (error.kind() == io::ErrorKind::InvalidData)
+                    .then(|| format!("since the reload, new connections to {} fail: {error}", address.election))
+            });
+            self.due = self.rejection.as_ref().map(|_| now + RELOAD_SKEW);
+        }
+        CredentialStatus { rejection: self.rejection.clone(), ..CredentialStatus::default() }
     }
 }

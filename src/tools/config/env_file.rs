@@ -29,6 +29,13 @@ pub(super) const VARIABLES: [&str; 7] = [
     "_JAVA_OPTIONS",
 ];
 
+/// The flags in this variable never reach a server.
+const CLIENT_VARIABLE: &str = "CLIENT_JVMFLAGS";
+
+/// The words that may precede a command.
+const PREFIXES: [&str; 12] =
+    ["if", "then", "elif", "else", "while", "until", "do", "{", "!", "time", "command", "builtin"];
+
 /// Placeholder for a text that only a shell could tell. It is unambiguous, because a shell variable cannot contain a
 /// NUL character.
 pub(super) const UNKNOWN: char = '\0';
@@ -85,21 +92,12 @@ impl Shell {
     }
 
     fn evaluate(&mut self, text: &str, mut is_certain: bool) -> Result<Script, ConfigError> {
-        let (mut reader, mut script) = (Reader { rest: text, line: 1 }, Script::default());
-        // For each open block, whether it is a function.
+        let (mut reader, mut script) = (Reader { rest: text, line: 1, here_documents: Vec::new() }, Script::default());
         let mut blocks = Vec::new();
         while let Some(line) = reader.skip_to_command() {
             let words = reader.command(&self.variables);
-            let first = words.iter().map(|word| word.text.as_str()).find(|word| !["then", "do", "else"].contains(word));
             let is_outermost = blocks.is_empty();
-            match first.unwrap_or_default() {
-                "fi" | "done" | "esac" | "}" => _ = blocks.pop(),
-                "if" | "for" | "while" | "until" | "case" | "{" => blocks.push(false),
-                _ if is_function(&words) => {
-                    blocks.push(words.iter().any(|it| it.text == "function" || it.text.contains("()")))
-                }
-                _ => {}
-            }
+            track_blocks(&words, &mut blocks);
             let runs = is_certain && is_outermost && blocks.is_empty();
             let is_plain = match &words[..] {
                 [command, file] if runs && is_source(command) && self.can_follow(file) => {
@@ -109,12 +107,14 @@ impl Shell {
                     !words.iter().any(|word| word.has_substitution)
                 }
                 _ => {
-                    script.possible_flags.extend(self.guess(&words)?.into_iter().map(|flag| (line, flag)));
+                    for command in words.split(|word| word.is_operator) {
+                        script.possible_flags.extend(self.guess(command)?.into_iter().map(|flag| (line, flag)));
+                    }
                     false
                 }
             };
             script.lines.extend((is_outermost && !is_plain).then_some(line));
-            is_certain &= blocks.contains(&true) || words.iter().all(|word| word.text != "return");
+            is_certain &= blocks.contains(&Block::Function) || words.iter().all(|word| word.text != "return");
         }
         script.lines.dedup();
         Ok(script)
@@ -126,26 +126,41 @@ impl Shell {
         is_known && (file.text.starts_with('/') || Path::new(&file.text).exists()) && self.nesting < NESTING_MAX
     }
 
-    /// Returns the flags that a command may set. Its variables become unknown, unless they hold flags.
+    /// Returns the flags that a simple command may set. Its variables become unknown, unless they hold flags.
     fn guess(&mut self, words: &[Word]) -> Result<Vec<String>, ConfigError> {
         let mut flags = Vec::new();
-        for (at, word) in words.iter().enumerate() {
-            let before = words[..at].last().map_or("then", |word| word.text.as_str());
-            let is_command = ["then", "do", "else", "if", "{"].contains(&before) || before.ends_with(['&', '|', ')']);
-            match words.get(at + 1).filter(|_| is_command) {
-                Some(file) if is_source(word) && self.can_follow(file) => self.source(Path::new(&file.text), false)?,
-                Some(_) if is_source(word) || word.text == "eval" => flags.push(UNKNOWN.to_string()),
-                _ => {}
+        let start = words.iter().position(|word| !PREFIXES.contains(&&*word.text) && word.assignment().is_none());
+        let (command, arguments) = start.map_or(("", &[][..]), |at| (&words[at].text, &words[at + 1..]));
+        let has_unknown_name = |word: &Word| word.text.split('=').next().is_some_and(|name| name.contains(UNKNOWN));
+        match (command, arguments) {
+            ("." | "source", [file, ..]) if self.can_follow(file) => self.source(Path::new(&file.text), false)?,
+            ("." | "source" | "eval", _) => flags.push(UNKNOWN.to_string()),
+            ("export" | "declare" | "typeset" | "readonly", _) if arguments.iter().any(has_unknown_name) => {
+                flags.push(UNKNOWN.to_string());
             }
-            let is_filled = before == "for" || words[..at].iter().any(|word| word.text == "read") || before == "-v";
-            let filled = (is_filled && is_name(&word.text)).then_some((word.text.as_str(), "\0"));
-            let (name, value) = word.assignment().or(filled).unwrap_or(("", &word.text));
-            let name = name.trim_end_matches('+');
-            let pieces = value.split_whitespace().map(|piece| piece.replace('$', "\0"));
+            _ => {}
+        }
+        let filled = match command {
+            "read" | "mapfile" | "readarray" | "unset" => arguments,
+            "for" => &arguments[..arguments.len().min(1)],
+            "printf" if arguments.len() > 1 && arguments[0].text == "-v" => &arguments[1..2],
+            _ => &[],
+        };
+        // A variable of flags that is unset adds none.
+        let filled =
+            filled.iter().map(|word| &*word.text).filter(|name| command != "unset" || !VARIABLES.contains(name));
+        let filled = filled.filter(|name| is_name(name)).map(|name| (name, "\0"));
+        let defaults = words.iter().flat_map(|word| &word.defaults).map(|(name, value)| (&**name, &**value));
+        for (name, value) in
+            words.iter().map(|it| it.assignment().unwrap_or(("", &it.text))).chain(filled).chain(defaults)
+        {
+            let (name, pieces) = (name.trim_end_matches('+'), value.split_whitespace().map(str::to_owned));
             if VARIABLES.contains(&name) {
                 flags.extend(pieces.clone());
             }
-            flags.extend(pieces.clone().filter_map(|piece| Some(piece[piece.find("-D")?..].to_owned())));
+            if name != CLIENT_VARIABLE {
+                flags.extend(pieces.clone().filter_map(|piece| Some(piece[piece.find("-D")?..].to_owned())));
+            }
             if !name.is_empty() && !VARIABLES.contains(&name) && pieces.clone().any(|piece| !piece.starts_with('-')) {
                 self.variables.insert(name.to_owned(), UNKNOWN.to_string());
             }
@@ -154,24 +169,65 @@ impl Shell {
     }
 }
 
+/// A part of a script that a shell may skip, or whose variables do not last.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Block {
+    Compound,
+    Subshell,
+    /// The name of a function, whose body follows.
+    Head,
+    Function,
+}
+
+/// Opens and closes the blocks of one command.
+fn track_blocks(words: &[Word], blocks: &mut Vec<Block>) {
+    let mut is_first = true;
+    for (at, word) in words.iter().enumerate() {
+        let (text, has_head) = (word.text.as_str(), blocks.last() == Some(&Block::Head));
+        let is_empty_pair = text == ")" && words[..at].last().is_some_and(|before| before.text == "(");
+        match text {
+            "(" if word.is_operator => blocks.push(Block::Subshell),
+            // A pattern of `case` has only the closing parenthesis.
+            ")" if word.is_operator => {
+                blocks.pop_if(|last| *last == Block::Subshell);
+                blocks.extend((is_empty_pair && blocks.last() != Some(&Block::Head)).then_some(Block::Head));
+            }
+            "{" if has_head => *blocks.last_mut().expect("there is a head") = Block::Function,
+            _ if !is_first => {}
+            "function" => blocks.push(Block::Head),
+            "if" | "for" | "while" | "until" | "case" | "{" => blocks.push(Block::Compound),
+            "fi" | "done" | "esac" | "}" => _ = blocks.pop(),
+            _ => {}
+        }
+        is_first = word.is_operator || PREFIXES.contains(&text) && (is_first || has_head);
+    }
+}
+
 fn is_source(word: &Word) -> bool {
     matches!(word.text.as_str(), "." | "source")
 }
 
-fn is_function(words: &[Word]) -> bool {
-    words.len() > 1 && words.last().is_some_and(|word| word.text == "{")
-}
-
 /// Executes the command if it consists only of assignments, and returns whether it did.
 fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<String>) -> bool {
+    if let [command, names @ ..] = words
+        && command.text == "unset"
+        && names.iter().all(|name| is_name(&name.text))
+    {
+        names.iter().for_each(|name| drop(variables.remove(&name.text)));
+        return true;
+    }
     let is_export = words.first().is_some_and(|word| word.text == "export");
     let words = if is_export { &words[1..] } else { words };
     // `export NAME` without a value is accepted, although it changes no variable.
     let understood = |word: &Word| word.is_plain && (word.assignment().is_some() || is_export && is_name(&word.text));
-    if !words.iter().all(understood) {
+    let only_expands = words.first().is_some_and(|word| word.text == ":") && words.iter().all(|word| word.is_plain);
+    if !only_expands && !words.iter().all(understood) {
         return false;
     }
-    for (word, (name, value)) in words.iter().filter_map(|word| Some((word, word.assignment()?))) {
+    variables.extend(words.iter().flat_map(|word| word.defaults.clone()));
+    for (word, (name, value)) in
+        words.iter().filter_map(|word| Some((word, word.assignment().filter(|_| !only_expands)?)))
+    {
         // Report references to unset variables, except in two common, harmless cases: `X="$X more"`, and any
         // `*JVMFLAGS` variable.
         unset.extend(word.unset.iter().filter(|unset| unset.as_str() != name && !unset.ends_with("JVMFLAGS")).cloned());
@@ -199,8 +255,12 @@ struct Word {
     text: String,
     /// Whether the word can be evaluated without a shell.
     is_plain: bool,
+    /// Whether it separates commands, as `&&` and a parenthesis do.
+    is_operator: bool,
     has_substitution: bool,
     unset: BTreeSet<String>,
+    /// The variables that `${NAME:=default}` sets.
+    defaults: Vec<(String, String)>,
 }
 
 impl Word {
@@ -214,13 +274,25 @@ impl Word {
 struct Reader<'a> {
     rest: &'a str,
     line: usize,
+    /// The words that end the here-documents which begin after this line.
+    here_documents: Vec<String>,
 }
 
 impl Reader<'_> {
     fn next(&mut self) -> Option<char> {
         let letter = self.rest.chars().next()?;
         self.rest = &self.rest[letter.len_utf8()..];
-        self.line += usize::from(letter == '\n');
+        if letter == '\n' {
+            self.line += 1;
+            for end in std::mem::take(&mut self.here_documents) {
+                while let Some((line, rest)) = self.rest.split_once('\n') {
+                    (self.rest, self.line) = (rest, self.line + 1);
+                    if line.trim() == end {
+                        break;
+                    }
+                }
+            }
+        }
         Some(letter)
     }
 
@@ -245,65 +317,98 @@ impl Reader<'_> {
         self.rest = &self.rest[self.rest.find('\n').unwrap_or(self.rest.len())..];
     }
 
-    /// Reads words up to the end of the line or a semicolon.
+    /// Reads words up to the end of the line or a semicolon. A line that ends with `&&`, `||` or `|` continues.
     fn command(&mut self, variables: &Variables) -> Vec<Word> {
-        let mut words = Vec::new();
+        let mut words: Vec<Word> = Vec::new();
         loop {
-            match self.peek() {
-                None | Some('\n' | ';') => return words,
-                Some('#') => self.skip_comment(),
-                Some(letter) if letter.is_whitespace() => {
-                    self.next();
+            let continues =
+                words.last().is_some_and(|last| last.is_operator && ["&&", "||", "|"].contains(&&*last.text));
+            let operator =
+                ["&&", "||", "|", "&", "(", ")"].into_iter().find(|operator| self.rest.starts_with(operator));
+            match (self.peek(), operator) {
+                (Some('\n'), _) if continues => _ = self.next(),
+                (None | Some('\n' | ';'), _) => return words,
+                (Some('#'), _) => self.skip_comment(),
+                (Some(letter), _) if letter.is_whitespace() => _ = self.next(),
+                _ if self.rest.starts_with("\\\n") => _ = (self.next(), self.next()),
+                (_, Some(operator)) => {
+                    self.rest = &self.rest[operator.len()..];
+                    words.push(Word { text: operator.to_owned(), is_operator: true, ..Word::default() });
                 }
-                Some(_) if self.rest.starts_with("\\\n") => {
-                    self.next();
-                    self.next();
-                }
-                Some(_) => words.push(self.word(variables)),
+                _ => words.push(self.word(variables)),
             }
         }
     }
 
     fn word(&mut self, variables: &Variables) -> Word {
         let mut word = Word { is_plain: true, ..Word::default() };
+        self.read_until(|letter| letter.is_whitespace() || ";&|()".contains(letter), variables, &mut word);
+        if word.text.ends_with('=') && self.peek() == Some('(') {
+            // The items of an array count as one text.
+            self.next();
+            self.read_until(|letter| letter == ')', variables, &mut word);
+            word.is_plain = false;
+            self.next();
+        }
+        word
+    }
+
+    /// Adds to `word` up to a character that `ends` it outside of quotes.
+    fn read_until(&mut self, ends: fn(char) -> bool, variables: &Variables, word: &mut Word) {
         let mut quote = None;
-        while let Some(letter) = self.peek() {
-            if quote.is_none() && (letter.is_whitespace() || letter == ';') {
-                return word;
-            }
+        while let Some(letter) = self.peek().filter(|letter| quote.is_some() || !ends(*letter)) {
             self.next();
             match (letter, quote) {
                 ('\'' | '"', None) => quote = Some(letter),
                 (_, Some(open)) if letter == open => quote = None,
                 (_, Some('\'')) => word.text.push(letter),
-                ('\\', _) => self.escaped(quote.is_some(), &mut word),
-                ('`', _) => self.substitution('`', &mut word),
-                ('$', _) if self.peek() == Some('(') => self.substitution(')', &mut word),
-                ('$', _) => self.variable(variables, &mut word),
-                ('&' | '|' | '<' | '>' | '(' | ')', None) => {
-                    word.is_plain = false;
-                    word.text.push(letter);
+                ('\\', _) => self.escaped(quote.is_some(), word),
+                ('`', _) => self.substitution('`', word),
+                ('$', _) if self.peek() == Some('(') => self.substitution(')', word),
+                ('$', _) => self.variable(variables, word),
+                ('~', None) if word.text.is_empty() && self.peek() == Some('/') => {
+                    word.text.push_str(variables.get("HOME").map_or("\0", String::as_str));
                 }
+                ('<' | '>', None) => self.redirection(letter, word),
                 _ => word.text.push(letter),
             }
         }
         // A word with an unterminated quote cannot be evaluated.
         word.is_plain &= quote.is_none();
-        word
+    }
+
+    fn redirection(&mut self, letter: char, word: &mut Word) {
+        word.is_plain = false;
+        word.text.push(letter);
+        if let Some(rest) = self.rest.strip_prefix("<<").or_else(|| self.rest.strip_prefix('&')) {
+            self.rest = rest;
+        } else if letter == '<'
+            && let Some(rest) = self.rest.strip_prefix('<')
+        {
+            let end = rest.trim_start_matches(['-', ' ', '"', '\'', '\\']).split(|it| !is_of_name(it)).next();
+            self.here_documents.extend(end.filter(|end| is_name(end)).map(str::to_owned));
+            self.rest = rest;
+        }
     }
 
     /// Skips a command substitution, up to and including the closing character `end`.
     fn substitution(&mut self, end: char, word: &mut Word) {
         word.text.push(UNKNOWN);
         word.has_substitution = true;
-        let mut depth = 0;
+        let (mut depth, mut quote) = (0, None);
         while let Some(letter) = self.next() {
-            depth += i32::from(letter == '(') - i32::from(letter == ')');
-            if letter == end && depth <= 0 {
+            match (letter, quote) {
+                ('\\', None | Some('"')) => _ = self.next(),
+                ('\'' | '"', None) => quote = Some(letter),
+                (_, Some(open)) => quote = quote.filter(|_| letter != open),
+                _ => depth += i32::from(letter == '(') - i32::from(letter == ')'),
+            }
+            if letter == end && depth <= 0 && quote.is_none() {
                 return;
             }
         }
-        word.is_plain = false;
+        // The rest of the script is lost, with any flags in it.
+        (word.is_plain, word.text) = (false, format!("{} -D{UNKNOWN}", word.text));
     }
 
     /// Reads the character after a backslash. Inside double quotes, a backslash escapes only special characters.
@@ -319,34 +424,39 @@ impl Reader<'_> {
         }
     }
 
-    /// Expands the variable reference that follows a dollar sign. It has the form `NAME`, `{NAME}` or
-    /// `{NAME:-default}`.
+    /// Expands what follows a dollar sign: `NAME`, `{NAME}`, or that with a text after `-`, `=`, `+` or `?`.
     fn variable(&mut self, variables: &Variables, word: &mut Word) {
-        let inner = self.rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map(|(inner, _)| inner);
-        let (len, name, default) = match inner {
-            Some(inner) => match inner.split_once(":-") {
-                Some((name, default)) => (inner.len() + 2, name, Some(default)),
-                None => (inner.len() + 2, inner, None),
-            },
-            None => {
-                let len = self.rest.find(|letter| !is_of_name(letter)).unwrap_or(self.rest.len());
-                (len, &self.rest[..len], None)
+        let rest = self.rest.strip_prefix('{');
+        let (has_braces, rest) = (rest.is_some(), rest.unwrap_or(self.rest));
+        let (name, rest) = rest.split_at(rest.find(|letter| !is_of_name(letter)).unwrap_or(rest.len()));
+        let (mut operator, mut value, mut other) = (Some('}'), variables.get(name), Word::default());
+        self.rest = rest;
+        if has_braces {
+            // An array that holds only flags is not kept, and its flags were noted at its assignment.
+            self.rest = rest.strip_prefix("[*]").or_else(|| rest.strip_prefix("[@]")).unwrap_or(rest);
+            if self.peek() == Some(':') {
+                self.next();
+                value = value.filter(|value| !value.is_empty());
+            }
+            operator = self.next();
+            if operator != Some('}') {
+                self.read_until(|letter| letter == '}', variables, &mut other);
+                self.next();
+            }
+        }
+        let text = match (operator.filter(|_| is_name(name)), value) {
+            (Some('}' | '-' | '=' | '?'), Some(value)) => value,
+            (Some('}' | '?'), None) => return word.unset.extend([name.to_owned()]),
+            (Some('+'), None) => return,
+            (Some('-' | '=' | '+'), _) => &other.text,
+            // Only a shell can evaluate a script argument (`$1`) or a complex expansion.
+            _ => {
+                word.is_plain = false;
+                return word.text.push(UNKNOWN);
             }
         };
-        if !is_name(name) || default.is_some_and(|default| default.contains(['$', '`', '"', '\'', '\\'])) {
-            // Only a shell can evaluate a script argument (`$1`) or a complex expansion.
-            word.is_plain = false;
-            word.text.push('$');
-            return;
-        }
-        match (variables.get(name).filter(|value| default.is_none() || !value.is_empty()), default) {
-            (Some(value), _) => word.text.push_str(value),
-            (None, Some(default)) => word.text.push_str(default),
-            (None, None) => {
-                word.unset.insert(name.to_owned());
-            }
-        }
-        self.rest = &self.rest[len..];
+        word.text.push_str(text);
+        word.defaults.extend((operator == Some('=')).then(|| (name.to_owned(), text.clone())));
     }
 }
 

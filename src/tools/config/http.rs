@@ -193,7 +193,7 @@ mod tests {
         for (key, value, text) in [
             ("admin.serverPort", "70000", "not a TCP port"),
             ("admin.commandURL", "/a\"b", "not a valid path"),
-            ("admin.forceHttps", "true", "ssl.quorum.keyStore.location is not set"),
+            ("admin.forceHttps", "true", "admin.ssl.keyStore.location is not set"),
         ] {
             let error = config(&[(key, value)]).unwrap_err().to_string();
             assert!(error.contains(key) && error.contains(text), "{error}");

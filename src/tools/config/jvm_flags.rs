@@ -55,6 +55,8 @@ impl Flags {
         if let Some(folder) = folder.filter(|folder| Some(*folder) != sourced) {
             let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
             shell.variables.entry("ZOOCFGDIR".to_owned()).or_insert_with(|| folder.display().to_string());
+            // Bash sets this one itself.
+            shell.variables.entry("HOSTNAME".to_owned()).or_insert_with(|| UNKNOWN.to_string());
             env_file::NAMES.iter().try_for_each(|name| shell.source(&folder.join(name), true))?;
         }
         let Shell { variables, scripts, .. } = shell;

@@ -249,7 +249,7 @@ fn assemble(
     sharing::read(settings, &mut server.shard.core)?;
     security::read(settings, &mut monitors, &mut server)?;
     let pending_krb5_conf = sasl::read(settings, &mut server)?;
-    monitors.add_peer_login(&server);
+    monitors.add_peers(&server);
     access::read(settings, &mut server)?;
     let mut http = http::read(settings, &mut monitors, &folders, &server)?;
     disclosure::disclose(file, settings, &mut http.commands);

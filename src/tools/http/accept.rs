@@ -167,7 +167,11 @@ async fn serve_https(
     sleep(HANDSHAKE_PAUSE).await;
     drop(guard);
     let handshake = TlsAcceptor::from(acceptor.config()).accept(socket);
-    let stream = timeout(context.options.idle_timeout, handshake).await??;
+    let stream = timeout(context.options.idle_timeout, handshake).await?.inspect_err(|error| {
+        if error.kind() == io::ErrorKind::InvalidData {
+            tracing::warn!(target: "http", peer = %peer.address, %error, "TLS handshake failed");
+        }
+    })?;
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
     let certificate_subject = certificates.first().and_then(|certificate| tls::subject(certificate));
     let is_named = access::is_named(&context, certificates.first(), peer.address).await;

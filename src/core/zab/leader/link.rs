@@ -278,6 +278,11 @@ impl Lag {
         self.oldest.is_none()
     }
 
+    /// The proposal that is being timed. Before the first ACK, it is the first since the learner joined.
+    pub(super) fn first_missing(&self) -> Option<Zxid> {
+        self.oldest.map(|(zxid, _)| zxid)
+    }
+
     pub(super) fn is_overdue(&self, now: Instant, limit: Duration) -> bool {
         self.oldest.is_some_and(|(_, since)| now.since(since) >= limit)
     }

@@ -254,7 +254,7 @@ pub struct LearnerStatus {
     pub observer: bool,
     /// Whether the learner serves clients.
     pub synced: bool,
-    /// The last proposal that the learner has acknowledged.
+    /// The last proposal that the learner has acknowledged, or has got with its synchronization.
     pub acked: Zxid,
     /// The number of requests that the learner has forwarded.
     pub requests: u64,
@@ -684,7 +684,13 @@ impl Leader {
             server: link.server,
             observer: link.observer,
             synced: link.stage == Handshake::Serving,
-            acked: link.acked,
+            // A learner does not acknowledge what the synchronization has brought.
+            acked: match link.stage {
+                Handshake::Serving if link.acked == Zxid::ZERO && !link.observer => {
+                    link.lag.first_missing().map_or(self.committed, |zxid| Zxid(zxid.0 - 1))
+                }
+                _ => link.acked,
+            },
             requests: link.requests,
         })
     }

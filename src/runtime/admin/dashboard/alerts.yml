@@ -394,7 +394,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A revocation list of {{ $labels.instance }} expires soon."
+          summary: "A revocation list of {{ $labels.instance }} expires soon, or cannot be loaded."
           description: >-
             Without a valid list, the server rejects all certificates of its CA, and the next election may fail. Publish
             a new list. If there is one, search the log for "cannot load a revocation list".

@@ -155,8 +155,9 @@ fn the_alert_rules_name_every_warning_and_nothing_unknown() {
         let values = crate::admin::dashboard::ALERTS.split(selector).skip(1).filter_map(|rest| rest.split('"').nth(1));
         values.flat_map(|value| value.split('|')).collect()
     };
-    // The rule for this warning reads the lag itself, so that it can name the follower.
-    let mut warnings = [named("{warning="), vec![Warning::FollowerLagging.name()]].concat();
+    // The rules for these warnings read the figures themselves, so that they can name the follower or the port.
+    let by_figure = [Warning::FollowerLagging, Warning::CertificateExpiring].map(Warning::name);
+    let mut warnings = [named("{warning="), by_figure.to_vec()].concat();
     warnings.sort_unstable();
     let mut all = Warning::ALL.map(Warning::name);
     all.sort_unstable();
@@ -181,7 +182,16 @@ fn names_are_in_the_json_only_until_they_are_removed() {
     read.add_mntr("mntr is not executed because it is not in the whitelist.");
     assert_eq!(
         (read.limits.len(), read.warnings),
-        (1, vec![Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged])
+        (
+            1,
+            vec![
+                Warning::DiskFull,
+                Warning::MemoryLow,
+                Warning::DataDamaged,
+                Warning::CredentialsRejected,
+                Warning::ReloadRefused
+            ]
+        )
     );
     assert!(!format!("{}{}", health.to_mntr(), health.clone().without_names().to_json()).contains("secret"));
 }

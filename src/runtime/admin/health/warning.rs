@@ -175,7 +175,7 @@ impl Warning {
             ),
             Self::RevocationListExpiring => (
                 "revocation_list_expiring",
-                "a revocation list expires soon",
+                "a revocation list expires soon, or cannot be loaded",
                 "Publish a new list. Without a valid one, the server rejects all certificates of its CA.",
             ),
             Self::TicketExpiring => {

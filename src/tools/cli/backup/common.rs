@@ -1,6 +1,6 @@
 //! What the commands that read an archive share: targets, progress, times and errors.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use zoo_core::ids::Zxid;
@@ -17,9 +17,9 @@ use crate::cli::EXIT_FAILED;
 use crate::cli::args::parse_zxid;
 use crate::cli::failure::Failure;
 use crate::cli::logging::{print_error, print_text};
+use crate::cli::progress::ProgressLine;
 use crate::store::Location;
 
-const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 /// The last millisecond of the year 9999. RFC 3339 has no later time.
 const TIME_MAX: i64 = 253_402_300_799_999;
 
@@ -76,22 +76,6 @@ pub(in crate::cli) fn failure(store: &Location, error: &ArchiveError) -> Failure
     Failure::new(EXIT_FAILED, error, Some(store), Some(error.advice()))
 }
 
-/// Prints a line of progress to standard error at most once a second, and none in the first second.
-pub(in crate::cli) struct ProgressLine(Instant);
-
-impl ProgressLine {
-    pub(in crate::cli) fn new() -> Self {
-        Self(Instant::now())
-    }
-
-    pub(in crate::cli) fn show(&mut self, text: impl FnOnce() -> String) {
-        if self.0.elapsed() >= PROGRESS_PERIOD {
-            self.0 = Instant::now();
-            print_error(text());
-        }
-    }
-}
-
 pub(super) fn recovery_options(tree: tree::Options) -> recovery::Options {
     let threads = limits::cores().map_or(1, |cores| cores.len() - 1).clamp(1, 8);
     recovery::Options { tree, threads, ..recovery::Options::default() }
@@ -102,11 +86,6 @@ pub(super) fn tree_options() -> tree::Options {
     // Without extended types, a TTL znode would look like an ephemeral.
     let owners = OwnerOptions { extended_types: true, emulate_353: false };
     tree::Options { hash_seed: process::random(), digest_enabled: true, owners }
-}
-
-/// Whether `path` is `top` or below it.
-pub(super) fn is_within(top: &str, path: &str) -> bool {
-    path.strip_prefix(top.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The transaction, or the parts of a `multi`. A `multi` with an error has changed nothing, and has none.

@@ -19,13 +19,14 @@ use zoo_runtime::rt::ring::LOCK_FILE;
 use zoo_runtime::rt::{clock, process};
 use zoo_runtime::server::options::Options;
 
-use super::common::{ProgressLine, failure, mebibytes, stamp_text};
+use super::common::{failure, mebibytes, stamp_text};
 use crate::cli::advice::data_failed;
 use crate::cli::args::ConfigArgs;
 use crate::cli::configure::environment;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
+use crate::cli::progress::ProgressLine;
 use crate::cli::takeover::configured;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::config;
@@ -38,7 +39,8 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Options of `backup create`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "\
+// Here, -D sets a key of zoo.cfg.
+#[command(mut_arg("properties", |arg| arg.short(None).long("client-property")), after_help = "\
 A later backup into the same store adds only what is new. This command removes nothing from the store.
 
 Examples:

@@ -10,10 +10,11 @@ use zoo_core::storage::archive::{self, ArchiveError, Span, Stamp, Store, Timelin
 use zoo_core::tree;
 use zoo_runtime::rt::process;
 
-use super::common::{ProgressLine, failure, mebibytes, recovery_options, stamp_text, utc};
+use super::common::{failure, mebibytes, recovery_options, stamp_text, utc};
 use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
+use crate::cli::progress::ProgressLine;
 use crate::store::Location;
 
 /// Options of `backup list` and `backup verify`.

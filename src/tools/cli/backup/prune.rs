@@ -7,11 +7,10 @@ use zoo_core::storage::archive::{self, ArchiveError, Keep, Retention, Store, Tar
 use zoo_core::time::WallTime;
 use zoo_runtime::rt::clock;
 
-use super::common::{
-    ProgressLine, failure, mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options,
-};
+use super::common::{failure, mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options};
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
+use crate::cli::progress::ProgressLine;
 use crate::store::Location;
 
 /// Options of `backup prune`.

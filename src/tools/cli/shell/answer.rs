@@ -17,9 +17,23 @@ use super::print;
 pub(super) struct Answer {
     text: Vec<u8>,
     fields: Map<String, Value>,
+    exit: u8,
 }
 
 impl Answer {
+    /// Sets the exit code. Any but 0 counts as a failure.
+    pub(super) fn exit(self, exit: u8) -> Self {
+        Self { exit, ..self }
+    }
+
+    pub(super) const fn exit_code(&self) -> u8 {
+        self.exit
+    }
+
+    pub(super) fn into_fields(self) -> Map<String, Value> {
+        self.fields
+    }
+
     /// Starts an answer with a `path` field.
     pub(super) fn of(path: &str) -> Self {
         Self::default().field("path", path)

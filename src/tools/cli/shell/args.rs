@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
+use zoo_runtime::client::Builder;
 
 use crate::cli::connect::ConnectArgs;
 
@@ -19,6 +20,7 @@ Options (as in zkCli, before the command; one dash or two):
   -waitforconnection             wait until a server is available, up to the session timeout
   -r                             accept a read-only server
   -q, --quiet                    no notices, only answers and errors
+  --keep-going                   continue a script after a command has failed, as zkCli does
   --json                         answers as JSON, see below
 
 TLS (-client-configuration, the properties and CLIENT_JVMFLAGS work as in zkCli):
@@ -37,7 +39,7 @@ Login (the section Client of a JAAS file in CLIENT_JVMFLAGS works as in zkCli):
   --kerberos                     with the ticket from kinit, to the service zookeeper/HOST, with HOST as in -server
   --kerberos-service NAME        the same with another service, or with a whole principal such as zk/_HOST@REALM
 
-Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed (with several commands, the last one), and 127 if there is no such command.
+Output: answers go to standard output, notices and errors to standard error. The exit code is 1 if the command failed, and 127 if there is no such command. A script on standard input stops at its first failure. `help COMMAND` explains a command.
 
 JSON: with --json, each command writes one line, an object with its name in \"command\". If it failed, the object has \"error\":
 {\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Otherwise:
@@ -47,7 +49,11 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   ls                             path, children, stat; with -R path, paths
   getAcl                         path, acl: [{scheme, id, perms}], stat
   getAllChildrenNumber           path, number
-  getEphemerals, lsr             path, paths
+  getEphemerals, lsr, find       path, paths
+  du                             path, subtrees: [{path, bytes, znodes}]
+  savetree; loadtree             path, znodes, ephemerals; path, created, data_set, acl_set
+  difftree                       differences: [{path, kinds: [only_first, only_second, data or acl]}]
+  lock; watch                    path, exit_code; path, after one line for each event, with -d also data, data_base64, stat
   listquota                      path, limits, used: {count, bytes, countHardLimit, byteHardLimit}
   config, reconfig               config, stat; config -c version, servers
   whoami                         identities: [{scheme, id}]
@@ -60,7 +66,9 @@ and \"zxid\". Later versions may add fields.
 Examples:
   zoo-server shell -server zk1:2181,zk2:2181 ls /
   zoo-server shell --cacert ca.pem --cert client.pem -server zk1:2281 get /app
-  zoo-server shell -q --json get /app | jq -r .data";
+  zoo-server shell -q --json get /app | jq -r .data
+  zoo-server shell create -p -f config.json /app/config
+  zoo-server shell lock /locks/report -- ./report.sh";
 
 /// Interactive shell with zkCli's commands.
 ///
@@ -83,6 +91,7 @@ pub(super) struct Invocation {
     pub(super) wait_for_connection: bool,
     pub(super) quiet: bool,
     pub(super) json: bool,
+    pub(super) keep_going: bool,
     pub(super) connect: ConnectArgs,
     /// The command to run. If it is empty, the shell is interactive.
     pub(super) command: Vec<String>,
@@ -99,6 +108,7 @@ impl Invocation {
             wait_for_connection: false,
             quiet: false,
             json: false,
+            keep_going: false,
             connect: ConnectArgs::default(),
             command: Vec::new(),
         };
@@ -141,6 +151,12 @@ impl Invocation {
         Ok(invocation)
     }
 
+    /// A client for these servers, with the shell's options.
+    pub(super) fn client(&self, servers: &str) -> Result<Builder, String> {
+        let builder = self.connect.credentials()?.client(servers);
+        Ok(builder.session_timeout(self.timeout).connect_timeout(self.timeout).allow_read_only(self.read_only))
+    }
+
     /// Sets one option. Returns `Ok(None)` if there is no such option.
     fn set<'a>(
         &mut self,
@@ -159,6 +175,7 @@ impl Invocation {
             "waitforconnection" => self.wait_for_connection = true,
             "q" | "quiet" => self.quiet = true,
             "json" => self.json = true,
+            "keep-going" => self.keep_going = true,
             _ => return Ok(None),
         }
         Ok(Some(()))

@@ -14,10 +14,10 @@ use zoo_runtime::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, E
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::{Failure, keeper_message};
-use super::options::{OptionSpec, Parsed, flag, value};
+use super::options::{OptionSpec, Parsed, flag, unexpected, value};
 use super::screen::Form;
-use super::walk::{depth_first, get_data, list_children};
-use super::{ensemble, print, quota};
+use super::walk::{create_parents, depth_first, get_data, is_lost, list_children};
+use super::{ensemble, help, lock, print, quota, search, subtree, watch};
 
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -36,7 +36,8 @@ impl Command {
     /// Parses the arguments and runs the command. `line` holds the words after the command's name.
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
         let parsed = Parsed::parse(self.options, line)?;
-        if parsed.words.len() < self.words_min {
+        // A file takes the place of the data.
+        if parsed.words.len() < self.words_min - usize::from(self.name == "set" && parsed.has("f")) {
             return Err(self.usage().into());
         }
         (self.run)(context, &parsed)
@@ -60,8 +61,8 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "create",
-        syntax: "[-s] [-e] [-c] [-i] [-t ttl] path [data] [acl]",
-        options: &[flag("e"), flag("s"), flag("c"), flag("i"), value("t")],
+        syntax: "[-s] [-e] [-c] [-i] [-p] [-t ttl] path [data|-f file] [acl]",
+        options: &[flag("e"), flag("s"), flag("c"), flag("i"), flag("p"), value("t"), value("f")],
         words_min: 1,
         run: create,
     },
@@ -81,6 +82,21 @@ pub(super) const COMMANDS: &[Command] = &[
         run: quota::delete,
     },
     Command {
+        name: "difftree",
+        syntax: "[--no-acl] subtree subtree",
+        options: &[flag("no-acl")],
+        words_min: 2,
+        run: subtree::diff,
+    },
+    Command { name: "du", syntax: "[-depth n] path", options: &[value("depth")], words_min: 1, run: search::du },
+    Command {
+        name: "find",
+        syntax: "path [-name pattern] [-data text] [-type e|p] [-depth n]",
+        options: &[value("name"), value("data"), value("type"), value("depth")],
+        words_min: 1,
+        run: search::find,
+    },
+    Command {
         name: "get",
         syntax: "[-s] [-w] [-b] [-x] path",
         options: &[flag("s"), flag("w"), flag("b"), flag("x")],
@@ -91,6 +107,20 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "getAllChildrenNumber", syntax: "path", options: &[], words_min: 1, run: get_all_children_number },
     Command { name: "getEphemerals", syntax: "path", options: &[], words_min: 0, run: get_ephemerals },
     Command { name: "listquota", syntax: "path", options: &[], words_min: 1, run: quota::list },
+    Command {
+        name: "loadtree",
+        syntax: "[--overwrite|--only-missing] [--no-acl] [--dry-run] file path",
+        options: &[flag("overwrite"), flag("only-missing"), flag("no-acl"), flag("dry-run")],
+        words_min: 2,
+        run: subtree::load,
+    },
+    Command {
+        name: "lock",
+        syntax: "[-wait seconds] path -- command [arguments]",
+        options: &[value("wait")],
+        words_min: 2,
+        run: lock::lock,
+    },
     Command {
         name: "ls",
         syntax: "[-s] [-w] [-R] path",
@@ -114,9 +144,16 @@ pub(super) const COMMANDS: &[Command] = &[
         run: remove_watches,
     },
     Command {
+        name: "savetree",
+        syntax: "[--overwrite] [--no-acl] [--dry-run] path file",
+        options: &[flag("overwrite"), flag("no-acl"), flag("dry-run")],
+        words_min: 2,
+        run: subtree::save,
+    },
+    Command {
         name: "set",
-        syntax: "path data [-s] [-v version] [-b]",
-        options: &[flag("s"), value("v"), flag("b")],
+        syntax: "path data|-f file [-s] [-v version] [-b]",
+        options: &[flag("s"), value("v"), flag("b"), value("f")],
         words_min: 2,
         run: set,
     },
@@ -137,6 +174,13 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "stat", syntax: "[-w] path", options: &[flag("w")], words_min: 1, run: stat },
     Command { name: "sync", syntax: "path", options: &[], words_min: 1, run: sync },
     Command { name: "version", syntax: "", options: &[], words_min: 0, run: version },
+    Command {
+        name: "watch",
+        syntax: "[-R] [-d] [-n count] path",
+        options: &[flag("R"), flag("d"), value("n")],
+        words_min: 1,
+        run: watch::watch,
+    },
     Command { name: "whoami", syntax: "", options: &[], words_min: 0, run: who_am_i },
 ];
 
@@ -144,7 +188,7 @@ pub(super) const COMMANDS: &[Command] = &[
 const BUILT_IN: &[(&str, &str)] = &[
     ("connect", "host:port"),
     ("exit", ""),
-    ("help", ""),
+    ("help", "[command]"),
     ("history", ""),
     ("printwatches", "on|off"),
     ("quit", ""),
@@ -161,6 +205,21 @@ pub(super) fn usage_lines() -> Vec<String> {
     let mut lines: Vec<String> = COMMANDS.iter().map(Command::usage).chain(built_in).collect();
     lines.sort();
     lines
+}
+
+/// The syntax of a command, and its explanation.
+pub(super) fn help_for(name: &str) -> Option<String> {
+    let usage = usage_lines().into_iter().find(|line| line.split(' ').next() == Some(name))?;
+    Some(format!("{}\n\n{}", usage.trim_end(), help::text(name)?))
+}
+
+/// The exit code of a command that has failed. Some commands use 1 for a result.
+pub(super) fn failure_code(name: &str) -> u8 {
+    match name {
+        "difftree" => subtree::EXIT_TROUBLE,
+        "lock" => lock::EXIT_FAILED,
+        _ => 1,
+    }
 }
 
 /// The names of all commands.
@@ -189,7 +248,7 @@ fn close(context: &Context<'_>, _: &Parsed) -> Result<Answer, Failure> {
     Ok(Answer::default())
 }
 
-fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+fn create_mode(parsed: &Parsed) -> Result<CreateMode, Failure> {
     let (ephemeral, sequential, container) = (parsed.has("e"), parsed.has("s"), parsed.has("c"));
     if container && (ephemeral || sequential) {
         return Err("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into());
@@ -210,7 +269,7 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if ttl_ms.is_some_and(|ttl_ms| !(1..=TTL_MAX_MS).contains(&ttl_ms)) {
         return Err(format!("ttl must be positive and cannot be larger than: {TTL_MAX_MS}").into());
     }
-    let mode = match (ephemeral, sequential, container, ttl_ms) {
+    Ok(match (ephemeral, sequential, container, ttl_ms) {
         (true, true, ..) => CreateMode::EphemeralSequential,
         (true, false, ..) => CreateMode::Ephemeral,
         (_, _, true, _) => CreateMode::Container,
@@ -218,19 +277,46 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         (_, true, _, None) => CreateMode::PersistentSequential,
         (_, false, _, Some(ttl_ms)) => CreateMode::Ttl(ttl_ms),
         (_, false, _, None) => CreateMode::Persistent,
+    })
+}
+
+fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let (client, path, mode) = (context.client, &parsed.words[0], create_mode(parsed)?);
+    let (data, rest) = data_and_rest(context, parsed)?;
+    let acl = rest.first().map_or(AclList::OPEN, |text| read_acl(context, text));
+    let create = || match parsed.has("i") {
+        true => client.create_if_absent_with(path, data.as_deref(), mode, &acl).map(|()| None),
+        false => client.create_nullable(path, data.as_deref(), mode, &acl).map(Some),
     };
-    let data = parsed.words.get(1).map(String::as_bytes);
-    let acl = match parsed.words.get(2) {
-        None => AclList::OPEN,
-        Some(text) => read_acl(context, text),
+    let created = match create() {
+        Err(error) if parsed.has("p") && error.code() == Some(ErrorCode::NO_NODE) => {
+            create_parents(client, path, CreateMode::Persistent).and_then(|()| create())
+        }
+        created => created,
     };
-    if parsed.has("i") {
-        context.client.create_if_absent_with(&parsed.words[0], data, mode, &acl)?;
-        return Ok(Answer::of(&parsed.words[0]));
+    let created = created.map_err(|error| write_failure(error, data.as_deref().unwrap_or_default()))?;
+    created.iter().for_each(|path| context.screen.remark(format!("Created {path}")));
+    Ok(Answer::of(created.as_ref().unwrap_or(path)))
+}
+
+/// The data from `-f` or from the word after the path, and the remaining words.
+fn data_and_rest<'a>(context: &Context<'_>, parsed: &'a Parsed) -> Result<(Option<Vec<u8>>, &'a [String]), Failure> {
+    Ok(match (parsed.value("f"), &parsed.words[1..]) {
+        (Some(name), rest) => (Some(context.read_file(name)?), rest),
+        (None, [word, rest @ ..]) => (Some(word.clone().into_bytes()), rest),
+        (None, none) => (None, none),
+    })
+}
+
+/// A server closes the connection if a request is too long.
+fn write_failure(error: Error, data: &[u8]) -> Failure {
+    let may_be_too_long = is_lost(&error) && data.len() > 1_000_000;
+    let mut failure = Failure::from(error);
+    if may_be_too_long {
+        failure.message +=
+            &format!("\nThe data has {} bytes, which may exceed the server's jute.maxbuffer.", data.len());
     }
-    let created = context.client.create_nullable(&parsed.words[0], data, mode, &acl)?;
-    context.screen.remark(format!("Created {created}"));
-    Ok(Answer::of(&created))
+    failure
 }
 
 fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
@@ -243,12 +329,12 @@ fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
     AclList::from_entries(entries.iter().take(if is_valid { usize::MAX } else { 0 }))
 }
 
-/// The version in `-v`, or in the word after the first `count` ones, as in ZooKeeper 3.4. zkCli ignores that word.
-fn expected_version(parsed: &Parsed, count: usize) -> Result<Option<i32>, Failure> {
-    match (parsed.number("v")?, &parsed.words[count..]) {
+/// The version in `-v`, or in a further word, as in ZooKeeper 3.4. zkCli ignores that word.
+fn expected_version(parsed: &Parsed, further: &[String]) -> Result<Option<i32>, Failure> {
+    match (parsed.number("v")?, further) {
         (version, []) => Ok(version),
         (None, [word]) if let Ok(version) = word.parse() => Ok(Some(version)),
-        (_, [word, ..]) => Err(format!("Unexpected argument: {word}. Put quotes around a text with spaces.").into()),
+        (_, [word, ..]) => Err(unexpected(word).into()),
     }
 }
 
@@ -258,7 +344,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
             .screen
             .print_error("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
-    context.client.delete(&parsed.words[0], expected_version(parsed, 1)?)?;
+    context.client.delete(&parsed.words[0], expected_version(parsed, &parsed.words[1..])?)?;
     Ok(Answer::default())
 }
 
@@ -378,13 +464,14 @@ fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
 }
 
 fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let (path, text) = (&parsed.words[0], parsed.words[1].as_bytes());
-    let data = if parsed.has("b") {
-        BASE64.decode(text).map_err(|error| Failure::from(format!("the data is not base64: {error}")))?
-    } else {
-        text.to_vec()
-    };
-    let stat = context.client.set(path, data, expected_version(parsed, 2)?)?;
+    let (path, (data, rest)) = (&parsed.words[0], data_and_rest(context, parsed)?);
+    let mut data = data.unwrap_or_default();
+    if parsed.has("b") {
+        data.retain(|byte| !byte.is_ascii_whitespace());
+        data = BASE64.decode(data).map_err(|error| Failure::from(format!("the data is not base64: {error}")))?;
+    }
+    let stat =
+        context.client.set(path, &data, expected_version(parsed, rest)?).map_err(|it| write_failure(it, &data))?;
     Ok(Answer::of(path).stat(&stat, parsed.has("s")))
 }
 
@@ -422,7 +509,7 @@ fn stat(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 
 fn sync(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     context.client.sync(&parsed.words[0]).map_err(|error| match *error.kind() {
-        ErrorKind::Code(code) => Failure { message: format!("Sync has failed. rc={}", code.0), code: Some(code) },
+        ErrorKind::Code(code) => Failure { message: format!("Sync has failed. rc={}", code.0), ..error.into() },
         _ => error.into(),
     })?;
     Ok(Answer::default().line("Sync is OK"))

@@ -9,11 +9,19 @@ pub(super) struct Failure {
     pub(super) message: String,
     /// The ZooKeeper error code, if there is one.
     pub(super) code: Option<ErrorCode>,
+    /// The exit code, unless it is the command's usual one.
+    pub(super) exit: Option<u8>,
+}
+
+impl Failure {
+    pub(super) fn exit(self, code: u8) -> Self {
+        Self { exit: Some(code), ..self }
+    }
 }
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self { message, code: None }
+        Self { message, code: None, exit: None }
     }
 }
 
@@ -27,7 +35,7 @@ impl From<&str> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let ErrorKind::Code(code) = error.kind() else {
-            return Self { message: error.kind().to_string(), code: error.code() };
+            return Self { message: error.kind().to_string(), code: error.code(), exit: None };
         };
         let path = error.path().unwrap_or("null");
         let message = match *code {
@@ -51,7 +59,7 @@ impl From<Error> for Failure {
             }
             _ => keeper_message(*code, error.path()),
         };
-        Self { message, code: Some(*code) }
+        Self { message, code: Some(*code), exit: None }
     }
 }
 

@@ -7,7 +7,8 @@
 //! - `set` and `delete` ignore no argument, and an ACL with an invalid entry is not applied.
 //! - The session is closed on exit, so ephemeral znodes do not remain until it times out.
 //! - Times are in UTC.
-//! - There is a `help` command.
+//! - A script stops at its first failure, unless `--keep-going` is given. It may have comments.
+//! - There are further commands and options, and `help` explains them.
 
 mod answer;
 mod args;
@@ -16,12 +17,18 @@ mod complete;
 mod context;
 mod ensemble;
 mod failure;
+mod help;
+mod input;
 mod line;
+mod lock;
 mod options;
 mod print;
 mod quota;
 mod screen;
+mod search;
+mod subtree;
 mod walk;
+mod watch;
 
 #[cfg(test)]
 mod tests;
@@ -42,10 +49,11 @@ pub use args::ShellArgs;
 
 use answer::{Answer, failure_json};
 use args::Invocation;
-use commands::{COMMANDS, usage, usage_lines};
+use commands::{COMMANDS, failure_code, help_for, usage, usage_lines};
 use complete::Completer;
 use context::Context;
 use failure::Failure;
+use input::Input;
 use screen::{Form, Screen};
 use zoo_runtime::client::Client;
 
@@ -55,8 +63,8 @@ const HISTORY_LINES_MAX: usize = 1000;
 /// How many earlier command lines the `history` command shows, in addition to the current line.
 const HISTORY_SHOWN: usize = 10;
 
-/// Prefix of the error for an unknown command.
-const NOT_FOUND: &str = "Command not found";
+/// The exit code for an unknown command, as in zkCli and POSIX shells.
+const EXIT_UNKNOWN: u8 = 127;
 
 /// Runs the shell and returns its exit code.
 pub fn run(args: &ShellArgs) -> ExitCode {
@@ -74,8 +82,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     let mut shell = match Shell::start(invocation, Arc::clone(&screen)) {
         Ok(shell) => shell,
         Err(failure) => {
-            show_failure(&screen, command.first().map_or("connect", String::as_str), &failure);
-            return ExitCode::FAILURE;
+            return show_failure(&screen, command.first().map_or("connect", String::as_str), &failure).into();
         }
     };
     if !command.is_empty() {
@@ -84,45 +91,26 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         // causes an event, so hide events first.
         screen.set_shows_events(false);
         shell.client.close();
-        return shell.last.code();
+        return shell.last.into();
     }
     screen.notice("Welcome to ZooKeeper!");
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let ended = if is_terminal { shell.edit_lines() } else { shell.read_lines() };
     if let Err(error) = ended {
         screen.print_error(format!("cannot read input: {error}"));
-        shell.last = Ending::Failed;
+        shell.last = 1;
     }
     shell.client.close();
-    shell.last.code()
+    shell.last.into()
 }
 
-/// Prints the error message, and with `--json` also the error object.
-fn show_failure(screen: &Screen, command: &str, failure: &Failure) {
+/// Prints the error message, and with `--json` also the error object. Returns the exit code.
+fn show_failure(screen: &Screen, command: &str, failure: &Failure) -> u8 {
     screen.print_error(&failure.message);
     if screen.form() == Form::Json {
         screen.answer(format!("{}\n", failure_json(command, failure)).as_bytes());
     }
-}
-
-/// The status of a command. The last status determines the exit code.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Ending {
-    Ok,
-    Failed,
-    /// There is no such command.
-    Unknown,
-}
-
-impl Ending {
-    /// Returns the exit code that zkCli would use. An unknown command gives 127, as in POSIX shells.
-    fn code(self) -> ExitCode {
-        ExitCode::from(match self {
-            Self::Ok => 0,
-            Self::Failed => 1,
-            Self::Unknown => 127,
-        })
-    }
+    failure.exit.unwrap_or_else(|| failure_code(command))
 }
 
 /// A shell with its connection.
@@ -132,14 +120,15 @@ struct Shell {
     client: Arc<Client>,
     /// The command lines entered so far. The index of a line is its number in the history.
     history: Vec<String>,
-    last: Ending,
+    /// The exit code of the last command.
+    last: u8,
     is_over: bool,
 }
 
 impl Shell {
     fn start(invocation: Invocation, screen: Arc<Screen>) -> Result<Self, Failure> {
         let client = Arc::new(connect(&invocation, &screen)?);
-        Ok(Self { invocation, screen, client, history: Vec::new(), last: Ending::Ok, is_over: false })
+        Ok(Self { invocation, screen, client, history: Vec::new(), last: 0, is_over: false })
     }
 
     /// Reads and runs commands from a terminal, with editing, history and completion.
@@ -187,8 +176,13 @@ impl Shell {
 
     /// Reads and runs commands from a file or pipe.
     fn read_lines(&mut self) -> Result<(), ReadlineError> {
-        for line in io::stdin().lock().lines() {
+        let stops_at_failure = !self.invocation.keep_going && !io::stdin().is_terminal();
+        for (line, number) in io::stdin().lock().lines().zip(1..) {
             self.take_line(&line?);
+            if stops_at_failure && self.last != 0 {
+                self.screen.notice(format!("The script stops at line {number}. --keep-going would continue it."));
+                break;
+            }
             if self.is_over {
                 break;
             }
@@ -199,35 +193,36 @@ impl Shell {
     /// Handles one line of input.
     fn take_line(&mut self, text: &str) {
         let words = line::split(text);
-        if words.is_empty() {
+        if words.is_empty() || text.trim_start().starts_with('#') {
             return;
         }
         let number = self.history.len();
         self.history.push(text.to_owned());
         self.last = self.execute(&words, Some(number));
+        self.is_over |= input::is_terminated();
     }
 
     /// Runs a command and prints its result or error. `number` is its history index, if it has one.
-    fn execute(&mut self, words: &[String], number: Option<usize>) -> Ending {
+    fn execute(&mut self, words: &[String], number: Option<usize>) -> u8 {
         let command = words.first().map_or("", String::as_str);
         match self.dispatch(words, number) {
             Ok(answer) => {
+                let code = answer.exit_code();
                 match self.screen.form() {
                     Form::Text => self.screen.answer(answer.text()),
                     Form::Json => self.screen.answer(format!("{}\n", answer.into_json(command)).as_bytes()),
                 }
-                Ending::Ok
+                code
             }
-            Err(failure) => {
-                show_failure(&self.screen, command, &failure);
-                if failure.message.starts_with(NOT_FOUND) { Ending::Unknown } else { Ending::Failed }
-            }
+            Err(failure) => show_failure(&self.screen, command, &failure),
         }
     }
 
     fn dispatch(&mut self, words: &[String], number: Option<usize>) -> Result<Answer, Failure> {
         let Some((name, rest)) = words.split_first() else { return Err("No command entered".into()) };
         match name.as_str() {
+            "help" if let [command] = rest => self.help(command),
+            _ if matches!(rest, [word] if word == "--help" || word == "-h") => self.help(name),
             "quit" | "exit" => {
                 self.is_over = true;
                 Ok(Answer::default())
@@ -242,14 +237,21 @@ impl Shell {
     }
 
     fn run_command(&self, name: &str, rest: &[String]) -> Result<Answer, Failure> {
-        let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
-            self.screen.print_error(usage());
-            return Err(format!("{NOT_FOUND} {name}").into());
-        };
+        let command = COMMANDS.iter().find(|command| command.name == name).ok_or_else(|| self.unknown(name))?;
         if !self.client.state().is_alive() {
             return Err("Not connected".into());
         }
-        command.run(&Context { client: &self.client, screen: &self.screen }, rest)
+        command.run(&Context { client: &self.client, screen: &self.screen, invocation: &self.invocation }, rest)
+    }
+
+    fn help(&self, name: &str) -> Result<Answer, Failure> {
+        let text = help_for(name).ok_or_else(|| self.unknown(name))?;
+        Ok(Answer::default().line(&text).field("usage", text.lines().collect::<Vec<_>>()))
+    }
+
+    fn unknown(&self, name: &str) -> Failure {
+        self.screen.print_error(usage());
+        Failure::from(format!("Command not found {name}")).exit(EXIT_UNKNOWN)
     }
 
     fn show_history(&self) -> Answer {
@@ -303,14 +305,11 @@ impl Shell {
 /// Starts a client. If `invocation.wait_for_connection` is set, waits until the client is connected.
 fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
-    let builder = invocation
-        .connect
-        .credentials()?
-        .client(&invocation.server)
-        .session_timeout(invocation.timeout)
-        .connect_timeout(invocation.timeout)
-        .allow_read_only(invocation.read_only)
-        .listener(move |event| listener.show_event(event));
+    let builder = invocation.client(&invocation.server)?.listener(move |event| {
+        if !input::deliver(Input::Event(event.clone())) {
+            listener.show_event(event);
+        }
+    });
     Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
 }
 

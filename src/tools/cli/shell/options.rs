@@ -52,7 +52,8 @@ impl Parsed {
                 let value = match (spec.has_value, attached) {
                     (true, Some(value)) => value,
                     (true, None) => {
-                        let looks_like_value = |next: &&String| !next.starts_with('-') || next.parse::<f64>().is_ok();
+                        let looks_like_value =
+                            |next: &&String| !next.starts_with('-') || *next == "-" || next.parse::<f64>().is_ok();
                         let next = line.next().filter(looks_like_value);
                         next.ok_or_else(|| format!("Missing argument for option: {name}"))?.clone()
                     }
@@ -88,6 +89,11 @@ impl Parsed {
         Ok(())
     }
 
+    /// The positional arguments of a command that takes no further ones. The caller has checked that none is missing.
+    pub(super) fn exactly<const N: usize>(&self) -> Result<&[String; N], String> {
+        self.words[..].try_into().map_err(|_| unexpected(&self.words[N]))
+    }
+
     /// Whether the option was given.
     pub(super) fn has(&self, name: &str) -> bool {
         self.value(name).is_some()
@@ -102,6 +108,10 @@ impl Parsed {
             .map(|text| text.parse().map_err(|_| format!("-{name} must be followed by a number, not by {text:?}")))
             .transpose()
     }
+}
+
+pub(super) fn unexpected(word: &str) -> String {
+    format!("Unexpected argument: {word}. Put quotes around a text with spaces.")
 }
 
 fn find(specs: &'static [OptionSpec], name: &str) -> Option<&'static OptionSpec> {

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use serde_json::{Value, json};
 use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::stat::Stat;
 use zoo_runtime::admin::java_date;
-use zoo_runtime::client::{ConnectionState, Event, EventType};
+use zoo_runtime::client::{ConnectionState, Event, EventType, WatchEvent};
 
 /// Formats a stat with one field per line, without a trailing newline.
 pub(super) fn stat(stat: &Stat) -> String {
@@ -48,8 +49,14 @@ pub(super) fn perms(perms: Perms) -> String {
     LETTERS.iter().filter(|(_, bit)| perms.intersects(*bit)).map(|(letter, _)| letter).collect()
 }
 
-/// Parses `scheme:id:perms,...`. As in zkCli, malformed entries and unknown letters are reported and skipped. The
-/// server rejects the ACL if it ends up empty.
+/// The reverse of [`perms`]. The error is the first unknown letter.
+pub(super) fn parse_perms(letters: &str) -> Result<Perms, char> {
+    letters.chars().try_fold(Perms(0), |all, letter| {
+        LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| Perms(all.0 | bit.0)).ok_or(letter)
+    })
+}
+
+/// Parses `scheme:id:perms,...`. Malformed entries are reported in zkCli's words, and skipped.
 pub(super) fn parse_acl(text: &str, mut print_error: impl FnMut(String)) -> Vec<Acl<'static>> {
     let mut entries = Vec::new();
     for entry in text.split(',') {
@@ -58,14 +65,10 @@ pub(super) fn parse_acl(text: &str, mut print_error: impl FnMut(String)) -> Vec<
             print_error(format!("{entry} does not have the form scheme:id:perm"));
             continue;
         };
-        let mut bits = 0;
-        for letter in letters.chars() {
-            match LETTERS.iter().find(|(known, _)| *known == letter) {
-                Some((_, bit)) => bits |= bit.0,
-                None => print_error(format!("Unknown perm type: {letter}")),
-            }
+        match parse_perms(letters) {
+            Ok(perms) => entries.push(Acl { perms, id: Id::new(scheme.to_owned(), id.to_owned()) }),
+            Err(letter) => print_error(format!("Unknown perm type: {letter}")),
         }
-        entries.push(Acl { perms: Perms(bits), id: Id::new(scheme.to_owned(), id.to_owned()) });
     }
     entries
 }
@@ -110,6 +113,11 @@ pub(super) fn event(event: &Event) -> String {
     format!("WatchedEvent state:{state} type:{} path:{path}", event_type(kind))
 }
 
+pub(super) fn event_json(event: &WatchEvent) -> Value {
+    let zxid = event.zxid.map(|zxid| format!("0x{:x}", zxid.0));
+    json!({ "event": event_type(event.kind), "path": event.path, "zxid": zxid })
+}
+
 /// The name of `kind` in Apache's `EventType` enum. Our variants have the same names.
 pub(super) fn event_type(kind: EventType) -> String {
     format!("{kind:?}")
@@ -135,7 +143,7 @@ mod tests {
         let mut complaints = Vec::new();
         let entries =
             parse_acl("world:anyone:cdrwa,ip:127.0.0.1:r,digest:u:Jq7=:wx,bogus", |line| complaints.push(line));
-        assert_eq!(acl(&entries), "'world,'anyone\n: cdrwa\n'ip,'127.0.0.1\n: r\n'digest,'u:Jq7=\n: w");
+        assert_eq!(acl(&entries), "'world,'anyone\n: cdrwa\n'ip,'127.0.0.1\n: r");
         assert_eq!(complaints, ["Unknown perm type: x", "bogus does not have the form scheme:id:perm"]);
     }
 

@@ -11,7 +11,6 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use serde_json::json;
 use zoo_runtime::client::Event;
 
 use super::print;
@@ -80,8 +79,16 @@ impl Screen {
 
     /// Prints a command's answer, or one part of a long answer.
     pub(super) fn answer(&self, text: &[u8]) {
+        self.try_answer(text);
+    }
+
+    /// Like [`Self::answer`]. Returns `false` if nobody reads the output anymore.
+    pub(super) fn try_answer(&self, text: &[u8]) -> bool {
         let mut out = lock(&self.out);
-        note_output(out.write_all(text).and_then(|()| out.flush()));
+        let written = out.write_all(text).and_then(|()| out.flush());
+        let is_written = written.is_ok();
+        note_output(written);
+        is_written
     }
 
     /// Prints an error message to standard error.
@@ -112,10 +119,7 @@ impl Screen {
         }
         let is_answer = matches!(event, Event::Watch(_));
         let text = match (self.form, event) {
-            (Form::Json, Event::Watch(event)) => {
-                let zxid = event.zxid.map(|zxid| format!("0x{:x}", zxid.0));
-                json!({ "event": print::event_type(event.kind), "path": event.path, "zxid": zxid }).to_string()
-            }
+            (Form::Json, Event::Watch(event)) => print::event_json(event).to_string(),
             _ => format!("\nWATCHER::\n\n{}", print::event(event)),
         };
         let edited = lock(&self.edited);

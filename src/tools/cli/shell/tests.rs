@@ -39,7 +39,7 @@ fn shell(form: Form) -> (Shell, Text, Text) {
 fn error_messages_match_zkcli() {
     let (mut shell, out, err) = shell(Form::Text);
     for (line, complaint) in [
-        ("create", "create [-s] [-e] [-c] [-i] [-t ttl] path [data] [acl]\n"),
+        ("create", "create [-s] [-e] [-c] [-i] [-p] [-t ttl] path [data|-f file] [acl]\n"),
         ("create a", "Path must start with / character\n"),
         ("create -e -c /x", "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.\n"),
         ("create -t 0 /x", "ttl must be positive and cannot be larger than: 1099511627775\n"),
@@ -62,7 +62,7 @@ fn error_messages_match_zkcli() {
     ] {
         shell.take_line(line);
         assert_eq!(err.take(), complaint, "{line}");
-        assert_eq!(shell.last, Ending::Failed, "{line}");
+        assert_eq!(shell.last, 1, "{line}");
     }
     assert_eq!(out.take(), "");
 }
@@ -90,7 +90,7 @@ fn history_and_redo() {
 fn unknown_command_prints_the_list_of_commands() {
     let (mut shell, _, err) = shell(Form::Text);
     shell.take_line("foo");
-    assert_eq!(shell.last, Ending::Unknown);
+    assert_eq!(shell.last, EXIT_UNKNOWN);
     let complaint = err.take();
     assert!(complaint.ends_with("\nCommand not found foo\n"), "{complaint}");
     for command in COMMANDS {
@@ -130,5 +130,22 @@ fn every_command_writes_one_json_object() {
     ] {
         shell.take_line(line);
         assert_eq!(out.take(), format!("{object}\n"), "{line}");
+    }
+}
+
+#[test]
+fn every_command_explains_each_of_its_options() {
+    let (mut shell, out, _) = shell(Form::Text);
+    for name in commands::command_names() {
+        shell.take_line(&format!("{name} --help"));
+        let text = out.take();
+        shell.take_line(&format!("help {name}"));
+        assert_eq!((shell.last, &out.take()), (0, &text), "{name}");
+        let (syntax, explanation) = text.split_once("\n\n").expect("two parts");
+        let options =
+            syntax.split([' ', '[', ']', '|']).filter(|word| word.starts_with('-') && word.len() > 1 && *word != "--");
+        for option in options.filter(|_| name != "delquota") {
+            assert!(explanation.contains(option), "{name} {option}");
+        }
     }
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use sha2::{Digest, Sha256};
 use zoo_core::time::Instant;
+use zoo_runtime::tls::certificate::Certificate;
 use zoo_runtime::tls::revocation::{Request, Revocation};
 
 use crate::config::stores;
@@ -31,11 +32,20 @@ struct Download {
     next: Option<Instant>,
     /// The hash of the list that the last attempt has loaded, or why it has failed. The log reports each change.
     outcome: Option<Result<[u8; 32], String>>,
+    /// From when on the failures count. A web server may be away for a moment.
+    lost_at: Option<Instant>,
 }
 
 impl Lists {
     pub(super) fn new(port: &'static str, revocation: Arc<Revocation>) -> Self {
         Self { port, revocation, known: BTreeMap::new() }
+    }
+
+    /// Whether a list that these chains name keeps failing to load. The server has it only in memory then.
+    pub(super) fn is_lost(&self, chains: &[Vec<CertificateDer<'_>>], now: Instant) -> bool {
+        let own: Vec<_> = chains.iter().flatten().flat_map(|certificate| Certificate::parse(certificate)).collect();
+        let mut lost = self.known.iter().filter(|(_, download)| download.lost_at.is_some_and(|at| at <= now));
+        lost.any(|(request, _)| own.iter().any(|own| own.distribution_points == request.urls))
     }
 
     /// Downloads the lists that are new or due. This blocks.
@@ -65,6 +75,8 @@ impl Download {
         }
         let is_local = urls.iter().all(|url| url.starts_with("file:"));
         self.next = Some(now + if is_local || outcome.is_err() { RETRY_INTERVAL } else { REFRESH_INTERVAL });
+        let patience = if is_local { RETRY_INTERVAL } else { REFRESH_INTERVAL } * 2;
+        self.lost_at = outcome.is_err().then(|| self.lost_at.unwrap_or(now + patience));
         self.outcome = Some(outcome);
     }
 }

@@ -56,7 +56,7 @@ impl Reloader {
     fn adopt_unless_worse(&mut self) {
         let (Some(waiting), port) = (&self.waiting, self.source.port.name) else { return };
         let refusal = match waiting {
-            Ok(newer) => self.source.judge(newer).worse_than(&self.source.judge(&self.current)).map(str::to_owned),
+            Ok(newer) => self.source.refusal(newer, &self.current),
             Err(error) => Some(error.clone()),
         };
         if let Some(error) = refusal.as_ref().filter(|_| refusal != self.refusal) {
@@ -97,6 +97,7 @@ impl Credential for Reloader {
         let Loaded { acceptor, trust, .. } = &self.current;
         let list = trust.as_ref().and_then(|trust| trust.first_list_to_expire(&acceptor.own_chains()));
         CredentialStatus {
+            is_list_lost: self.lists.as_ref().is_some_and(|lists| lists.is_lost(&acceptor.own_chains(), now)),
             certificate: Some(acceptor.expiry()),
             list: list.map(|(from, until)| Validity { from, until }),
             ticket: None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 use zoo_runtime::rt::resolver;
 use zoo_runtime::tls::revocation::Revocation;
-use zoo_runtime::tls::trust::{Trust, Trusted, own_problem};
+use zoo_runtime::tls::trust::{Peers, Trust, Trusted, own_problem};
 use zoo_runtime::tls::{Acceptor, ClientAuth, Connector, HostNames, Keys, Names, Protocol, TlsError};
 
 use super::store::StoreSettings;
@@ -59,7 +59,7 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// The problem, if this verdict is worse than `other`.
-    pub(super) fn worse_than(&self, other: &Self) -> Option<&str> {
+    fn worse_than(&self, other: &Self) -> Option<&str> {
         match (self, other) {
             (Self::Doubtful(problem), Self::Accepted)
             | (Self::Rejected(problem), Self::Accepted | Self::Doubtful(_)) => Some(problem),
@@ -93,6 +93,8 @@ pub(super) struct Loaded {
     pub(super) trust: Option<Arc<Trust>>,
     /// What is wrong with the names in the certificates.
     wrong_names: Option<String>,
+    /// Why no handshake can begin.
+    mismatch: Option<String>,
     /// Why some of several keys cannot be used.
     pub(super) unused_keys: Vec<TlsError>,
 }
@@ -125,7 +127,10 @@ impl Source {
             self.port.dials.then(|| Connector::new(Some(keys), trusted.clone(), HostNames::Ignored, protocols, suites));
         let (acceptor, connector) = (acceptor.map_err(refuse)?, connector.transpose().map_err(refuse)?);
         let trust = (!trusted.certificates.is_empty()).then(|| Trust::of(trusted)).flatten().map(Arc::new);
-        Ok(Loaded { wrong_names: self.wrong_names(&acceptor), acceptor, connector, trust, unused_keys })
+        let mismatch = acceptor.twin().and_then(|twin| twin.mismatch_with(&acceptor));
+        let mismatch =
+            mismatch.map(|error| format!("the key suits none of the port's cipher suites and protocols: {error}"));
+        Ok(Loaded { wrong_names: self.wrong_names(&acceptor), mismatch, acceptor, connector, trust, unused_keys })
     }
 
     fn wrong_names(&self, acceptor: &Acceptor) -> Option<String> {
@@ -140,9 +145,13 @@ impl Source {
 
     /// Verifies the server's certificates now. Members have the same settings, so their verifier is this server's own.
     pub(super) fn judge(&self, loaded: &Loaded) -> Verdict {
-        let (members, chains) = (loaded.trust.as_deref().filter(|_| self.port.dials), loaded.acceptor.own_chains());
+        if let Some(problem) = &loaded.mismatch {
+            return Verdict::Rejected(problem.clone());
+        }
+        let (trust, chains) = (loaded.trust.as_deref(), loaded.acceptor.own_chains());
         let is_client = self.client_auth != ClientAuth::None;
-        let problems: Vec<_> = chains.iter().filter_map(|chain| own_problem(chain, members, is_client)).collect();
+        let peers = if self.port.dials { Peers::Members { is_client } } else { Peers::Clients };
+        let problems: Vec<_> = chains.iter().filter_map(|chain| own_problem(chain, trust, peers)).collect();
         // With several keys, a peer may choose one that works.
         let is_certain = problems.len() == chains.len() && problems.iter().all(|problem| problem.is_certain);
         match problems.into_iter().next().map(|problem| problem.text).or_else(|| loaded.wrong_names.clone()) {
@@ -150,6 +159,24 @@ impl Source {
             Some(problem) if is_certain => Verdict::Rejected(problem),
             Some(problem) => Verdict::Doubtful(problem),
         }
+    }
+
+    /// Why `newer` must not replace `current`. The server does not know the names that its clients use, but a certificate
+    /// with none of the old ones is probably another's.
+    pub(super) fn refusal(&self, newer: &Loaded, current: &Loaded) -> Option<String> {
+        let (verdict, before) = (self.judge(newer), self.judge(current));
+        let names = |loaded: &Loaded| -> Vec<_> {
+            loaded.acceptor.own_chains().iter().filter_map(|chain| Names::of(chain.first()?)).collect()
+        };
+        let (new, old) = (names(newer), names(current));
+        let is_foreign = !self.port.dials && !new.iter().any(|new| old.iter().any(|old| new.overlaps(old)));
+        let verdict = match (verdict, new.first().zip(old.first())) {
+            (Verdict::Accepted, Some((new, old))) if is_foreign => {
+                Verdict::Doubtful(format!("the new certificate is for {new}, not for {old}; a restart would load it"))
+            }
+            (verdict, _) => verdict,
+        };
+        verdict.worse_than(&before).map(str::to_owned)
     }
 
     fn trusted(&self) -> Result<Trusted, ConfigError> {

@@ -17,6 +17,7 @@ use zoo_runtime::monitor::{ListQuery, ListResult};
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::Unavailable;
 
+use super::others::ask_others;
 use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};
 use super::report::parse_hex;
@@ -66,8 +67,7 @@ pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
 /// Handles `GET session?id=&list=&filter=&offset=`. By default, it lists the ephemeral znodes of one session. With
 /// `list=watches`, it lists the session's watches instead.
 pub(super) async fn session(context: &Context, request: &Request) -> Reply {
-    let id = parameter(request, "id").and_then(|id| parse_hex(&id)).filter(|id| *id != 0).map(SessionId);
-    let (id, paging) = (id.ok_or_else(|| Failure::invalid("The session id is not valid."))?, Paging::of(request));
+    let (id, paging) = (session_id(request)?, Paging::of(request));
     if parameter(request, "list").as_deref() == Some("watches") {
         return list(context, ListQuery::WatchesOf(id), move |result, _| {
             let paths = result.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
@@ -81,6 +81,40 @@ pub(super) async fn session(context: &Context, request: &Request) -> Reply {
         Ok(ok(&paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }))))
     });
     page.await?
+}
+
+fn session_id(request: &Request) -> Result<SessionId, Failure> {
+    let id = parameter(request, "id").and_then(|id| parse_hex(&id)).filter(|id| *id != 0).map(SessionId);
+    id.ok_or_else(|| Failure::invalid("The session id is not valid."))
+}
+
+/// `GET owner?id=`: the address of a session's client, and its member. Both are null if no member that answers has the
+/// connection. `silent` then lists the others. With `local`, only this server is asked.
+pub(super) async fn owner(context: &Context, request: &Request) -> Reply {
+    let id = session_id(request)?;
+    let own = query(context, ListQuery::Connections, move |result, _| {
+        let mut all = result.connections.iter().map(|(connection, _)| connection);
+        match all.find(|connection| connection.session.as_ref().is_some_and(|session| session.id == id)) {
+            None if result.is_partial => Err(TooLarge),
+            found => Ok(found.map(|connection| connection.peer)),
+        }
+    });
+    let (own, member) = (own.await?, context.inspector()?.health().id);
+    let (found, silent) = if own.is_some() || parameter(request, "local").is_some() {
+        (own.map(|address| (member, address)), Vec::new())
+    } else {
+        let parse = |member, text: &str| {
+            let address = serde_json::from_str::<Value>(text).ok()?.get("address")?.as_str().map(str::parse);
+            Some(address.transpose().ok()?.map(|address| (Some(member), address)))
+        };
+        let (answers, silent) = ask_others(context, format!("/console/api/owner?local=1&id={id}"), parse).await?;
+        (answers.into_iter().flatten().next(), silent)
+    };
+    Ok(ok(&json!({
+        "address": found.map(|(_, address)| address.to_string()),
+        "member": found.and_then(|(member, _)| member).map(|id| id.0.to_string()),
+        "silent": silent.iter().map(|id| id.0.to_string()).collect::<Vec<_>>(),
+    })))
 }
 
 /// `GET watches?filter=&offset=`: the watched paths, those with the most watches first.
@@ -106,13 +140,21 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
     page
 }
 
-/// Collects a listing from the shards, then renders the result on a worker thread. Only one list query runs at a time,
-/// so this function first waits for earlier list queries.
 async fn list(
     context: &Context,
-    query: ListQuery,
+    wanted: ListQuery,
     render: impl FnOnce(ListResult, &View) -> Result<Value, TooLarge> + Send + 'static,
 ) -> Reply {
+    Ok(query(context, wanted, |result, tree| render(result, tree).map(|value| ok(&value))).await?)
+}
+
+/// Collects a listing from the shards, then renders the result on a worker thread. Only one list query runs at a time,
+/// so this function first waits for earlier list queries.
+async fn query<T: Send + 'static>(
+    context: &Context,
+    query: ListQuery,
+    render: impl FnOnce(ListResult, &View) -> Result<T, TooLarge> + Send + 'static,
+) -> Result<T, Unavailable> {
     let guard = context.console.list_queries.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
@@ -124,13 +166,13 @@ async fn list(
             let result = inspector.list(&query).await?;
             let reports = inspector.gather(TREE_ONLY).await?;
             let worker = tokio::task::spawn_blocking(move || render(result, &reports.finish().version));
-            Ok(ok(&worker.await.map_err(|_| Unavailable::Failed)??))
+            Ok(worker.await.map_err(|_| Unavailable::Failed)??)
         };
         drop(reply.send(timeout(LIST_QUERY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
         sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX)).await;
         drop(guard);
     });
-    Ok(answer.await.unwrap_or(Err(Unavailable::Stopping))?)
+    answer.await.unwrap_or(Err(Unavailable::Stopping))
 }
 
 fn rows(result: &mut ListResult, tree: &View) -> Result<Vec<Row>, TooLarge> {

@@ -12,7 +12,7 @@
 //! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
 //! | `ensemble` | combines all evidence into the state of each member |
 //! | `overview` | the response that the page polls |
-//! | `others` | the load of the other members |
+//! | `others` | the load and the clients of the other members |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
 //! | `origin`, `access`, `logins` | reject cross-site requests; apply the rules of the client ports; store logins |
 //! | `tree`, `edit` | read znodes and quotas; write through a client connection |
@@ -75,6 +75,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("member") => overview::member(context).await,
         Some("members") => overview::targets(context).await,
         Some("sessions") => clients::sessions(context, &request).await,
+        Some("owner") => clients::owner(context, &request).await,
         Some("session" | "watches")
             if let Err(failure) = authorize_paths(context, peer, request.headers(), Vec::new()) =>
         {
@@ -85,6 +86,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("identity") => access::identity(context, peer, &request),
         Some("znode") => tree::znode(context, peer, &request).await,
         Some("children") => tree::children(context, peer, &request).await,
+        Some("search") => tree::search(context, peer, &request).await,
         Some("quotas") => tree::quotas(context, peer, &request).await,
         Some(_) => Err(Failure::new(StatusCode::NOT_FOUND, "NOT_FOUND", "The console has no such endpoint.")),
     };

@@ -34,6 +34,6 @@ pub struct Policy {
 pub enum Endpoint {
     /// A plaintext client port, which answers `srvr`.
     Client(HostPort),
-    /// The admin port of a `zoo-server`, with plain HTTP.
+    /// The admin port of a `zoo-server`, with HTTPS if this server requires it.
     Admin(HostPort),
 }

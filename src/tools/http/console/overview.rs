@@ -16,6 +16,7 @@ use zoo_runtime::rt::clock;
 use super::ensemble::{Evidence, MemberState, style};
 use super::history::{Range, Sample};
 use super::peers::{OwnPorts, Target};
+use super::probe::admin_tls;
 use super::reply::{Failure, Reply, ok};
 use super::report::{Learner, Presence, Report};
 use super::sampler;
@@ -59,6 +60,7 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
         "verdict": verdict(&members, summary.ensemble.as_ref().map(|(_, membership)| membership)),
         "server": server(summary),
         "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
+        "adminPort": context.options.admin.as_ref().map(|admin| admin.address.port()),
         "events": history.events(),
     });
     Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
@@ -109,7 +111,7 @@ async fn members(
     for member in membership.members.values().filter(|member| member.id != own_id) {
         let mut target = target(context, sample, member, membership);
         target.election.take_if(|_| report.contacts.contains(&member.id));
-        probes.extend(peers.probe(member.id, target, evidence.committed()));
+        probes.extend(peers.probe(member.id, target, admin_tls(context), evidence.committed()));
     }
     let all_ended = async {
         for probe in probes {

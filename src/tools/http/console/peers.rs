@@ -13,6 +13,7 @@ use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::{HostPort, Member, Membership};
 use zoo_core::time::Instant;
 use zoo_runtime::rt::clock;
+use zoo_runtime::tls::Connector;
 
 use super::options::Endpoint;
 use super::probe::{self, ProbeError};
@@ -125,7 +126,13 @@ impl Peers {
 
     /// Starts a probe of member `id`. Does nothing if the previous probe is still running, or began less than
     /// `PROBE_PERIOD` ago.
-    pub(super) fn probe(&self, id: ServerId, target: Target, committed: Zxid) -> Option<JoinHandle<()>> {
+    pub(super) fn probe(
+        &self,
+        id: ServerId,
+        target: Target,
+        tls: Option<Connector>,
+        committed: Zxid,
+    ) -> Option<JoinHandle<()>> {
         let mut slots = self.slots();
         let slot = slots.entry(id).or_default();
         if slot.is_running || slot.since.is_some_and(|since| clock::now().since(since) < PROBE_PERIOD) {
@@ -135,7 +142,7 @@ impl Peers {
         let previous = slot.last.as_ref().map_or(ProbeOutcome::Nothing, |(_, probed)| probed.outcome.clone());
         let peers = self.clone();
         Some(tokio::spawn(async move {
-            let outcome = examine(id, target, previous).await;
+            let outcome = examine(id, target, tls.as_ref(), previous).await;
             let mut slots = peers.slots();
             let slot = slots.entry(id).or_default();
             (slot.is_running, slot.last) = (false, Some((clock::now(), Probed { outcome, committed })));
@@ -147,10 +154,10 @@ impl Peers {
     }
 }
 
-async fn examine(id: ServerId, target: Target, previous: ProbeOutcome) -> ProbeOutcome {
+async fn examine(id: ServerId, target: Target, tls: Option<&Connector>, previous: ProbeOutcome) -> ProbeOutcome {
     let ask = async |endpoint: Option<Endpoint>| {
         let endpoint = endpoint.ok_or(ProbeError::Unintelligible)?;
-        let report = probe::ask(&endpoint).await?;
+        let report = probe::ask(&endpoint, tls).await?;
         let is_other = report.id().is_some_and(|reported| reported != id);
         if is_other { Err(ProbeError::Unintelligible) } else { Ok(ProbeOutcome::Answered(Box::new(report), endpoint)) }
     };

@@ -4,15 +4,19 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 use zoo_core::quorum::HostPort;
 use zoo_runtime::rt::{limits, resolver};
+use zoo_runtime::tls::Connector;
 
 use super::options::Endpoint;
 use super::report::Report;
+use crate::http::context::Context;
+use crate::http::options::Transport;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -33,19 +37,33 @@ pub(super) enum ProbeError {
     Unintelligible,
 }
 
-/// Requests a status report from the member at `endpoint`.
-pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, ProbeError> {
+/// How to reach the other members' admin ports. They probably require HTTPS if this server's does.
+pub(super) fn admin_tls(context: &Context) -> Option<Connector> {
+    match &context.options.admin.as_ref()?.transport {
+        Transport::Secure(acceptor) => acceptor.twin(),
+        Transport::Plain | Transport::Unified(_) => None,
+    }
+}
+
+/// Requests a status report from the member at `endpoint`. `tls` is for an admin port.
+pub(super) async fn ask(endpoint: &Endpoint, tls: Option<&Connector>) -> Result<Report, ProbeError> {
     let report = match endpoint {
-        Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr", RESPONSE_BYTES_MAX).await?),
-        Endpoint::Admin(address) => Report::parse(&get(address, "/console/api/member", RESPONSE_BYTES_MAX).await?),
+        Endpoint::Client(address) => Report::from_srvr(&exchange(address, None, "srvr", RESPONSE_BYTES_MAX).await?),
+        Endpoint::Admin(address) => Report::parse(&get(address, tls, "/console/api/member", RESPONSE_BYTES_MAX).await?),
     };
     report.ok_or(ProbeError::Unintelligible)
 }
 
 /// The body of an admin port's response. HTTP/1.0 makes the member send it without chunked encoding, and then close the
 /// connection.
-pub(super) async fn get(address: &HostPort, path: &str, bytes_max: u64) -> Result<String, ProbeError> {
-    let response = exchange(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"), bytes_max).await?;
+pub(super) async fn get(
+    address: &HostPort,
+    tls: Option<&Connector>,
+    path: &str,
+    bytes_max: u64,
+) -> Result<String, ProbeError> {
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    let response = exchange(address, tls, &request, bytes_max).await?;
     Ok(response.split_once("\r\n\r\n").ok_or(ProbeError::Unintelligible)?.1.to_owned())
 }
 
@@ -59,12 +77,26 @@ pub(super) async fn connect(address: &HostPort) -> Result<TcpStream, ProbeError>
     }
 }
 
-async fn exchange(address: &HostPort, request: &str, bytes_max: u64) -> Result<String, ProbeError> {
-    let mut stream = connect(address).await?;
-    let mut response = Vec::new();
-    let talk = async {
+async fn exchange(
+    address: &HostPort,
+    tls: Option<&Connector>,
+    request: &str,
+    bytes_max: u64,
+) -> Result<String, ProbeError> {
+    async fn talk(
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        request: &str,
+        max: u64,
+        out: &mut Vec<u8>,
+    ) -> io::Result<usize> {
         stream.write_all(request.as_bytes()).await?;
-        stream.take(bytes_max).read_to_end(&mut response).await
+        stream.take(max).read_to_end(out).await
+    }
+    let (stream, mut response) = (connect(address).await?, Vec::new());
+    let talk = async {
+        let Some(tls) = tls else { return talk(stream, request, bytes_max, &mut response).await };
+        let stream = TlsConnector::from(tls.config()).connect(stream.peer_addr()?.ip().into(), stream).await?;
+        talk(stream, request, bytes_max, &mut response).await
     };
     // Ignore I/O errors: a TCP reset after the response is harmless, and an incomplete response fails to parse later.
     let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| ProbeError::Silent)?;

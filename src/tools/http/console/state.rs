@@ -20,8 +20,8 @@ pub(in crate::http) struct Console {
     pub(super) logins: Mutex<Logins>,
     /// Makes the queries for sessions and watches run one at a time, which bounds their memory and their cost.
     pub(super) list_queries: Arc<Queue<()>>,
-    /// Makes the requests for the other members' load run one at a time.
-    pub(super) other_tops: Arc<Queue<()>>,
+    /// Makes the requests to the other members run one at a time.
+    pub(super) other_queries: Arc<Queue<()>>,
     /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
 }

@@ -3,6 +3,9 @@
 //! A worker thread reads an immutable version of the tree, so even a znode with millions of children costs the shards
 //! nothing. The permissions are those of `getData`, `getChildren` and `getACL` in `pipeline::read`.
 
+use std::iter;
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -15,6 +18,7 @@ use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_runtime::admin::health::State;
 use zoo_runtime::monitor::listings::Reservation;
+use zoo_runtime::rt::clock;
 
 use super::access;
 use super::clients::TREE_ONLY;
@@ -22,6 +26,10 @@ use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
+
+/// The limits of a search. All other reads of the tree wait for it.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+const MATCHES_MAX: usize = 10_000;
 
 /// A view of the tree that is limited to what one user may read.
 struct Reader<'a> {
@@ -107,6 +115,32 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
             json!({ "name": shortened(name), "kind": child.map(kind), "children": child.map(Znode::num_children) })
         };
         Ok(paging.page(reservation.collect(names)?, Ord::cmp, row))
+    })
+    .await
+}
+
+/// `GET search?path=&filter=&offset=`: the znodes below `path` whose names contain the filter. It finds those that the
+/// user could reach by listing children.
+pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    let (path, paging) = (path_of(request)?, Paging::of(request));
+    read(context, peer, request, move |reader, reservation| {
+        let (mut open, begun) = (vec![reader.find(&path, Perms::READ)?.child_paths()], clock::now());
+        let below = iter::from_fn(|| {
+            let path = loop {
+                match open.last_mut()?.next() {
+                    Some(path) => break path,
+                    None => drop(open.pop()),
+                }
+            };
+            open.extend(reader.find(path, Perms::READ).map(Znode::child_paths));
+            Some(path)
+        });
+        let in_time = below.take_while(|_| clock::now().since(begun) < SEARCH_TIME_MAX);
+        let is_match = |path: &&str| path.rsplit('/').next().is_some_and(|name| name.contains(&paging.filter));
+        let paths = reservation.collect(in_time.filter(is_match).take(MATCHES_MAX))?;
+        let mut page = paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }));
+        page["isPartial"] = (!open.is_empty()).into();
+        Ok(page)
     })
     .await
 }

@@ -1,30 +1,16 @@
 //! Makes the changes of a plan, while other clients keep working.
 //!
-//! A new znode and its counter come in one `multi`, so that no producer draws an old number in between. A leader of ours
-//! takes the counter from that request (`pipeline::COUNTING_CHILD`). Under Apache's leader, the counter is then counted up.
+//! A new znode and its counter come in one `multi`, so that no producer draws an old number in between.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 
-use zoo_core::pipeline::COUNTING_CHILD;
 use zoo_core::tree::ephemeral_type::OwnerKind;
 use zoo_core::tree::{View, Znode};
 use zoo_runtime::client::{Client, CreateMode, Error, ErrorCode, ErrorKind, Op, Stat};
 
 use super::plan::{self, Action, Change, Plan, SMALL_DATA_MAX};
-use crate::cli::backup::common::ProgressLine;
-
-/// The limits of one `multi`. Small ones delay no other client, and stay far below `jute.maxbuffer`.
-const BATCH_CHANGES_MAX: usize = 1000;
-const BATCH_BYTES_MAX: usize = 64 << 10;
-
-/// The bytes of a `create` and a `delete` in a `multi`, without their paths.
-const COUNTING_BYTES: usize = 75;
-
-/// The number of `multi`s in flight while a counter is counted up.
-const IN_FLIGHT_MAX: usize = 4;
-
-/// A counter is not counted up by more than this. It would take an hour or more, and write 10 GB of log.
-const COUNTED_MAX: i32 = 100_000_000;
+use crate::cli::copy::{self, BATCH_BYTES_MAX, BATCH_CHANGES_MAX, COUNTING_BYTES, counting, counting_child};
+use crate::cli::progress::ProgressLine;
 
 /// How often a write is sent. A change of the leader cuts the connection.
 const TRIES_MAX: usize = 5;
@@ -48,10 +34,7 @@ impl Refusal {
         match self {
             Self::Request(error) => error.to_string(),
             Self::Counter(path, Some(error)) => format!("the counter of {path} is too low: {error}"),
-            Self::Counter(path, None) => format!(
-                "the counter of {path} is too low by more than {COUNTED_MAX}; that needs ADMIN on the znode, and a leader \
-                 that is not Apache's"
-            ),
+            Self::Counter(path, None) => copy::counter_too_low(path),
         }
     }
 }
@@ -78,15 +61,6 @@ fn mode_of(znode: &Znode) -> CreateMode {
         None if znode.kind() == OwnerKind::Container => CreateMode::Container,
         None => CreateMode::Persistent,
     }
-}
-
-fn counting_child(parent: &str) -> String {
-    format!("{}/{COUNTING_CHILD}", parent.trim_end_matches('/'))
-}
-
-/// The operations that raise a counter: to the decimal number `value` if the leader can, and otherwise by one.
-fn counting<'a>(child: &'a str, value: &'a str) -> [Op<'a>; 2] {
-    [Op::create(child, value), Op::delete(child, None)]
 }
 
 /// Repeats `write` while the connection gets lost. Its argument counts the tries.
@@ -142,7 +116,7 @@ impl Writer<'_> {
             }
             if let Some(to) = change.counter() {
                 let path = &**change.znode.path();
-                match retried(|_| self.raise_counter(path, to)) {
+                match retried(|_| copy::raise_counter(self.client, path, to)) {
                     Ok(true) => {}
                     // The new ACL hides the stat, and only a leader that takes the counter ignores that ACL.
                     Err(error) if is_made && error.code() == Some(ErrorCode::NO_AUTH) => {}
@@ -232,45 +206,11 @@ impl Writer<'_> {
     fn is_made(&self, &Change { znode, action }: &Change<'_>) -> Result<bool, Error> {
         let (path, acl) = (znode.path(), plan::writable_acl(self.archived, znode));
         let has_data = || Ok(self.client.get(path)?.0 == znode.data().unwrap_or_default());
-        let has_acl = || Ok::<_, Error>(plan::is_same_acl(&self.client.get_acl(path)?.0, &acl));
+        let has_acl = || Ok::<_, Error>(copy::is_same_acl(&self.client.get_acl(path)?.0, &acl));
         match action {
             Action::Create { .. } => Ok(has_data()? && has_acl()?),
             Action::SetData(_) => has_data(),
             Action::SetAcl(_) | Action::RaiseCounter(_) => has_acl(),
         }
-    }
-
-    /// Raises a counter unless it is high enough. Returns `false` if that would take too long.
-    fn raise_counter(&self, path: &str, to: i32) -> Result<bool, Error> {
-        // A container may be gone already.
-        let left = || {
-            let stat = self.client.exists(path)?;
-            Ok::<_, Error>(stat.map_or(0, |stat| to.saturating_sub(plan::counter_of(&stat)).max(0)))
-        };
-        let child = counting_child(path);
-        if left()? == 0 {
-            return Ok(true);
-        }
-        self.client.multi(&counting(&child, &to.to_string()))?;
-        match left()? {
-            left if left > COUNTED_MAX => Ok(false),
-            left => self.count_up(&child, left as usize).map(|()| true),
-        }
-    }
-
-    fn count_up(&self, child: &str, mut left: usize) -> Result<(), Error> {
-        let steps_max = (BATCH_BYTES_MAX / (COUNTING_BYTES + 2 * child.len())).clamp(1, left.max(1));
-        let ops: Vec<_> = (0..steps_max).flat_map(|_| counting(child, "")).collect();
-        let (mut line, mut in_flight) = (ProgressLine::new(), VecDeque::new());
-        while left > 0 {
-            let steps = left.min(steps_max);
-            in_flight.push_back(self.client.submit_multi(&ops[..2 * steps])?);
-            left -= steps;
-            if in_flight.len() == IN_FLIGHT_MAX {
-                in_flight.pop_front().map(|multi| multi.wait()).transpose()?;
-            }
-            line.show(|| format!("raising the counter with {child}: {left} to go"));
-        }
-        in_flight.into_iter().try_for_each(|multi| multi.wait().map(drop))
     }
 }

@@ -7,7 +7,8 @@ use zoo_core::tree::{View, Znode};
 use zoo_runtime::client::{Acl, AclList, Client, Error, ErrorCode, ErrorKind, Id, Perms, Stat};
 
 use super::later::Later;
-use crate::cli::backup::common::{ProgressLine, is_within};
+use crate::cli::copy::{counter_of, is_same_acl, is_within};
+use crate::cli::progress::ProgressLine;
 
 /// The number of digits at the end of a sequential znode's name.
 const SEQUENCE_DIGITS: usize = 10;
@@ -132,11 +133,6 @@ pub(super) fn is_reserved(path: &str) -> bool {
     is_within("/zookeeper", path)
 }
 
-/// The number that the next sequential child of a live znode gets. The stat counts creations and deletions together.
-pub(super) const fn counter_of(stat: &Stat) -> i32 {
-    (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
-}
-
 /// A znode's ACL as a client can write it. Old releases have stored entries that match nobody, and no server takes them.
 pub(super) fn writable_acl(archived: &View, znode: &Znode) -> AclList<'static> {
     let list = &archived.acl(znode.acl_id()).list;
@@ -149,16 +145,6 @@ pub(super) fn writable_acl(archived: &View, znode: &Znode) -> AclList<'static> {
         entries.push(Acl { perms: Perms(0), id: Id::anyone() });
     }
     AclList::from_entries(entries.iter())
-}
-
-/// Whether a live ACL is the `wanted` one. A client without ADMIN sees `user:x` in place of each digest.
-pub(super) fn is_same_acl(live: &[Acl<'_>], wanted: &AclList<'_>) -> bool {
-    let is_same_id = |live: &Id<'_>, wanted: &Id<'_>| {
-        let is_masked = |user: &str| wanted.scheme == "digest" && wanted.id.split(':').next() == Some(user);
-        live.scheme == wanted.scheme && (live.id == wanted.id || live.id.strip_suffix(":x").is_some_and(is_masked))
-    };
-    live.len() == wanted.iter().count()
-        && live.iter().zip(wanted.iter()).all(|(live, it)| live.perms == it.perms && is_same_id(&live.id, &it.id))
 }
 
 /// What the servers show of a path.

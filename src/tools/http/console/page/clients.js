@@ -44,9 +44,17 @@ const watchTable = (rows) => table("Watches", [
     ({ title, isNumber: true, cell: (row) => orBlank(row[key]) })),
 ], rows);
 
+/** Tells where a session's client is. */
+async function whereIs(id) {
+  const { address, member, silent } = await api("owner", { id });
+  if (address) return `${address}, on ${model.state?.server.isStandalone || member == null ? "this server" : `server ${member}`}`;
+  return silent.length ? `not connected, or on server ${silent.join(" or ")}, which this server cannot ask` : "not connected";
+}
+
 function sessionView() {
   let id = null;
-  const title = h("span.code");
+  const [title, client] = [h("span.code"), h("p.muted")];
+  const owner = loader(() => whereIs(id), (text, error) => patch(client, `Client: ${text ?? error.message}`));
   const ephemerals = pagedList({
     label: "Filter ephemerals",
     load: (page) => api("session", { ...page, id }),
@@ -60,13 +68,15 @@ function sessionView() {
     nothing: "The session has no watch on this server.",
   });
   const element = h("div.stack", null,
-    h("div.heading", null, h("h2", null, "Session ", title), h("a", { href: link("sessions") }, "All sessions")),
+    h("div.heading", null, h("h2", null, "Session ", title), h("a", { href: link("sessions") }, "All sessions")), client,
     card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, watches.element));
   function open(parameters) {
     id = title.textContent = parameters.get("id");
     [ephemerals, watches].forEach((list) => list.restart());
+    patch(client);
+    owner.reload();
   }
-  return { element, open, update: () => [ephemerals, watches].forEach((list) => list.refresh()) };
+  return { element, open, update: () => [ephemerals, watches, owner].forEach((list) => list.refresh()) };
 }
 
 const watchesView = () =>

@@ -70,7 +70,7 @@ function dataEditor(bytes) {
     }));
   }
   show(bytes, mode);
-  return { element: h("div.field", null, h("div.heading", null, h("span", null, "Data"), modes), area, problem), base64: () => toBase64Url(read()) };
+  return { element: h("div.field", null, h("div.heading", null, h("span", null, "Data"), modes), area, problem), text: () => toText(read()), base64: () => toBase64Url(read()) };
 }
 
 const aclEditor = (text) =>
@@ -108,12 +108,21 @@ function createDialog(parent, done) {
 }
 
 function dataDialog(znode, done) {
-  const [{ version }, data] = [znode.stat, dataEditor(fromBase64(znode.data ?? ""))];
+  const [{ version }, bytes] = [znode.stat, fromBase64(znode.data ?? "")];
+  const data = dataEditor(bytes);
+  let warnedOf = null;
   openDialog({
     title: "Edit data",
     action: "Save",
     content: [subject(znode, `saved only if its version is still ${version}`), data.element],
-    submit: () => edit("set", znode.path, { version, data: data.base64() }).then(() => done(znode.path)),
+    async submit() {
+      if (isJson(toText(bytes)) && !isJson(data.text()) && warnedOf !== data.base64()) {
+        warnedOf = data.base64();
+        throw new Error("The data was valid JSON, and now it is not. Correct it, or press Save again to store it as it is.");
+      }
+      await edit("set", znode.path, { version, data: data.base64() });
+      done(znode.path);
+    },
   });
 }
 

@@ -7,7 +7,7 @@ const TYPING_PAUSE_MS = 150;
  * `load(parameters)` fetches a page, and `render(rows)` shows it. `nothing` is the text of an empty list.
  * Returns the `filter` field and the `element` separately, so that the caller can place them.
  */
-function pagedList({ label, load, render, nothing, showError = (error) => empty(error.message) }) {
+function pagedList({ label, load, render, nothing, partial = "There are too many paths to list them all. Use the filter.", showError = (error) => empty(error.message) }) {
   let [offset, timer] = [0, null];
   const filter = h("input.filter", { type: "search", placeholder: label, "aria-label": label, spellcheck: "false" });
   const [content, pager] = [h("div.rows", null, empty("Loading…")), h("div.pager")];
@@ -18,7 +18,7 @@ function pagedList({ label, load, render, nothing, showError = (error) => empty(
     }
     offset = page.offset;
     patch(content, page.total ? render(page.rows) : empty(filter.value ? "Nothing matches the filter." : nothing),
-      page.isPartial && h("p.notice", null, "There are too many paths to list them all. Use the filter."));
+      page.isPartial && h("p.notice", null, partial));
     patch(pager, page.total > 0 && pagerOf(page));
   });
 

@@ -13,6 +13,7 @@ const VIEWS = new Map([
   ["watches", { title: "Watches", build: watchesView }],
   ["quotas", { title: "Quotas", build: quotasView }],
   ["tree", { title: "Tree", build: treeView }],
+  ["search", { parent: "tree", build: searchView }],
 ]);
 
 const ICON_COLORS = { healthy: "#1a9560", uncertain: "#5b7bd5", degraded: "#e09a12", critical: "#dc3d43", offline: "#888" };

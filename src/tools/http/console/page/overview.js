@@ -20,6 +20,13 @@ const sentence = (clause) => `${clause[0].toUpperCase()}${clause.slice(1)}.`;
 
 const memberName = (member) => (model.state.server.isStandalone ? "Server" : `Server ${member.id}`);
 
+/** Whether the browser came by the address that the members use. Through a proxy or a published port, their links fail. */
+function knowsMemberAddresses() {
+  const { members, adminPort } = model.state;
+  const plain = (host) => host.toLowerCase().replace(/^\[|\]$/g, "").replace(/^localhost$/, "127.0.0.1");
+  return plain(location.hostname) === plain(members.find((member) => member.isSelf).host) && Number(location.port || (location.protocol === "https:" ? 443 : 80)) === adminPort;
+}
+
 function memberCard(member) {
   const { report, level } = member;
   const role = report.trust === "diverged" ? "Diverged" : ROLES[report.role];
@@ -28,9 +35,7 @@ function memberCard(member) {
   const epoch = model.state.server.isStandalone ? null : report.epoch ?? (report.zxid && Number(BigInt(report.zxid) >> 32n));
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
   const problems = [report.level === "unavailable" && report.reason, ...(report.warnings ?? [])].filter(Boolean).map(sentence);
-  // Show the version only if the members differ, as during a migration or an upgrade.
-  const versions = new Set(model.state.members.map((other) => other.report.version).filter(Boolean));
-  const note = [versions.size > 1 && report.version && `${report.version}.`, member.source, ...problems].filter(Boolean).join(" ");
+  const note = [member.source, ...problems].filter(Boolean).join(" ");
   const pairs = [
     ["Last zxid", report.zxid && h("span.code", null, report.zxid)],
     report.role === "leader" ? ["Learners", count(report.learners?.length)] : ["Lag", lag],
@@ -39,6 +44,7 @@ function memberCard(member) {
     ["Elections", count(report.elections)],
     ["Connections", count(report.connections)],
     ["Uptime", duration(report.uptimeMs)],
+    ["Version", report.version],
     ["I/O backend", report.io],
     ["Last scrub", scrub && (scrub.age_s == null ? "none yet" : `${duration(scrub.age_s * 1000)} ago`)],
     ["Repaired files", scrub?.repairs ? count(scrub.repairs) : null],
@@ -50,7 +56,7 @@ function memberCard(member) {
     h("p.where", null, h("span.code", null, member.host),
       member.isSelf && h("span.tag", null, "this server"),
       !member.isVoter && !model.state.server.isStandalone && report.role !== "observer" && h("span.tag", null, "no vote"),
-      member.console && h("a", { href: member.console, "aria-label": `Console of server ${member.id}` }, "console", icon("external"))),
+      member.console && knowsMemberAddresses() && h("a", { href: member.console.replace("http:", location.protocol), "aria-label": `Console of server ${member.id}` }, "console", icon("external"))),
     facts(pairs),
     disk && h("div.disk", null,
       h("span", null, "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),

@@ -3,6 +3,8 @@
 
 const HEX_BYTES_MAX = 64 * 1024;
 
+const typedPath = (input) => `/${input.value.trim().replace(/^\/+|\/+$/g, "")}`;
+
 function breadcrumbs(path) {
   const names = path.split("/").filter(Boolean);
   const crumb = (text, target) => h("a", { href: link("tree", { path: target }), "aria-current": target === path && "location" }, text);
@@ -45,14 +47,14 @@ function dataCard(znode, wanted, choose, editButton) {
     format === "hex" && bytes.length > HEX_BYTES_MAX && h("p.notice", null, `This is the first ${size(HEX_BYTES_MAX)}. Download the data to see all of it.`));
 }
 
-function statCard({ stat, kind, ttlMs }) {
+function statCard({ stat, kind, ttlMs, client }) {
   const code = (text) => h("span.code", null, text);
   const owner = kind === "ephemeral" ? h("a.code", { href: link("session", { id: stat.ephemeralOwner }) }, stat.ephemeralOwner) : null;
   return card("Stat", null, facts([
     ["Type", kind], ["Created", dateTime(stat.ctime)], ["Modified", dateTime(stat.mtime)],
     ["Data version", count(stat.version)], ["Children version", count(stat.cversion)], ["ACL version", count(stat.aversion)],
     ["Created in (czxid)", code(stat.czxid)], ["Modified in (mzxid)", code(stat.mzxid)], ["Children changed in (pzxid)", code(stat.pzxid)],
-    ["Children", count(stat.numChildren)], ["Owner", owner], ["Time to live", duration(ttlMs)],
+    ["Children", count(stat.numChildren)], ["Owner", owner], ["Owner's client", client], ["Time to live", duration(ttlMs)],
   ]));
 }
 
@@ -74,13 +76,14 @@ function treeView() {
     showError: (error) => empty(error.code === "NOAUTH" ? "The ACL does not let you list the children." : "There is nothing to list."),
   });
   const target = h("input.code", { name: "path", placeholder: "Go to /path", "aria-label": "Go to path", spellcheck: "false", autocapitalize: "none" });
-  const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), show(`/${target.value.trim().replace(/^\/+|\/+$/g, "")}`), (target.value = "")) }, target);
+  const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), show(typedPath(target)), (target.value = "")) }, target);
   const sidebar = card(listTitle, children.filter, children.element);
-  const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, account)), h("div.browser", null, sidebar, details));
+  const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, h("a", { href: link("search") }, "Find by name"), account)), h("div.browser", null, sidebar, details));
 
   const { reload, refresh } = loader(async () => {
     user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
-    return api("znode", { path });
+    const loaded = await api("znode", { path });
+    return { ...loaded, client: loaded.kind === "ephemeral" ? await whereIs(loaded.stat.ephemeralOwner).catch((error) => error.message) : null };
   }, (loaded, error) => {
     const isUnchanged = loaded && JSON.stringify(loaded) === JSON.stringify(znode);
     [znode, failure] = [loaded, error];
@@ -144,4 +147,18 @@ function treeView() {
     reload();
   }
   return { element, open, update: () => (refresh(), sidebar.hidden || children.refresh()) };
+}
+
+/** A search is costly, so its result is not refreshed. */
+function searchView() {
+  const top = h("input.code", { value: "/", "aria-label": "Search below", spellcheck: "false", autocapitalize: "none", onchange: () => list.restart() });
+  const list = pagedList({
+    label: "Part of the name",
+    load: async (page) => (page.filter ? api("search", { ...page, path: typedPath(top) }) : { total: 0, offset: 0 }),
+    render: (rows) => table("Znodes", [{ title: "Path", cell: (row) => pathLink(row.path) }], rows),
+    nothing: "Type a part of a znode's name.",
+    partial: "The search has stopped early. Type more of the name, or search below a deeper path.",
+  });
+  const element = h("div.stack", null, card("Find by name", h("div.actions", null, list.filter, "below", top), list.element));
+  return { element, open: () => (list.reload(), list.filter.focus()), update() {} };
 }

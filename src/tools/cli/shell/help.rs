@@ -1,0 +1,133 @@
+//! What `help COMMAND` says below the command's syntax.
+
+const TEXTS: &[(&str, &str)] = &[
+    ("addWatch", "Sets a watch that stays after its events. See also watch.\n  -m MODE  on the znode, or on its subtree"),
+    ("addauth", "Adds an identity to this session, as in: addauth digest USER:PASSWORD"),
+    ("close", "Closes the session, which deletes its ephemeral znodes."),
+    ("config", "Prints the members of the ensemble.\n  -c  only the version and the client addresses\n  -w  set a watch\n  -s  with the stat"),
+    ("connect", "Closes the session, and opens a new one on these servers."),
+    (
+        "create",
+        "Creates a znode. The ACL has the form scheme:id:cdrwa,... and is open to everyone by default.
+  -s       append a sequence number to the name
+  -e       ephemeral: it ends with this session
+  -c       a container: it is deleted after its last child
+  -t MS    it is deleted when it has had no change and no child for this time
+  -i       an existing znode is no error, and stays as it is
+  -p       create the missing parents, which are empty and open to everyone
+  -f FILE  take the data from this file in place of the argument; - is standard input",
+    ),
+    ("delete", "Deletes a znode that has no children.\n  -v VERSION  only if its data has this version"),
+    ("deleteall", "Deletes a znode and its descendants.\n  -b COUNT  with this many znodes per request"),
+    ("delquota", "Removes the quota of a znode, or only the limit that the option names. See setquota."),
+    (
+        "difftree",
+        "Compares the data and the ACLs of two subtrees, without their ephemeral znodes. Each subtree is one of:
+  /PATH               on the servers of this session
+  HOST:PORT,.../PATH  on other servers, with the shell's options for TLS and login
+  file:NAME           a file from savetree; file:- is standard input
+It prints - for a znode that only the first has, + for one that only the second has, and ~ for one that differs.
+The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
+  --no-acl  compare only the data",
+    ),
+    (
+        "du",
+        "Prints the bytes of data and the number of znodes of each child's subtree, the largest last, and then the total.
+  -depth N  list the subtrees down to this level below the path [1]",
+    ),
+    ("exit", "Closes the session, and ends the shell."),
+    (
+        "find",
+        "Prints the paths in a subtree that meet all conditions, level by level.
+  -name PATTERN  the name matches; * stands for any text, and ? for one character
+  -data TEXT     the data contains this text
+  -type e|p      the znode is ephemeral, or persistent
+  -depth N       it is at most this many levels below the path",
+    ),
+    ("get", "Prints the data of a znode.\n  -s  with the stat\n  -w  set a watch\n  -b  as base64\n  -x  as a hex dump"),
+    ("getAcl", "Prints the ACL of a znode.\n  -s  with the stat"),
+    ("getAllChildrenNumber", "Counts the descendants of a znode."),
+    ("getEphemerals", "Lists the ephemeral znodes of this session whose paths begin with this text."),
+    ("help", "Lists the commands, or explains one."),
+    ("history", "Lists the last commands with their numbers."),
+    ("listquota", "Prints the quota of a znode, and its usage."),
+    (
+        "loadtree",
+        "Creates the znodes of a file from savetree at this path; - is standard input. It deletes nothing.
+It writes nothing if the file has an error, or if a znode exists with other data or another ACL.
+  --overwrite     give such znodes the data and the ACL from the file
+  --only-missing  leave such znodes as they are
+  --no-acl        ignore the file's ACLs; new znodes are open to everyone
+  --dry-run       print the changes, and make none",
+    ),
+    (
+        "lock",
+        "Waits for the lock at this path, runs the command, and exits with its code. Curator's InterProcessMutex is compatible.
+If no leader confirms the lock for half of the session timeout, the command and its children get SIGTERM, and at two
+thirds SIGKILL. They are also killed when the lock is gone, and when the shell or the command ends.
+The command's variable ZOO_LOCK_TOKEN has a number that grows with each holder.
+The exit code is 125 if the lock has failed or may be lost, and 126 or 127 if the command cannot be run.
+  -wait SECONDS  give up after this time, with the exit code 124",
+    ),
+    ("ls", "Lists the children of a znode.\n  -s  with the stat\n  -w  set a watch\n  -R  list the whole subtree"),
+    ("lsr", "Lists the readable descendants of a znode, with one request if the server can."),
+    ("printwatches", "Shows or hides the events of watches."),
+    ("quit", "Closes the session, and ends the shell."),
+    (
+        "reconfig",
+        "Changes the members of the ensemble.
+  -add LINES      add or change these members, as in server.4=zk4:2888:3888;2181
+  -remove IDS     remove these members
+  -members LINES  replace all members
+  -file FILE      replace them with the server.N lines of this file
+  -v VERSION      only if the configuration has this version
+  -s              with the stat",
+    ),
+    ("redo", "Repeats the command that has this number in the history."),
+    (
+        "removewatches",
+        "Removes this session's watches on a znode: -c on children, -d on data, -p persistent, -r recursive, or -a all.
+  -l  also if the server cannot be reached",
+    ),
+    (
+        "savetree",
+        "Writes a subtree with its data, ACLs and sequence counters to a JSON file; - is standard output.
+It omits ephemeral znodes and /zookeeper. Containers and TTL znodes are saved as persistent ones.
+It reads one znode after another, so it is no snapshot of a subtree that changes.
+  --overwrite  replace the file if it exists
+  --no-acl     omit the ACLs
+  --dry-run    read the subtree, and write nothing",
+    ),
+    (
+        "set",
+        "Replaces the data of a znode.
+  -f FILE     take the data from this file in place of the argument; - is standard input
+  -b          the data is base64
+  -v VERSION  only if the data has this version
+  -s          print the stat",
+    ),
+    (
+        "setAcl",
+        "Replaces the ACL of a znode, as in world:anyone:r,auth::cdrwa.
+  -R          also of its descendants
+  -v VERSION  only if the ACL has this version
+  -s          print the stat",
+    ),
+    ("setquota", "Limits a subtree: -n its znodes, or -b its bytes. These only warn. -N and -B refuse writes if enforceQuota is set."),
+    ("stat", "Prints the stat of a znode.\n  -w  set a watch"),
+    ("sync", "Waits until this server has all writes that the leader has committed."),
+    ("version", "Prints the version of the shell."),
+    (
+        "watch",
+        "Prints one line for each change of a znode or of its list of children, until Ctrl-C. The znode need not exist yet.
+Changes between the lines Disconnected and Reconnected are not reported. The server must be 3.6 or newer.
+  -R        report the changes of all descendants
+  -d        add the data, which is read after the event and may be newer
+  -n COUNT  end after this many changes",
+    ),
+    ("whoami", "Lists the identities of this session."),
+];
+
+pub(super) fn text(command: &str) -> Option<&'static str> {
+    TEXTS.iter().find(|(name, _)| *name == command).map(|(_, text)| *text)
+}

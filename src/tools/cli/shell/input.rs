@@ -1,0 +1,86 @@
+//! What `watch` and `lock` wait for. One such command runs at a time, and it gets the client's events and the signals.
+
+use std::io;
+use std::process::{self, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
+
+use zoo_runtime::client::Event;
+use zoo_runtime::rt::signal::{self, Signal, Subscription};
+
+use super::failure::Failure;
+
+pub(super) enum Input {
+    Event(Event),
+    Signal(Signal),
+    /// The leader has confirmed the lock, in response to a request of this time.
+    Confirmed(Instant),
+    /// The command under the lock has ended.
+    Exited(io::Result<ExitStatus>),
+}
+
+static WAITING: Mutex<Option<Sender<Input>>> = Mutex::new(None);
+/// A signal handler cannot be removed, so it stays, and ends the process while no command waits.
+static SIGNALS: OnceLock<io::Result<Subscription>> = OnceLock::new();
+static IS_TERMINATED: AtomicBool = AtomicBool::new(false);
+
+/// Receives the inputs until it is dropped.
+pub(super) struct Inbox {
+    sender: Sender<Input>,
+    receiver: Receiver<Input>,
+}
+
+impl Inbox {
+    pub(super) fn open() -> Result<Self, Failure> {
+        let react = |signal| {
+            IS_TERMINATED.fetch_or(signal != Signal::Interrupt, Ordering::Relaxed);
+            if !deliver(Input::Signal(signal)) {
+                process::exit(exit_code(signal.number()).into());
+            }
+        };
+        let subscription = SIGNALS.get_or_init(|| signal::subscribe(react));
+        subscription.as_ref().map_err(|error| format!("cannot handle signals: {error}"))?;
+        let (sender, receiver) = mpsc::channel();
+        *waiting() = Some(sender.clone());
+        Ok(Self { sender, receiver })
+    }
+
+    pub(super) fn sender(&self) -> Sender<Input> {
+        self.sender.clone()
+    }
+
+    /// Waits for the next input. Returns `None` once the deadline has passed.
+    pub(super) fn next(&self, deadline: Option<Instant>) -> Option<Input> {
+        match deadline {
+            None => self.receiver.recv().ok(),
+            Some(deadline) => self.receiver.recv_timeout(deadline.checked_duration_since(Instant::now())?).ok(),
+        }
+    }
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        *waiting() = None;
+    }
+}
+
+fn waiting() -> MutexGuard<'static, Option<Sender<Input>>> {
+    WAITING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Passes an input to the command that waits. Returns `false` if there is none.
+pub(super) fn deliver(input: Input) -> bool {
+    waiting().as_ref().is_some_and(|sender| sender.send(input).is_ok())
+}
+
+/// Whether a command has got a signal that is meant for the whole shell. Ctrl-C only ends that command.
+pub(super) fn is_terminated() -> bool {
+    IS_TERMINATED.load(Ordering::Relaxed)
+}
+
+/// The exit code with which POSIX shells report an end by this signal.
+pub(super) const fn exit_code(signal: i32) -> u8 {
+    (128 + signal) as u8
+}

@@ -1,0 +1,97 @@
+//! The shell commands `savetree`, `loadtree` and `difftree`, which copy and compare subtrees as an ordinary client.
+
+mod file;
+mod live;
+mod load;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+use zoo_runtime::client::ConnectString;
+use zoo_runtime::rt::files;
+
+use self::file::{Subtree, Znode};
+pub(super) use self::load::load;
+use super::answer::Answer;
+use super::context::Context;
+use super::failure::Failure;
+use super::options::Parsed;
+
+/// The exit codes of `difftree` are those of `diff`.
+const EXIT_DIFFERENT: u8 = 1;
+pub(super) const EXIT_TROUBLE: u8 = 2;
+
+pub(super) fn save(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let [top, name] = parsed.exactly()?;
+    let check_is_free = || match fs::metadata(name) {
+        _ if name == "-" => Ok(()),
+        Ok(found) if !found.is_file() => Err(format!("{name} is not a file. Use - for standard output.")),
+        Ok(_) if !parsed.has("overwrite") => Err(format!("{name} exists. Add --overwrite to replace it.")),
+        _ => Ok(()),
+    };
+    check_is_free()?;
+    let (subtree, ephemerals) = live::read(context.client, top, !parsed.has("no-acl"))?;
+    let summary = format!("{} znodes, without {ephemerals} ephemeral ones", subtree.len());
+    if parsed.has("dry-run") {
+        context.screen.remark(format!("Would save {summary}"));
+    } else {
+        if name == "-" {
+            context.screen.answer(&file::encode(&subtree));
+        } else {
+            check_is_free()?;
+            // No ACL protects the data in the file.
+            let written = files::replace(Path::new(name), &file::encode(&subtree), 0o600, || Ok(()));
+            written.map_err(|error| format!("cannot write {name}: {error}"))?;
+        }
+        context.screen.notice(format!("Saved {summary}"));
+    }
+    Ok(Answer::of(top).field("znodes", subtree.len()).field("ephemerals", ephemerals))
+}
+
+pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let ([first, second], has_acl) = (parsed.exactly()?, !parsed.has("no-acl"));
+    let (first, second) = (read_side(context, first, has_acl)?, read_side(context, second, has_acl)?);
+    let (mut answer, mut objects) = (Answer::default(), Vec::new());
+    for path in first.keys().chain(second.keys()).collect::<BTreeSet<_>>() {
+        let (line, kinds) = match (first.get(path), second.get(path)) {
+            (Some(one), Some(other)) => match differences(one, other, has_acl) {
+                kinds if kinds.is_empty() => continue,
+                kinds => (format!("~ {path} ({})", kinds.join(", ")), kinds),
+            },
+            (Some(_), None) => (format!("- {path}"), vec!["only_first"]),
+            _ => (format!("+ {path}"), vec!["only_second"]),
+        };
+        answer = answer.line(line);
+        objects.push(json!({ "path": path, "kinds": kinds }));
+    }
+    Ok(answer.exit(if objects.is_empty() { 0 } else { EXIT_DIFFERENT }).field("differences", objects))
+}
+
+fn differences(one: &Znode, other: &Znode, has_acl: bool) -> Vec<&'static str> {
+    let kinds = [("data", one.bytes() != other.bytes()), ("acl", has_acl && one.acl != other.acl)];
+    kinds.into_iter().filter_map(|(kind, differs)| differs.then_some(kind)).collect()
+}
+
+/// Reads `/PATH`, `HOST:PORT,.../PATH` or `file:NAME`.
+fn read_side(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree, Failure> {
+    if let Some(name) = side.strip_prefix("file:") {
+        return read_file(context, name);
+    }
+    let (servers, top) = side.split_at(side.find('/').unwrap_or(side.len()));
+    let read = if servers.is_empty() {
+        live::read(context.client, top, has_acl)
+    } else if top.is_empty() || !servers.contains(':') {
+        return Err(format!("{side} is neither /PATH, HOST:PORT/PATH nor file:NAME").into());
+    } else {
+        ConnectString::parse(servers)?;
+        let client = context.invocation.client(servers)?.connect_in_background()?;
+        live::read(&client, top, has_acl).map_err(|it| Failure { message: format!("{servers}: {}", it.message), ..it })
+    };
+    read.map(|(subtree, _)| subtree)
+}
+
+fn read_file(context: &Context<'_>, name: &str) -> Result<Subtree, Failure> {
+    file::decode(&context.read_file(name)?).map_err(|problem| format!("{name}: {problem}").into())
+}
