@@ -34,6 +34,9 @@ impl Locked<'_> {
         let (survey, is_outdated) = (dir.survey()?, dir.layout.beside(USED).exists());
         let disk = &mut *self.open_folder()?.disk;
         let origin = origin::read(disk)?;
+        if origin.is_none() && dir.has_lost_data_dir() {
+            return Ok(None);
+        }
         let is_noted = origin.is_some_and(|origin| origin.apache == apache);
         if is_noted && !wants_end && survey.has_data() {
             return Ok(Some(Comparison { decision: Decision::Own, apache, own: None, is_outdated, lone_file: None }));
@@ -79,6 +82,12 @@ impl DataDir {
     pub fn check_is_current(&self) -> Result<(), Error> {
         self.check_finished(|_| false)?;
         if self.apache_summary()?.is_none() { Ok(()) } else { self.lock()?.check_own_is_newest() }
+    }
+
+    /// Whether an imported member has kept only `dataLogDir`. Apache's logs there are older than its own.
+    fn has_lost_data_dir(&self) -> bool {
+        let has_own_log = || names(&self.layout.log).is_ok_and(|all| all.iter().any(|name| name.starts_with("log.")));
+        self.recovery.is_member && !self.layout.apache()[0].exists() && has_own_log()
     }
 
     pub(super) fn apache_folders(&self) -> [ReadOnlyFolder; 2] {
