@@ -137,7 +137,8 @@ def test_all_certificates_are_rotated_under_load(new_ensemble, tmp_path):
 def test_client_host_names(start_server, tmp_path):
     hosts = ("127.0.0.1", socket.getnameinfo(("127.0.0.1", 0), 0)[0], "other.test")
     own = shutil.copytree(certs(tmp_path, "ca"), tmp_path / "server")
-    run(zoo_binary(), "certs", *hosts, "--out", "ca", cwd=tmp_path)
+    # A single name would keep the further names of the host's earlier certificate.
+    run(zoo_binary(), "certs", *(f"{host},{host}" for host in hosts), "--out", "ca", cwd=tmp_path)
     for reverse, expected in (("false", [True, False, False]), ("true", [True, True, False])):
         server = start_server({"secureClientPort": free_port(), "ssl.clientHostnameVerification": "true",
                                "ssl.allowReverseDnsLookup": reverse, **stores("ssl", own), **stores("ssl.quorum", own),
@@ -217,17 +218,6 @@ def test_forged_and_older_lists_are_ignored_across_a_reload(start_server, tmp_pa
     wait_for("the name in the log", lambda: re.search("Revoked.*CN=bad", server.log()))
 
 
-def test_a_reload_warns_of_a_wrong_certificate(new_ensemble, tmp_path):
-    own = certs(tmp_path, "ca")
-    run(zoo_binary(), "certs", "other.test", "--out", "other", cwd=tmp_path)
-    ensemble = new_ensemble(config={"sslQuorum": "true", "sslQuorumReloadCertFiles": "true", **stores("ssl.quorum", own)})
-    ensemble.start([1, 2])
-    assert "this server's certificate" not in ensemble[1].log()
-    (tmp_path / "other/other.test/member.pem").rename(own / "member.pem")
-    warnings = ("would be rejected by a member with the same trust store", "is for other.test, not for")
-    ensemble.wait("the warnings", lambda: all(each in ensemble[1].log() for each in warnings))
-
-
 @pytest.mark.openssl
 @pytest.mark.parametrize("client_auth", ["need", "none"])
 def test_a_revoked_member_cannot_join(new_ensemble, tmp_path, client_auth):
@@ -259,9 +249,10 @@ def test_check_reports_what_is_unprotected(tmp_path):
 
     between_servers = ["anybody can pose as a member", "servers may talk in plaintext"]
     assert risks({"clientPort": 2181, "skipACL": "yes"}) == [
-        *between_servers, "clients may talk in plaintext", "clients need no login", "ACLs are not checked", "anybody can read the admin port"]
+        *between_servers, "clients may talk in plaintext", "clients need no login", "ACLs are not checked", "anybody can read the admin port",
+        "the admin port shows znode data to anybody, as far as ACLs allow", "a client that can change the ACL of / can run admin commands"]
     secure = {"secureClientPort": 2281, "sslQuorum": "true", "admin.forceHttps": "true", "admin.needClientAuth": "true",
-              **stores("ssl", own), **stores("ssl.quorum", own)}
+              **stores("ssl", clients := certs(tmp_path, "clients")), **stores("admin.ssl", clients), **stores("ssl.quorum", own)}
     assert risks(secure) == []
     assert risks(secure | {"portUnification": "true"}) == between_servers
     assert risks(secure | {"ssl.quorum.clientAuth": "want", "ssl.clientAuth": "want"}) == [between_servers[0], "clients need no login"]

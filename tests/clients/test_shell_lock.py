@@ -14,8 +14,8 @@ from tests.lib.commands import zoo_server
 from tests.lib.servers import JVM_FLAGS, zoo_binary
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
-# A command with a child. It prints a line once both run, and its output ends when both have ended.
-FAMILY = ["sh", "-c", "tail -f /dev/null & echo $ZOO_LOCK_PATH; wait"]
+# A command with children, of which one leaves its process group. It prints a line once all run, and its output ends with them.
+FAMILY = ["sh", "-c", "tail -f /dev/null & setsid sh -c 'echo $ZOO_LOCK_PATH; exec tail -f /dev/null' & wait"]
 
 
 @pytest.fixture
@@ -63,6 +63,15 @@ def test_the_command_does_not_outlive_the_lock(server, hold):
     holder, _ = hold(FAMILY)
     holder.kill()
     ended(holder)
+
+
+def test_a_daemon_outlives_a_command_that_ends_by_itself(hold, tmp_path):
+    os.mkfifo(tmp_path / "go")
+    holder, _ = hold(["sh", "-c", f"cat {tmp_path}/go & echo started"])
+    assert holder.wait(WAIT_SECONDS_MAX) == 0
+    with open(tmp_path / "go", "r+b", buffering=0) as go:
+        go.write(b"alive\n")
+        assert holder.stdout.readline() == "alive\n"
 
 
 def test_a_silent_server_ends_the_command_with_both_signals(server, hold):

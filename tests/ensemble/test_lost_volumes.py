@@ -51,6 +51,23 @@ def test_member_without_one_volume_rejoins(new_ensemble):
     ensemble.wait("the follower counts again", lambda: ensemble[follower].trust() == "complete")
 
 
+@pytest.mark.apache
+def test_imported_member_without_its_data_volume_rejoins(new_ensemble):
+    """Apache's old logs remain in dataLogDir, without their snapshot"""
+    ensemble = new_ensemble(["apache", "zoo", "zoo"], config=TWO_VOLUMES)
+    log = log_of(ensemble[1])
+    names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "apache"))
+    ensemble.replace(1, "zoo", keeps_data=True)
+    ensemble[1].keys["dataLogDir"] = log
+    for wipes in False, True, False:
+        if wipes:
+            ensemble.wipe(1)
+        ensemble.start([1])
+        names = check_serve(ensemble, ensemble.ids, names)
+        ensemble.stop(1)
+    assert any(Path(log).glob("version-2/log.*"))
+
+
 @pytest.mark.parametrize("remedy", ["mount", pytest.param("initialize", marks=pytest.mark.full)])
 def test_members_that_have_all_lost_their_logs_wait(new_ensemble, remedy):
     """Their snapshots lack acknowledged writes. They serve once the logs are back, or the operator gives those up"""

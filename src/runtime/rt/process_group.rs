@@ -1,23 +1,40 @@
 //! A group of processes that cannot outlive its owner, even if the owner is killed.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::{mem, ptr};
 
-use rustix::process::{self, Pid, kill_process_group};
+use rustix::process::{self, Pid, WaitId, WaitIdOptions, kill_process_group};
 
 use super::signal::Signal;
 
-/// The guard waits for the end of its input, which only this process holds open, and then kills its group.
-const GUARD: &str = "trap '' HUP INT QUIT TERM TSTP TTIN TTOU; echo; read _; kill -s KILL 0";
+/// The start of the variable by which the guard finds members that have left the group, as `timeout` does.
+const MARK: &str = "ZOO_PROCESS_GROUP";
+
+/// The guard sends the signals that its input names. Only this process holds that input open. At its end, the guard kills
+/// the members, again and again because they may fork.
+const GUARD: &str = r#"
+trap '' HUP INT QUIT TERM TSTP TTIN TTOU
+mark=$1
+others() {
+    for file in $(grep -lzxF "$mark" /proc/[0-9]*/environ); do
+        read -r stat <"${file%environ}stat" && set -- ${stat##*) } && [ "$3" != $$ ] && echo "${stat%% *}"
+    done
+}
+echo
+while read -r signal; do kill "-$signal" 0 $(others); kill -s CONT 0; done
+for round in 1 2 3 4 5; do kill -s KILL $(others) || break; done
+kill -s KILL 0"#;
 
 /// A process group. Dropping it kills its members. While it exists, it is in the foreground of the owner's terminal.
 #[derive(Debug)]
 pub struct ProcessGroup {
     /// The group's leader. It is reaped last, so that no other group can get its id.
     guard: Child,
+    mark: String,
     has_terminal: bool,
+    is_released: bool,
 }
 
 impl ProcessGroup {
@@ -27,8 +44,15 @@ impl ProcessGroup {
     /// If `/bin/sh` cannot be run.
     pub fn new() -> io::Result<Self> {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", GUARD]).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut group = Self { guard: command.process_group(0).spawn()?, has_terminal: false };
+        let mark = format!("{:016x}", super::process::random());
+        command
+            .args(["-c", GUARD, "guard", &format!("{MARK}_{mark}=1")])
+            .env_clear()
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        let mut group =
+            Self { guard: command.process_group(0).spawn()?, mark, has_terminal: false, is_released: false };
         // The line tells that the guard ignores the signals.
         io::Read::read_exact(&mut group.guard.stdout.take().expect("it is piped"), &mut [0])?;
         // SAFETY: the call takes no pointer.
@@ -53,15 +77,24 @@ impl ProcessGroup {
                 Ok(())
             });
         }
-        command.process_group(self.id().as_raw_nonzero().get()).spawn()
+        command.env(format!("{MARK}_{}", self.mark), "1").process_group(self.id().as_raw_nonzero().get()).spawn()
     }
 
-    /// Sends a signal to all members.
+    /// Sends a signal to all members. If one of them has ended the guard, it kills the group.
     pub fn signal(&self, signal: Signal) {
-        let signal = process::Signal::from_named_raw(signal.number()).expect("it is a standard signal");
-        // A stopped process would not react.
-        let _ =
-            kill_process_group(self.id(), signal).and_then(|()| kill_process_group(self.id(), process::Signal::CONT));
+        if self
+            .guard
+            .stdin
+            .as_ref()
+            .is_none_or(|mut input| input.write_all(format!("{}\n", signal.number()).as_bytes()).is_err())
+        {
+            let _ = kill_process_group(self.id(), process::Signal::KILL);
+        }
+    }
+
+    /// Lets the remaining members live on.
+    pub fn release(mut self) {
+        self.is_released = true;
     }
 
     fn id(&self) -> Pid {
@@ -71,7 +104,15 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        let _ = kill_process_group(self.id(), process::Signal::KILL);
+        if self.is_released {
+            let _ = self.guard.kill();
+        } else {
+            drop(self.guard.stdin.take());
+            // A member may have stopped or killed the guard.
+            let _ = process::kill_process(self.id(), process::Signal::CONT);
+            let _ = process::waitid(WaitId::Pid(self.id()), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+            let _ = kill_process_group(self.id(), process::Signal::KILL);
+        }
         if self.has_terminal {
             give_terminal(process::getpgrp());
         }

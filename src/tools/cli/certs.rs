@@ -37,7 +37,7 @@ type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 /// Options of `certs`.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "A renewal keeps the names, --days, --crl and --install-dir of the earlier run, unless you give new ones."
+    after_help = "A renewal keeps the names, --days, --crl and --install-dir of the earlier run, unless you give new ones. HOST,HOST drops the further names."
 )]
 pub(super) struct CertsArgs {
     /// Each member's host, as in its server.N line. Separate further names or addresses of one member with commas.

@@ -64,7 +64,7 @@ It writes nothing if the file has an error, or if a znode exists with other data
         "lock",
         "Waits for the lock at this path, runs the command, and exits with its code. Curator's InterProcessMutex is compatible.
 If no leader confirms the lock for half of the session timeout, the command and its children get SIGTERM, and at two
-thirds SIGKILL. They are also killed when the lock is gone, and when the shell or the command ends.
+thirds SIGKILL. They are also killed when the lock is gone, or the shell is killed.
 The command's variable ZOO_LOCK_TOKEN has a number that grows with each holder.
 The exit code is 125 if the lock has failed or may be lost, and 126 or 127 if the command cannot be run.
   -wait SECONDS  give up after this time, with the exit code 124",

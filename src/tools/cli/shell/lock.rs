@@ -38,6 +38,9 @@ pub(super) fn lock(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
     let wait = wait.map_err(|_| Failure::from("-wait must be followed by a number of seconds"))?;
     let (path, inbox) = (&parsed.words[0], Inbox::open()?);
     context.client.sync(path)?;
+    if context.client.exists("/") == Ok(None) {
+        return Err("The chroot does not exist.".into());
+    }
     let lock = Lock { client: context.client, path, prefix: prefix() };
     let result =
         lock.acquire(context, &inbox, wait.and_then(|wait| Instant::now().checked_add(wait))).and_then(|held| {
@@ -130,9 +133,14 @@ impl Lock<'_> {
             }
             Some(own) => client.get_and_watch(&join(self.path, &names[own - 1])).map(|_| Turn::Behind),
         });
+        // A contender has left, or the lock's znode is missing. The servers may delete an empty container at any time.
+        let is_missing = |error: &Error| error.code() == Some(ErrorCode::NO_NODE);
         match turn {
-            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
-                create_parents(client, &join(self.path, &self.prefix), CreateMode::Container).map(|()| Turn::Changed)
+            Err(error) if is_missing(&error) => {
+                match create_parents(client, &join(self.path, &self.prefix), CreateMode::Container) {
+                    Err(error) if !is_missing(&error) => Err(error),
+                    _ => Ok(Turn::Changed),
+                }
             }
             turn => turn,
         }
@@ -160,11 +168,11 @@ fn run(client: &Client, inbox: &Inbox, held: &Held, mut command: Command) -> Res
     })?;
     let (exits, confirmations, (running, is_over)) = (inbox.sender(), inbox.sender(), mpsc::channel());
     let status = thread::scope(|scope| {
-        // These move into the closure, so that its end ends both threads.
-        let (group, _running) = (group, running);
+        // This and the group move into the closure, so that its end ends both threads.
+        let _running = running;
         scope.spawn(move || exits.send(Input::Exited(child.wait())));
         scope.spawn(move || keep_confirming(client, &held.path, &confirmations, &is_over));
-        supervise(inbox, held, &group, client.session_timeout())
+        supervise(inbox, held, group, client.session_timeout())
     })?;
     Ok(status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, exit_code))
 }
@@ -180,10 +188,10 @@ fn keep_confirming(client: &Client, path: &str, confirmations: &Sender<Input>, i
     }
 }
 
-/// Waits for the end of the command. After an error, the caller must kill it at once.
-fn supervise(inbox: &Inbox, held: &Held, group: &ProcessGroup, timeout: Duration) -> Result<ExitStatus, Failure> {
+/// Waits for the end of the command. What it leaves behind, such as a daemon, lives on only if it has ended by itself.
+fn supervise(inbox: &Inbox, held: &Held, group: ProcessGroup, timeout: Duration) -> Result<ExitStatus, Failure> {
     let lost = |why: &str| Failure::from(format!("The command was ended, because {why}."));
-    let (mut confirmed, mut is_ending) = (held.confirmed, false);
+    let (mut confirmed, mut is_ending, mut is_interrupted) = (held.confirmed, false, false);
     loop {
         // Like Curator, keep a third of the timeout as a margin.
         match inbox.next(Some(confirmed + if is_ending { timeout * 2 / 3 } else { timeout / 2 })) {
@@ -193,10 +201,16 @@ fn supervise(inbox: &Inbox, held: &Held, group: &ProcessGroup, timeout: Duration
                 is_ending = true;
             }
             Some(Input::Exited(status)) => {
+                if !is_interrupted && status.as_ref().is_ok_and(|status| status.code().is_some()) {
+                    group.release();
+                }
                 return status.map_err(|error| lost(&format!("it cannot be watched: {error}")));
             }
             Some(Input::Confirmed(at)) if !is_ending => confirmed = at,
-            Some(Input::Signal(signal)) => group.signal(signal),
+            Some(Input::Signal(signal)) => {
+                group.signal(signal);
+                is_interrupted = true;
+            }
             Some(Input::Event(Event::Connection(state))) if !state.is_alive() => {
                 return Err(lost("the session has ended"));
             }
