@@ -68,10 +68,10 @@ def remove_old_images():
     buildah("rmi", "--prune")
 
 
-def build(compiles=False):
-    """Returns the path of an archive with the image NAME. Needs root."""
+def build(compiles=False, source=ROOT):
+    """Returns the path of an archive with the image NAME. `source` is the clone to build from. Needs root."""
     install_debian("buildah", "binutils")
-    archive = Path(ROOT, "target", "test-images", "compiled.tar" if compiles else "zoo-server.tar")
+    archive = Path(source, "target", "test-images", "compiled.tar" if compiles else "zoo-server.tar")
     archive.parent.mkdir(parents=True, exist_ok=True)
     STORE.mkdir(parents=True, exist_ok=True)
     with open(STORE / "lock", "w") as lock, tempfile.TemporaryDirectory(dir=STORE) as folder:
@@ -79,7 +79,7 @@ def build(compiles=False):
         options = (compiler if compiles else given_binary)(Path(folder))
         options.append(f"--build-arg=RUNTIME_IMAGE={debian_image('localhost/debian:1')}")
         buildah("build", "--isolation=chroot", "--format=docker", "--layers", "--pull-never", *options,
-                "-t", NAME, "-f", f"{ROOT}/src/deploy/container/Dockerfile", ROOT)
+                "-t", NAME, "-f", f"{source}/src/deploy/container/Dockerfile", source)
         # Another test may be reading the old archive.
         new = archive.with_suffix(".new")
         new.unlink(missing_ok=True)

@@ -31,7 +31,7 @@ class Site:
     def __init__(self, folder, installed):
         self.folder, self.port = Path(folder), free_port()
         self.conf, self.data = self.folder / "conf", self.folder / "data"
-        self.env = {"PATH": f"{installed}/bin:/usr/bin:/bin", "ZOOCFGDIR": str(self.conf)}
+        self.env = {"PATH": f"{installed}/bin:{installed}/container:{installed}/container/tools:/usr/bin:/bin", "ZOOCFGDIR": str(self.conf)}
         self.foreground = []
         self.conf.mkdir()
         if USER:
@@ -40,10 +40,10 @@ class Site:
 
     def write(self, name, *lines):
         path = self.folder / name
-        path.parent.mkdir(exist_ok=True)
+        path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text("".join(f"{line}\n" for line in lines))
         if USER:
-            for each in (path, path.parent):
+            for each in (path, *(parent for parent in path.parents if parent.is_relative_to(self.folder))):
                 os.chown(each, NOBODY, NOBODY)
         return path
 
@@ -54,6 +54,7 @@ class Site:
         """Sets the variables of the Dockerfile, with directories and a port of this site."""
         self.env |= dict(re.findall(r"\b(ZOO_\w+)=(\S+)", DOCKERFILE))
         self.env |= {key: f"{self.folder}{value}" for key, value in self.env.items() if re.fullmatch("ZOO_.*_DIR", key)}
+        self.env["ENTRYPOINT_ROOT"] = str(self.folder)
         self.env |= {"ZOO_ADMINSERVER_ENABLED": "false", "ZOO_SERVERS": member(1, self.port), **variables}
 
     def run(self, *command, code=0, **variables):
@@ -66,12 +67,12 @@ class Site:
         return self.run("zkCli.sh", "-server", f"127.0.0.1:{self.port}", *words, **options).stdout
 
     def spawn(self, *command):
-        """Starts a server in the foreground, and waits for the line that Testcontainers users wait for."""
-        with open(self.folder / "output", "w") as output:
-            process = subprocess.Popen(command, env=self.env, cwd=self.folder, stdout=output, stderr=output, **USER)
+        """Starts a server in the foreground, and waits for the line that Testcontainers users wait for on its stdout."""
+        with open(self.folder / "output", "w") as output, open(self.folder / "errors", "w") as errors:
+            process = subprocess.Popen(command, env=self.env, cwd=self.folder, stdout=output, stderr=errors, **USER)
         self.foreground.append(process)
         wait_for("the log line", lambda: process.poll() is not None or re.search("binding to port.*\n", self.output()))
-        assert process.poll() is None, self.output()
+        assert process.poll() is None, self.output() + (self.folder / "errors").read_text()
         return process
 
     def output(self):
@@ -96,7 +97,7 @@ def installed():
     with temporary_folder() as folder:
         os.chmod(folder, 0o755)
         shutil.copytree(DEPLOY / "bin", f"{folder}/bin")
-        shutil.copy(DEPLOY / "container" / "docker-entrypoint.sh", f"{folder}/bin")
+        shutil.copytree(DEPLOY / "container", f"{folder}/container")
         shutil.copy(zoo_binary(), f"{folder}/bin/zoo-server")
         yield folder
 
@@ -182,7 +183,7 @@ def test_paths_can_be_overridden(site, installed):
     site.wait_for_mode("standalone", file)
     site.run("zkServer.sh", "stop", ZOOCFGDIR=str(file.parent), ZOOCFG="a.cfg")
     site.run("zkServer.sh", "status", file, code=1)
-    site.spawn("bash", "-c", "exec " + site.run("zkServer.sh", "print-cmd", file).stdout.split(">>")[0])
+    site.spawn("bash", "-c", "exec 2>&1 " + site.run("zkServer.sh", "print-cmd", file).stdout.split(">>")[0])
 
 
 def test_flags_reach_the_server(site):
@@ -290,7 +291,7 @@ def test_entrypoint_writes_missing_files(site):
 
     config.unlink()
     (site.data / "myid").unlink()
-    assert "ZOO_SERVERS" in site.run("docker-entrypoint.sh", "true", code=2, ZOO_SERVERS="a:2888:3888,b:2888:3888").stderr
+    assert "ZOO_SERVERS" in site.run("docker-entrypoint.sh", "true", code=2, ZOO_SERVERS="server.1=a:2888:3888 b:2888:3888").stderr
     assert not config.exists()
     site.write("x=a file that the pattern matches")
     site.run("docker-entrypoint.sh", "true", ZOO_MY_ID="7", ZOO_SERVERS=" server.7=a:1:2;3\n server.8=b:1:2;3",
@@ -326,31 +327,160 @@ def test_entrypoint_with_read_only_conf(site):
     assert observer in site.cli("config")
     terminate(server)
 
+    site.run("docker-entrypoint.sh", "zoo-server", "export", site.conf / "zoo.cfg")
     site.env["ZOO_4LW_COMMANDS_WHITELIST"] = "ruok"
     site.spawn(*start)
     assert four_letters("127.0.0.1", site.port, b"ruok") == b"imok"
 
 
-def test_entrypoint_refuses_security_variables(site):
-    bitnami = """ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=hush ZOO_SERVER_PASSWORDS=hush ZOO_CLIENT_USER=hush
-        ZOO_CLIENT_PASSWORD=hush ZOO_ENABLE_QUORUM_AUTH=TRUE ZOO_QUORUM_LEARNER_USER=hush ZOO_QUORUM_SERVER_PASSWORDS=hush
-        ZOO_TLS_CLIENT_ENABLE=1 ZOO_TLS_CLIENT_KEYSTORE_FILE=/hush ZOO_TLS_QUORUM_ENABLE=true ALLOW_ANONYMOUS_LOGIN=no
-        ZOO_TLS_QUORUM_TRUSTSTORE_PASSWORD=hush ZOO_ENABLE_ADMIN_SERVER=no ZOO_CFG_enforce_auth_enabled=true""".split()
-    confluent = """ZOOKEEPER_SECURE_CLIENT_PORT=2182 ZOOKEEPER_SSL_KEYSTORE_PASSWORD=hush ZOOKEEPER_SSL_QUORUM=true
-        ZOOKEEPER_AUTH_PROVIDER_SASL=hush ZOOKEEPER_X509_AUTHENTICATION_PROVIDER_SUPER_USER=hush ZOOKEEPER_SASL_ENABLED=true
-        ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=sasl ZOOKEEPER_CLIENT_PORT_UNIFICATION=true ZOOKEEPER_ADMIN_ENABLE_SERVER=false
-        ZOOKEEPER_CLIENT_PORT_ADDRESS=127.0.0.1""".split()
-    files = [f"{each.split('=')[0]}_FILE=/hush" for each in (*bitnami, "JVMFLAGS")]
-    harmless = """ALLOW_ANONYMOUS_LOGIN=yes ZOO_ENABLE_AUTH=no ZOO_TLS_CLIENT_ENABLE=false ZOO_TLS_CLIENT_AUTH=none
-        ZOO_SERVER_USERS= ZOOKEEPER_SSL_QUORUM=false ZOO_USER=zookeeper JVMFLAGS=-Dzookeeper.ssl.clientAuth=need
-        ZOOKEEPER_SSL_SERVICE_HOST=10.0.0.1 ZOOKEEPER_SSL_PORT=tcp://10.0.0.1:2281 ZOO_TLS_PORT_2281_TCP_PORT=2281
-        KAFKA_OPTS=-Djava.security.auth.login.config=/jaas.conf""".split()
-    ignored = "ZOO_SERVER_ID=2 ZOOKEEPER_SERVERS=a:1:2 ZOO_SERVERS_FILE=/a".split()
-    site.as_image()
-    for variable in (*bitnami, *confluent, *files):
-        done = site.run("env", variable, "docker-entrypoint.sh", "echo", "started", code=2)
-        assert variable.split("=")[0] in done.stderr and "hush" not in done.stderr and not done.stdout, done
-    assert not list(site.conf.iterdir()) and not site.data.exists()
-    assert site.run("env", *harmless, "docker-entrypoint.sh", "true").stderr == ""
-    said = site.run("env", *ignored, "docker-entrypoint.sh", "true").stderr
-    assert all(variable.split("=")[0] in said for variable in ignored), said
+# --- the styles of Confluent's and Bitnami's images ---
+
+START = ("docker-entrypoint.sh", "zkServer.sh", "start-foreground")
+CONFLUENT_DATA, BITNAMI_DATA = "var/lib/zookeeper/data", "bitnami/zookeeper/data"
+
+
+def words(text):
+    return dict(word.split("=", 1) for word in text.split())
+
+
+@pytest.fixture
+def image(site):
+    """A site with only the Dockerfile's variables."""
+    site.as_image(ZOO_SERVERS="", ZOO_ADMINSERVER_ENABLED="")
+    return site
+
+
+def translated(site, **variables):
+    """The keys of the zoo.cfg that the entrypoint writes, without a complaint."""
+    assert site.run("docker-entrypoint.sh", "true", **variables).stderr == ""
+    return dict(line.split("=", 1) for line in (site.conf / "zoo.cfg").read_text().splitlines()[1:])
+
+
+def test_variables_of_confluent(image):
+    variables = words("""ZOOKEEPER_SERVER_ID=2 ZOOKEEPER_SERVERS=a:1:2;b:1:2;[::1]:1:2:observer; ZOOKEEPER_GROUPS=1;2
+        ZOOKEEPER_WEIGHTS=1;0 ZOOKEEPER_SECURE_CLIENT_PORT=2281 ZOOKEEPER_SYNC_LIMIT=7 ZOOKEEPER_JUTE_MAX_BUFFER=9
+        ZOOKEEPER_SSL_QUORUM=true ZOOKEEPER_SSL_QUORUM_KEYSTORE_PASSWORD=a*b ZOOKEEPER_SSL_OCPS=true ZOOKEEPER_SKIP_ACL=no
+        ZOOKEEPER_AUTH_PROVIDER_SASL=a.B ZOOKEEPER_QUORUM_AUTH_LEARNER_REQUIRE_SASL=true ZOOKEEPER_SASL_ENABLED=FALSE
+        ZOOKEEPER_CLIENT_PORT=tcp://10.0.0.1:2181 ZOOKEEPER_SSL_SERVICE_HOST=10.0.0.1 ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN
+        KAFKA_JMX_OPTS=-Dzookeeper.skipACL=no""")
+    assert translated(image, **variables) == words(f"""dataDir={image.data} dataLogDir={image.folder}/datalog initLimit=10
+        syncLimit=7 autopurge.purgeInterval=0 server.1=a:1:2 server.2=b:1:2 server.3=[::1]:1:2:observer group.1=1 group.2=2
+        weight.1=1 weight.2=0 secureClientPort=2281 jute.maxbuffer=9 sslQuorum=true ssl.quorum.keyStore.password=a*b
+        ssl.ocsp=true skipACL=no authProvider.sasl=a.B quorum.auth.learnerRequireSasl=true""")
+    assert (image.data / "myid").read_text() == "2\n"
+    assert all(file.stat().st_mode & 0o77 == 0 for file in image.conf.iterdir()), "they hold a password"
+    passed = image.run("docker-entrypoint.sh", "printenv", "ZOO_SERVER_OPTS", "KAFKA_OPTS", **variables).stdout
+    assert passed.split() == ["--log-level", "warn", "-Dzookeeper.skipACL=no"]
+
+
+def test_variables_of_bitnami(image):
+    variables = words(f"""ZOO_SERVER_ID_FILE={image.write("id", 5)} ZOO_SERVERS=a:1:2::5,b:1:2:observer::9 ZOO_PORT_NUMBER=2000
+        ALLOW_ANONYMOUS_LOGIN=yes ZOO_RECONFIG_ENABLED=yes ZOO_LISTEN_ALLIPS_ENABLED=no ZOO_AUTOPURGE_INTERVAL=2 ZOO_INIT_LIMIT=5
+        ZOO_TLS_CLIENT_ENABLE=true ZOO_TLS_CLIENT_KEYSTORE_FILE=/k ZOO_TLS_CLIENT_AUTH=want ZOO_TLS_QUORUM_ENABLE=1
+        ZOO_TLS_QUORUM_TRUSTSTORE_PASSWORD_FILE={image.write("secret", "hush")} ZOO_4LW_COMMANDS_WHITELIST=ruok
+        ZOO_TICK_TIME=1 ZOO_CFG_tickTime=3 ZOO_CFG_enforce_auth_enabled=true ZOO_DATA_LOG_DIR=/log""")
+    assert translated(image, **variables) == words(f"""dataDir={image.data} dataLogDir=/log tickTime=3 initLimit=5 syncLimit=5
+        maxSessionTimeout=40000 autopurge.purgeInterval=2 clientPort=2000 admin.serverAddress=127.0.0.1 reconfigEnabled=true
+        quorumListenOnAllIPs=false server.5=a:1:2;2000 server.9=b:1:2:observer;2000 secureClientPort=3181 ssl.clientAuth=want
+        ssl.keyStore.location=/k sslQuorum=true ssl.quorum.trustStore.password=hush 4lw.commands.whitelist=ruok
+        enforce.auth.enabled=true""")
+    assert (image.data / "myid").read_text() == "5\n"
+    by_position = translated(image, ZOO_SERVERS="a:1:2; [fe80::1]:1:2\n c:1:2")
+    assert [by_position[f"server.{n}"] for n in (1, 2, 3)] == ["a:1:2;2181", "[fe80::1]:1:2;2181", "c:1:2;2181"]
+    assert "server.1" not in translated(image, ZOO_SERVERS="0.0.0.0:2888:3888")
+
+
+@pytest.mark.parametrize("variables", [
+    "ZOOKEEPER_SERVERS=a:2181,b:2181", "ZOOKEEPER_SERVERS=a:1:2;b:1:2", "ZOOKEEPER_SERVER_ID=one", "ZOO_SERVERS=a:1:2::1,b:1:2",
+    "ZOO_SERVERS=a:1:2::1,b:1:2::1", "ZOO_MY_ID=1 ZOO_SERVER_ID=2", "ZOOKEEPER_TICK_TIME=1 ZOO_TICK_TIME=2",
+    "ALLOW_ANONYMOUS_LOGIN=no", "ZOO_ENABLE_AUTH=hush", "ZOO_ENABLE_QUORUM_AUTH=yes", "ZOO_SERVER_PASSWORDS_FILE=/none",
+    'ZOO_SERVER_PASSWORDS=hush" ZOO_SERVER_USERS=a ZOO_ENABLE_AUTH=yes', "ZOO_CFG_ssl_keyStore_password_FILE=/hush",
+    "ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=hush ZOO_ENABLE_AUTH=yes", "ZOO_TLS_ENABLE=hush", "ZOOKEEPER_SASL_ENABLED=true",
+    "ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=hush", "ZOOKEEPER_SSL_KEY_PASSWORD=hush"])
+def test_entrypoint_refuses(image, variables):
+    # A server that starts by mistake ends at once.
+    done = image.run(*START, code=2, ZOO_SERVER_OPTS="--version", **words(variables))
+    assert variables.split("=")[0] in done.stderr and "hush" not in done.stderr and not done.stdout, done
+
+
+def test_entrypoint_names_variables_without_effect(image):
+    idle = words("ZOO_HEAP_SIZE=1 ZOO_SERVER_PASSWORDS=hush ZOO_TLS_CLIENT_KEYSTORE_FILE=/hush ZOOKEEPER_DATA_DIR=/a KAFKA_JMX_PORT=1")
+    said = image.run("docker-entrypoint.sh", "true", **idle).stderr
+    assert all(name in said for name in idle) and "hush" not in said, said
+
+    # The operator has edited and mounted a copy of the generated file.
+    own = image.write("conf/zoo.cfg", (image.conf / "zoo.cfg").read_text(), "tickTime = 7").read_text()
+    (image.conf / "zoo.cfg.generated").unlink()
+    said = image.run("docker-entrypoint.sh", "true", ZOOKEEPER_TICK_TIME="7", ZOOKEEPER_INIT_LIMIT="3").stderr
+    assert "ZOOKEEPER_INIT_LIMIT" in said and "ZOOKEEPER_TICK_TIME" not in said, said
+    for vital in ("ZOOKEEPER_SERVERS=a:1:2;b:1:2", "ZOO_SERVERS=a:1:2,b:1:2", "ZOO_TLS_QUORUM_ENABLE=yes",
+                  "ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a ZOO_SERVER_PASSWORDS=b"):
+        assert vital.split("=")[0] in image.run("docker-entrypoint.sh", "true", code=2, **words(vital)).stderr
+    assert (image.conf / "zoo.cfg").read_text() == own
+
+
+@pytest.mark.parametrize("later", ["ZOOKEEPER_SERVER_ID=2 ZOOKEEPER_SERVERS=a:1:2;b:1:2", "ZOO_SERVER_ID=2 ZOO_SERVERS=a:1:2,b:1:2"])
+def test_script_sets_variables_after_the_entrypoint(image, later):
+    image.run("docker-entrypoint.sh", "env", *later.split(), "docker-entrypoint.sh", "true")
+    assert "server.2=b:1:2" in (image.conf / "zoo.cfg").read_text() and (image.data / "myid").read_text() == "2\n"
+
+
+@pytest.mark.parametrize("data, log, other", [(CONFLUENT_DATA, "var/lib/zookeeper/log", "data"), (BITNAMI_DATA, BITNAMI_DATA, CONFLUENT_DATA)])
+def test_entrypoint_finds_the_data(image, data, log, other):
+    image.write(f"{data}/version-2/snapshot.0")
+    for variables in ({}, {"ZOOKEEPER_CLIENT_PORT": "2181"}, {"ALLOW_ANONYMOUS_LOGIN": "yes"}, {"ZOO_SERVERS": member(1, 1)}):
+        keys = translated(image, **variables)
+        assert (keys["dataDir"], keys["dataLogDir"]) == (f"{image.folder}/{data}", f"{image.folder}/{log}")
+    assert (image.folder / data / "myid").exists() and not image.data.exists()
+    assert f"/{data} holds data" in image.run("docker-entrypoint.sh", "true", code=3, ZOO_CFG_dataDir="/empty").stderr
+
+    image.write(f"{other}/zoo-1/epochs.1")
+    said = image.run("docker-entrypoint.sh", "true", code=3).stderr
+    assert f"{image.folder}/{data}" in said and f"{image.folder}/{other}" in said, said
+    said = image.run("docker-entrypoint.sh", "true", ZOO_CFG_EXTRA=f"dataDir={image.folder}/{data}").stderr
+    assert f"ignoring the data in {image.folder}/{other}" in said, said
+
+
+def test_logins_of_bitnami(image):
+    image.env |= words(f"""ZOO_PORT_NUMBER={image.port} ZOO_ENABLE_ADMIN_SERVER=no ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=ann,b.b
+        ZOO_SERVER_PASSWORDS=hush1,hush:2 ZOO_CLIENT_USER=b.b ZOO_CLIENT_PASSWORD=hush:2""")
+    # The first start ends before the ACLs are set, and leaves files.
+    image.run(*START, code=2, JVMFLAGS="-Dzookeeper.authProvider.2=a.B")
+    image.write("data/zoo-1/.zoo-server.lock")
+    server = image.spawn(*START)
+    anonymous = ("zoo-server", "shell", "-server", f"127.0.0.1:{image.port}")
+    assert "Insufficient permission" in image.run(*anonymous, "create", "/a", code=1).stderr
+    for path in ("/", "/zookeeper", "/zookeeper/quota"):
+        assert image.cli("getAcl", path) == "'sasl,'ann\n: cdrwa\n'sasl,'b.b\n: cdrwa\n"
+    assert "hush" not in image.output() + (image.folder / "errors").read_text()
+    image.cli("setAcl", "/", "world:anyone:cdrwa")
+    terminate(server)
+    image.spawn(*START)
+    image.run(*anonymous, "create", "/a")
+
+
+def test_health_checks_of_other_images(new_site):
+    one, two = new_site(), new_site()
+    members = ";".join(f"127.0.0.1:{free_port()}:{free_port()}" for _ in range(2))
+    for number, site in enumerate((one, two), 1):
+        site.as_image(ZOO_SERVERS="", ZOOKEEPER_SERVERS=members, ZOOKEEPER_SERVER_ID=str(number), ZOOKEEPER_CLIENT_PORT=str(site.port))
+    address = f"127.0.0.1:{one.port}"
+    one.run("docker-entrypoint.sh", "healthcheck.sh", code=1)
+    one.spawn(*START)
+    one.run("healthcheck.sh")
+    one.run("cub", "zk-ready", address, "1", code=1)
+    two.spawn(*START)
+    one.run("cub", "zk-ready", address, "60")
+    assert one.run("zookeeper-shell", address, "ls", "/").stdout == "[zookeeper]\n"
+    one.run("zookeeper-shell", address, "get", "/missing", code=1)
+
+
+def test_confluent_with_only_tls(image):
+    keys, ca, client = (image.write(name, Path(ROOT, "tests/stores", name).read_text()) for name in ("server.pem", "ca.pem", "client.pem"))
+    image.env |= words(f"""ZOOKEEPER_SECURE_CLIENT_PORT={image.port} ZOOKEEPER_ADMIN_ENABLE_SERVER=false
+        ZOOKEEPER_SSL_KEYSTORE_LOCATION={keys} ZOOKEEPER_SSL_TRUSTSTORE_LOCATION={ca}""")
+    image.spawn(*START)
+    assert re.findall(r"binding to port .*:(\d+)", image.output()) == [str(image.port)]
+    tls = image.write("kafka.properties", "zookeeper.ssl.client.enable=true", f"zookeeper.ssl.keystore.location={client}",
+                      f"zookeeper.ssl.truststore.location={ca}", "zookeeper.ssl.endpoint.identification.algorithm=HTTPS")
+    assert image.run("zookeeper-shell", f"localhost:{image.port}", "-zk-tls-config-file", tls, "ls", "/").stdout == "[zookeeper]\n"

@@ -5,4 +5,10 @@ ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 # shellcheck source=src/deploy/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh" || exit
 
+# As in Bitnami's image, the shell logs in as ZOO_CLIENT_USER. The entrypoint writes this file.
+jaas=${ZOOCFG%/*}/generated.jaas
+if [[ -z $ZOO_AUTH && $CLIENT_JVMFLAGS != *auth.login.config* && " $* " != *" --"@(auth|jaas|kerberos)* && -r $jaas ]]; then
+    CLIENT_JVMFLAGS+=" -Djava.security.auth.login.config=$jaas"
+fi
+
 exec zoo-server shell "$@"

@@ -133,7 +133,8 @@ status() {
 
 case $1 in
     start) configure "$2"; start ;;
-    start-foreground) configure "$2"; exec "${server[@]}" ;;
+    # Apache's server logs to standard output, and some users of Testcontainers read only that stream.
+    start-foreground) configure "$2"; exec "${server[@]}" 2>&1 ;;
     stop) configure "$2"; stop ;;
     restart) configure "$2"; stop; start ;;
     status) configure "$2"; status ;;

@@ -1,4 +1,4 @@
-# A replacement for the official ZooKeeper image. Build it from the top of the repository:
+# A replacement for the official ZooKeeper image, and for Confluent's and Bitnami's. Build it from the top of the repository:
 #
 #   docker build -t zoo-server -f src/deploy/container/Dockerfile .
 
@@ -12,6 +12,19 @@ WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --bin zoo-server && cp target/release/zoo-server /zoo-server && rm -r target
 
+# A clone may have Windows line ends, a strict umask or no executable files. This stage removes these differences.
+FROM ${RUNTIME_IMAGE} AS files
+WORKDIR /tree/share/zoo-server
+COPY src/LICENSE ./
+COPY src/deploy/bin/ bin/
+COPY src/deploy/container/docker-entrypoint.sh container/
+COPY src/deploy/container/entrypoint/ container/entrypoint/
+COPY src/deploy/container/tools/ container/tools/
+COPY --from=build /zoo-server /tree/bin/zoo-server
+RUN find . -type f -exec sed -i 's/\r$//' {} + \
+    && chmod -R u=rwx,go=rx,a-s /tree \
+    && chmod 644 LICENSE bin/zkEnv.sh container/entrypoint/*
+
 FROM ${RUNTIME_IMAGE}
 
 # Health checks that were written for the official image use these tools. Kerberos needs libgssapi-krb5-2.
@@ -21,39 +34,42 @@ RUN apt-get update \
     && apt-get clean \
     && rm -rf /var/lib/apt/lists/*
 
-# A new volume copies the mode of its directory, so any --user can write to it. The link is the official image's
-# working directory.
+# A new volume copies the mode of its directory, so any --user can write to it. appuser is Confluent's name for the user.
 RUN groupadd --gid 1000 zookeeper \
     && useradd --uid 1000 --gid zookeeper --home-dir /data --no-create-home --no-log-init zookeeper \
+    && useradd --uid 1000 --non-unique --gid zookeeper --home-dir /data --no-create-home --no-log-init appuser \
     && install -d -o zookeeper -g zookeeper /conf \
-    && install -d -o zookeeper -g zookeeper -m 1777 /data /datalog /logs \
-    && ln -s usr/share/zoo-server /apache-zookeeper-3.9.5-bin
+    && install -d -o zookeeper -g zookeeper -m 1777 /data /datalog /logs /var/lib/zookeeper/data /var/lib/zookeeper/log \
+    && install -d -o 1001 -m 1777 /bitnami/zookeeper/data
 
+# The paths of the official image, of Confluent's and of Bitnami's. A file that is mounted through a link lands at its target.
+RUN ours=/usr/share/zoo-server tools=/usr/share/zoo-server/container/tools bitnami=/opt/bitnami/scripts/zookeeper \
+    && install -d /etc/confluent/docker /opt/bitnami/zookeeper $bitnami \
+    && ln -s usr/share/zoo-server /apache-zookeeper-3.9.5-bin \
+    && ln -s $ours/container/docker-entrypoint.sh /docker-entrypoint.sh \
+    && ln -s $tools/cub $tools/zookeeper-shell /usr/bin/ \
+    && ln -s $tools/start-server /etc/confluent/docker/run \
+    && ln -s $ours/bin /conf /opt/bitnami/zookeeper/ \
+    && ln -s $tools/healthcheck.sh $bitnami/ \
+    && ln -s $tools/start-server $bitnami/run.sh \
+    && ln -s /docker-entrypoint.sh $bitnami/entrypoint.sh \
+    && ln -s $bitnami/run.sh $bitnami/entrypoint.sh /
+
+# The entrypoint has the other defaults, because they differ between the three images.
 ENV ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
-    ZOO_DATA_LOG_DIR=/datalog \
     ZOO_LOG_DIR=/logs \
-    ZOO_TICK_TIME=2000 \
-    ZOO_INIT_LIMIT=5 \
-    ZOO_SYNC_LIMIT=2 \
-    ZOO_AUTOPURGE_PURGEINTERVAL=0 \
-    ZOO_AUTOPURGE_SNAPRETAINCOUNT=3 \
-    ZOO_MAX_CLIENT_CNXNS=60 \
-    ZOO_STANDALONE_ENABLED=true \
-    ZOO_ADMINSERVER_ENABLED=true \
     ZOOCFGDIR=/conf \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/share/zoo-server/bin
 
-COPY src/LICENSE /usr/share/zoo-server/
-COPY src/deploy/bin/ /usr/share/zoo-server/bin/
-COPY src/deploy/container/docker-entrypoint.sh /
-COPY --from=build /zoo-server /usr/bin/zoo-server
+COPY --from=files /tree/ /usr/
 
 LABEL org.opencontainers.image.title="zoo-server" org.opencontainers.image.licenses="Apache-2.0"
 WORKDIR /usr/share/zoo-server
-VOLUME ["/data", "/datalog", "/logs"]
+# Compose passes an anonymous volume of Confluent's image on only if the new image has a volume at the same path.
+VOLUME ["/data", "/datalog", "/logs", "/var/lib/zookeeper/data", "/var/lib/zookeeper/log"]
 EXPOSE 2181 2888 3888 8080
 # There is no USER, as in the official image: the entrypoint needs root to take over a mounted directory. It then
-# switches to the user zookeeper.
+# switches to the user zookeeper, or to Bitnami's 1001.
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["zkServer.sh", "start-foreground"]
