@@ -14,8 +14,10 @@ from tests.lib.commands import zoo_server
 from tests.lib.servers import JVM_FLAGS, zoo_binary
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
-# A command with children, of which one leaves its process group. It prints a line once all run, and its output ends with them.
-FAMILY = ["sh", "-c", "tail -f /dev/null & setsid sh -c 'echo $ZOO_LOCK_PATH; exec tail -f /dev/null' & wait"]
+# A command whose children leave its process group, and lose their parent or their environment. It prints a line once all
+# run, and its output ends with them.
+FAMILY = ["timeout", "600", "sh", "-c",
+          "tail -f /dev/null & (setsid tail -f /dev/null &); setsid env -i sh -c \"echo $ZOO_LOCK_PATH; exec tail -f /dev/null\" & wait"]
 
 
 @pytest.fixture
@@ -27,7 +29,8 @@ def server(kind, start_server):
 def hold(server, cleanup):
     def start(command, timeout_ms=30_000):
         words = [zoo_binary(), "shell", "-q", "-timeout", str(timeout_ms), "-server", server.address, "lock", "/locks/a", "--", *command]
-        process = cleanup.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+        process = cleanup.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+                                                         start_new_session=True))
         cleanup.callback(process.kill)
         return process, process.stdout.readline().strip()
     return start
@@ -88,12 +91,31 @@ def test_a_silent_server_ends_the_command_with_both_signals(server, hold):
 def test_the_command_can_read_the_terminal(server, cleanup):
     master, slave = pty.openpty()
     cleanup.callback(os.close, master)
-    line = f"{zoo_binary()} shell -q -server {server.address} lock /a -- head -n 1 && read word && test $word = second"
+    line = f"{zoo_binary()} shell -q -server {server.address} lock /a -- head -n 1 >/dev/null && read word && test $word = second"
     process = subprocess.Popen(["setsid", "--ctty", "--wait", "sh", "-c", line], stdin=slave, stdout=slave, stderr=slave)
     cleanup.callback(process.kill)
     os.close(slave)
     os.write(master, b"first\nsecond\n")
     assert process.wait(WAIT_SECONDS_MAX) == 0
+
+
+@pytest.mark.full
+@pytest.mark.socket_kill
+def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup):
+    """The followers elect at once, while the old leader still answers its clients."""
+    ensemble = new_ensemble([kind] * 3, network="namespaces", config={"tickTime": 2000, "syncLimit": 10})
+    leader = ensemble.start()
+    others = [identity for identity in ensemble.ids if identity != leader]
+    words = lambda identity, *command: ["shell", "-q", "-timeout", "6000", "-server", ensemble[identity].address, "lock", "/a", "--", *command]
+    holder = cleanup.enter_context(subprocess.Popen([zoo_binary(), *words(leader, "sh", "-c", "trap '' TERM; echo $$; exec tail -f /dev/null")],
+                                                    stdout=subprocess.PIPE, text=True))
+    cleanup.callback(holder.kill)
+    first = holder.stdout.readline().strip()
+    ensemble.cut([leader], others)
+    for identity in others:
+        ensemble.network.reset(identity, [leader])
+    ensemble.wait("a new leader", lambda: "leader" in [ensemble[identity].mode() for identity in others])
+    assert zoo_server("shell", "-waitforconnection", *words(others[0], "test", "!", "-e", f"/proc/{first}/cwd")[1:]).returncode == 0
 
 
 @pytest.mark.curator

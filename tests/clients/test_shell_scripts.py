@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.lib.client import NO_NODE, OK, Client
+from tests.lib.client import NO_AUTH, NO_NODE, OK, Client
 from tests.lib.commands import zoo_server
 from tests.lib.frames import OPEN, Op, create_body
 from tests.lib.servers import zoo_binary
@@ -93,7 +93,7 @@ def test_watch(server, cleanup):
     script(server, "set /w 4")
     assert event("data") == ["4"]
     subtree.send_signal(signal.SIGINT)
-    assert subtree.wait(WAIT_SECONDS_MAX) == 130
+    assert subtree.wait(WAIT_SECONDS_MAX) == -signal.SIGINT
 
 
 def test_a_copy_keeps_data_acls_and_counters(server, start_server, tmp_path):
@@ -128,7 +128,7 @@ def test_a_copy_keeps_data_acls_and_counters(server, start_server, tmp_path):
     assert not copy.exists("/new/copy/binary")
     shell(other, "loadtree", "--only-missing", file, "/new/copy")
     assert copy.exists("/new/copy/binary") and copy.get("/new/copy/empty").data == b"x"
-    shell(other, "loadtree", "--overwrite", "-", "/new/copy", input=file.read_text())
+    shell(other, *alice, "loadtree", "--overwrite", "-", "/new/copy", input=file.read_text())
     assert shell(other, *alice, "difftree", f"file:{file}", "/new/copy", code=1).stdout == "+ /queue/n0000000003\n"
     shell(other, "difftree", "/new", "/none", code=2)
     assert "/zookeeper" not in shell(other, "savetree", "--no-acl", "/", "-").stdout
@@ -154,9 +154,21 @@ def test_a_bad_file_writes_nothing(server):
 def test_an_interrupted_load_is_finished(server, login, own):
     """The first run has created a read-only parent with an entry for itself, and no child yet."""
     text = document({"path": "/p", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]}, {"path": "/p/child"})
-    script(server, "create /top", f"create /top/p '' world:anyone:r,{own}:cdrwa")
-    shell(server, *login, "loadtree", "-", "/top", input=text)
+    text = text.replace('"/a"', '"/a", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]')
+    script(server, "create /top", f"create /top/p '' world:anyone:r,{own}:cdrwa,ip:192.0.2.1:", f"create /top/a '' {own}:cdrwa")
+    shell(server, *login, "loadtree", "--only-missing", "-", "/top", input=text)
+    assert "cdrwa" in shell(server, *login, "getAcl", "/top/a").stdout, "that ACL has no mark"
     assert shell(server, "getAcl", "/top/p").stdout == "'world,'anyone\n: r\n" and Client(server).exists("/top/p/child")
+
+
+def test_an_overwrite_shows_no_secret_under_the_old_acl(server):
+    script(server, "create -p /top/z public")
+    stranger = Client(server)
+    secret = {"path": "/z", "data": "secret", "acl": [{"scheme": "digest", "id": ALICE.partition(":")[2], "perms": "cdrwa"}]}
+    shell(server, "--auth", "digest:alice:secret", "loadtree", "--overwrite", "-", "/top", input=document(secret))
+    stat = json.loads(shell(server, "--auth", "digest:alice:secret", "--json", "get", "/top/z").stdout)
+    assert (stat["data"], stat["stat"]["aversion"]) == ("secret", 2)
+    assert stranger.get("/top/z").err == NO_AUTH
 
 
 @pytest.mark.parametrize("count", [3000, pytest.param(100_000, marks=pytest.mark.full)])

@@ -1,100 +1,92 @@
-//! A group of processes that cannot outlive its owner, even if the owner is killed.
+//! A command and its descendants, which cannot outlive their owner, even if the owner is killed.
+//!
+//! No single means of Linux finds all descendants without privileges. A process can leave its process group, clear its
+//! environment, or lose its parent. So a guard process looks for all three.
 
-use std::io::{self, IsTerminal, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::{mem, ptr};
 
-use rustix::process::{self, Pid, WaitId, WaitIdOptions, kill_process_group};
+use rustix::process::{Pid, Signal as Raw, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
 use super::signal::Signal;
 
-/// The start of the variable by which the guard finds members that have left the group, as `timeout` does.
-const MARK: &str = "ZOO_PROCESS_GROUP";
-
-/// The guard sends the signals that its input names. Only this process holds that input open. At its end, the guard kills
-/// the members, again and again because they may fork.
+/// The guard reads the command's id, and then the signals to send. Only this process holds its input open. At the end of
+/// that input, the guard stops the members so that they cannot fork, and kills them.
 const GUARD: &str = r#"
 trap '' HUP INT QUIT TERM TSTP TTIN TTOU
 mark=$1
-others() {
-    for file in $(grep -lzxF "$mark" /proc/[0-9]*/environ); do
-        read -r stat <"${file%environ}stat" && set -- ${stat##*) } && [ "$3" != $$ ] && echo "${stat%% *}"
+family() {
+    for id; do echo "$id"; family $(cat /proc/"$id"/task/*/children); done
+}
+outsiders() {
+    for id in $(family $command $(grep -lzxF "$mark" /proc/[0-9]*/environ | cut -d / -f 3) | sort -u); do
+        read -r stat <"/proc/$id/stat" && set -- ${stat##*) } && [ "$3" != $$ ] && echo "$id"
     done
 }
 echo
-while read -r signal; do kill "-$signal" 0 $(others); kill -s CONT 0; done
-for round in 1 2 3 4 5; do kill -s KILL $(others) || break; done
-kill -s KILL 0"#;
+read -r command
+while read -r signal; do ids=$(outsiders); kill "-$signal" 0 $ids; kill -s CONT 0 $ids; done
+kill -s STOP $command $(outsiders)
+kill -s KILL $(outsiders) 0"#;
 
-/// A process group. Dropping it kills its members. While it exists, it is in the foreground of the owner's terminal.
+/// The processes of one command. Dropping this kills them. While it exists, they and the owner ignore Ctrl-Z.
 #[derive(Debug)]
 pub struct ProcessGroup {
     /// The group's leader. It is reaped last, so that no other group can get its id.
     guard: Child,
+    /// The variable that the members inherit.
     mark: String,
+    /// With a terminal, the command stays in the owner's process group, so that it can read, and gets Ctrl-C.
     has_terminal: bool,
     is_released: bool,
+    on_suspend: libc::sighandler_t,
 }
 
 impl ProcessGroup {
-    /// Creates a group that has only its guard.
+    /// Starts the guard.
     ///
     /// # Errors
     /// If `/bin/sh` cannot be run.
     pub fn new() -> io::Result<Self> {
-        let mut command = Command::new("/bin/sh");
-        let mark = format!("{:016x}", super::process::random());
-        command
-            .args(["-c", GUARD, "guard", &format!("{MARK}_{mark}=1")])
-            .env_clear()
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null());
-        let mut group =
-            Self { guard: command.process_group(0).spawn()?, mark, has_terminal: false, is_released: false };
+        let (mut command, mark) = (Command::new("/bin/sh"), format!("ZOO_GROUP_{:016x}", super::process::random()));
+        command.args(["-c", GUARD, "guard", &format!("{mark}=1")]).env_clear().process_group(0);
+        let guard = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let (has_terminal, on_suspend) = (File::open("/dev/tty").is_ok(), set_on_suspend(libc::SIG_IGN));
+        let mut group = Self { guard, mark, has_terminal, is_released: false, on_suspend };
         // The line tells that the guard ignores the signals.
-        io::Read::read_exact(&mut group.guard.stdout.take().expect("it is piped"), &mut [0])?;
-        // SAFETY: the call takes no pointer.
-        let foreground = unsafe { libc::tcgetpgrp(libc::STDIN_FILENO) };
-        // In a pipeline, the other commands keep the terminal.
-        group.has_terminal = io::stdout().is_terminal() && foreground == process::getpgrp().as_raw_nonzero().get();
-        if group.has_terminal {
-            give_terminal(group.id());
-        }
+        group.guard.stdout.take().expect("it is piped").read_exact(&mut [0])?;
         Ok(group)
     }
 
-    /// Starts a member. It ignores Ctrl-Z, because no shell would continue it.
+    /// Starts the command. Call this once.
     ///
     /// # Errors
     /// If the program cannot be run.
     pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        // SAFETY: the closure only calls `signal`, which is async-signal-safe, and installs no handler.
-        unsafe {
-            command.pre_exec(|| {
-                libc::signal(libc::SIGTSTP, libc::SIG_IGN);
-                Ok(())
-            });
+        if !self.has_terminal {
+            command.process_group(self.id().as_raw_nonzero().get());
         }
-        command.env(format!("{MARK}_{}", self.mark), "1").process_group(self.id().as_raw_nonzero().get()).spawn()
+        command.env(&self.mark, "1").spawn().inspect(|child| self.tell(child.id().cast_signed()))
     }
 
-    /// Sends a signal to all members. If one of them has ended the guard, it kills the group.
+    /// Sends a signal to all members.
     pub fn signal(&self, signal: Signal) {
-        if self
-            .guard
-            .stdin
-            .as_ref()
-            .is_none_or(|mut input| input.write_all(format!("{}\n", signal.number()).as_bytes()).is_err())
-        {
-            let _ = kill_process_group(self.id(), process::Signal::KILL);
+        // The terminal has sent that one itself.
+        if !(self.has_terminal && signal == Signal::Interrupt) {
+            self.tell(signal.number());
         }
     }
 
     /// Lets the remaining members live on.
     pub fn release(mut self) {
         self.is_released = true;
+    }
+
+    /// Ignores an error: the guard is gone only if its group was killed.
+    fn tell(&self, number: i32) {
+        let _ = self.guard.stdin.as_ref().map(|mut input| input.write_all(format!("{number}\n").as_bytes()));
     }
 
     fn id(&self) -> Pid {
@@ -109,25 +101,17 @@ impl Drop for ProcessGroup {
         } else {
             drop(self.guard.stdin.take());
             // A member may have stopped or killed the guard.
-            let _ = process::kill_process(self.id(), process::Signal::CONT);
-            let _ = process::waitid(WaitId::Pid(self.id()), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
-            let _ = kill_process_group(self.id(), process::Signal::KILL);
-        }
-        if self.has_terminal {
-            give_terminal(process::getpgrp());
+            let _ = kill_process(self.id(), Raw::CONT);
+            let _ = waitid(WaitId::Pid(self.id()), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+            let _ = kill_process_group(self.id(), Raw::KILL);
         }
         let _ = self.guard.wait();
+        set_on_suspend(self.on_suspend);
     }
 }
 
-/// Makes a group the foreground of the terminal. SIGTTOU is blocked meanwhile, or it would stop a caller in the background.
-fn give_terminal(group: Pid) {
-    // SAFETY: an all-zero set is valid, and both sets outlive the calls.
-    unsafe {
-        let (mut blocked, mut before): (libc::sigset_t, libc::sigset_t) = (mem::zeroed(), mem::zeroed());
-        libc::sigaddset(&raw mut blocked, libc::SIGTTOU);
-        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const blocked, &raw mut before);
-        libc::tcsetpgrp(libc::STDIN_FILENO, group.as_raw_nonzero().get());
-        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, ptr::null_mut());
-    }
+/// Sets the action for Ctrl-Z, and returns the earlier one.
+fn set_on_suspend(action: libc::sighandler_t) -> libc::sighandler_t {
+    // SAFETY: the action is `SIG_IGN`, or one that this call has returned.
+    unsafe { libc::signal(libc::SIGTSTP, action) }
 }

@@ -63,6 +63,12 @@ pub fn subscribe(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<S
     Ok(Subscription(handle))
 }
 
+/// Ends the process as this signal would without a handler. Only then does Ctrl-C also stop a calling script.
+pub fn die_of(signal: Signal) -> ! {
+    let _ = signal_hook::low_level::emulate_default_handler(signal.number());
+    unreachable!("the default action of {signal:?} ends the process")
+}
+
 /// Whether this process ignores a signal.
 fn is_ignored(signal: i32) -> io::Result<bool> {
     // SAFETY: an all-zero struct is valid. No new action is passed, and `action` has space for the current one.

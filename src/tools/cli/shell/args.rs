@@ -19,7 +19,7 @@ Options (as in zkCli, before the command; one dash or two):
   -timeout MILLISECONDS          session timeout [30000]
   -waitforconnection             wait until a server is available, up to the session timeout
   -r                             accept a read-only server
-  -q, --quiet                    no notices, only answers and errors
+  -q, --quiet                    no notices, only answers, progress and errors
   --keep-going                   continue a script after a command has failed, as zkCli does
   --json                         answers as JSON, see below
 
@@ -51,7 +51,7 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   getAllChildrenNumber           path, number
   getEphemerals, lsr, find       path, paths
   du                             path, subtrees: [{path, bytes, znodes}]
-  savetree; loadtree             path, znodes, ephemerals; path, created, data_set, acl_set
+  savetree; loadtree             path, znodes, ephemerals; path, created, changed
   difftree                       differences: [{path, kinds: [only_first, only_second, data or acl]}]
   lock; watch                    path, exit_code; path, after one line for each event, with -d also data, data_base64, stat
   listquota                      path, limits, used: {count, bytes, countHardLimit, byteHardLimit}

@@ -22,7 +22,8 @@ const TEXTS: &[(&str, &str)] = &[
     ("delquota", "Removes the quota of a znode, or only the limit that the option names. See setquota."),
     (
         "difftree",
-        "Compares the data and the ACLs of two subtrees, without their ephemeral znodes. Each subtree is one of:
+        "Compares the data and the ACLs of two subtrees, without their ephemeral znodes and sequence counters. Null data equals
+empty data. Each subtree is one of:
   /PATH               on the servers of this session
   HOST:PORT,.../PATH  on other servers, with the shell's options for TLS and login
   file:NAME           a file from savetree; file:- is standard input
@@ -56,7 +57,7 @@ The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
         "Creates the znodes of a file from savetree at this path; - is standard input. It deletes nothing.
 It writes nothing if the file has an error, or if a znode exists with other data or another ACL.
   --overwrite     give such znodes the data and the ACL from the file
-  --only-missing  leave such znodes as they are
+  --only-missing  leave such znodes as they are, but raise their sequence counters
   --no-acl        ignore the file's ACLs; new znodes are open to everyone
   --dry-run       print the changes, and make none",
     ),

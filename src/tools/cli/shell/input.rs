@@ -1,7 +1,7 @@
 //! What `watch` and `lock` wait for. One such command runs at a time, and it gets the client's events and the signals.
 
 use std::io;
-use std::process::{self, ExitStatus};
+use std::process::{ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -24,6 +24,7 @@ pub(super) enum Input {
 static WAITING: Mutex<Option<Sender<Input>>> = Mutex::new(None);
 /// A signal handler cannot be removed, so it stays, and ends the process while no command waits.
 static SIGNALS: OnceLock<io::Result<Subscription>> = OnceLock::new();
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 static IS_TERMINATED: AtomicBool = AtomicBool::new(false);
 
 /// Receives the inputs until it is dropped.
@@ -35,9 +36,9 @@ pub(super) struct Inbox {
 impl Inbox {
     pub(super) fn open() -> Result<Self, Failure> {
         let react = |signal| {
-            IS_TERMINATED.fetch_or(signal != Signal::Interrupt, Ordering::Relaxed);
+            if signal == Signal::Interrupt { &IS_INTERRUPTED } else { &IS_TERMINATED }.store(true, Ordering::Relaxed);
             if !deliver(Input::Signal(signal)) {
-                process::exit(exit_code(signal.number()).into());
+                signal::die_of(signal);
             }
         };
         let subscription = SIGNALS.get_or_init(|| signal::subscribe(react));
@@ -78,6 +79,14 @@ pub(super) fn deliver(input: Input) -> bool {
 /// Whether a command has got a signal that is meant for the whole shell. Ctrl-C only ends that command.
 pub(super) fn is_terminated() -> bool {
     IS_TERMINATED.load(Ordering::Relaxed)
+}
+
+/// The end of the shell, after a last command with this exit code.
+pub(super) fn finish(code: u8) -> ExitCode {
+    if IS_INTERRUPTED.load(Ordering::Relaxed) && code == exit_code(Signal::Interrupt.number()) {
+        signal::die_of(Signal::Interrupt);
+    }
+    code.into()
 }
 
 /// The exit code with which POSIX shells report an end by this signal.

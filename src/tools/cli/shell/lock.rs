@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, Event, EventType, Stat};
+use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, ErrorKind, Event, EventType, Op, Stat};
 use zoo_runtime::rt::process::{self, host_name};
 use zoo_runtime::rt::process_group::ProcessGroup;
 use zoo_runtime::rt::signal::Signal;
@@ -37,9 +37,10 @@ pub(super) fn lock(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
     let wait = parsed.number::<f64>("wait")?.map(Duration::try_from_secs_f64).transpose();
     let wait = wait.map_err(|_| Failure::from("-wait must be followed by a number of seconds"))?;
     let (path, inbox) = (&parsed.words[0], Inbox::open()?);
-    context.client.sync(path)?;
-    if context.client.exists("/") == Ok(None) {
-        return Err("The chroot does not exist.".into());
+    match context.client.exists("/") {
+        Ok(None) => return Err("The chroot does not exist.".into()),
+        Err(error) if matches!(error.kind(), ErrorKind::Unreachable(_)) => return Err(error.into()),
+        _ => {}
     }
     let lock = Lock { client: context.client, path, prefix: prefix() };
     let result =
@@ -129,7 +130,7 @@ impl Lock<'_> {
             }
             Some(0) => {
                 let path = join(self.path, &names[0]);
-                client.get_and_watch(&path).map(|(_, stat, _)| Turn::Held(Held { path, stat, confirmed }))
+                confirm(client, &path).map(|stat| Turn::Held(Held { path, stat, confirmed }))
             }
             Some(own) => client.get_and_watch(&join(self.path, &names[own - 1])).map(|_| Turn::Behind),
         });
@@ -177,12 +178,17 @@ fn run(client: &Client, inbox: &Inbox, held: &Held, mut command: Command) -> Res
     Ok(status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, exit_code))
 }
 
-/// A server without a leader can still answer reads for a while, but not `sync`.
+/// Succeeds if the contender exists, and watches it. A deposed leader of Apache's still answers reads and `sync`, but any
+/// `multi` needs a quorum.
+fn confirm(client: &Client, path: &str) -> Result<Stat, Error> {
+    client.multi(&[Op::check(path, None)])?;
+    client.get_and_watch(path).map(|(_, stat, _)| stat)
+}
+
 fn keep_confirming(client: &Client, path: &str, confirmations: &Sender<Input>, is_over: &Receiver<()>) {
     while is_over.recv_timeout(client.session_timeout() / CONFIRMATIONS_PER_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
         let asked = Instant::now();
-        // The watch is set again, because a change of the data uses it up.
-        if client.sync("/").and_then(|()| client.get_and_watch(path)).is_ok() {
+        if confirm(client, path).is_ok() {
             let _ = confirmations.send(Input::Confirmed(asked));
         }
     }

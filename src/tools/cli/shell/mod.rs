@@ -91,7 +91,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         // causes an event, so hide events first.
         screen.set_shows_events(false);
         shell.client.close();
-        return shell.last.into();
+        return input::finish(shell.last);
     }
     screen.notice("Welcome to ZooKeeper!");
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
@@ -101,7 +101,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         shell.last = 1;
     }
     shell.client.close();
-    shell.last.into()
+    input::finish(shell.last)
 }
 
 /// Prints the error message, and with `--json` also the error object. Returns the exit code.

@@ -45,6 +45,20 @@ pub(super) fn in_parallel<T: Sync, U: Send, E: Send>(
     })
 }
 
+/// Like [`in_parallel`], for many znodes. It shows the progress.
+pub(super) fn each<T: Sync, U: Send>(
+    what: &str,
+    items: &[T],
+    map: impl Fn(&T) -> Result<U, Error> + Sync,
+) -> Result<Vec<U>, Error> {
+    let (mut line, mut all) = (ProgressLine::new(), Vec::new());
+    for batch in items.chunks(BATCH_LEN) {
+        line.show(|| format!("{what}: {} of {} znodes", all.len(), items.len()));
+        all.extend(in_parallel(batch, &map)?);
+    }
+    Ok(all)
+}
+
 /// Visits `top` and its descendants level by level, and shows the progress. `read` returns what `visit` needs, and the
 /// children to go on with. Znodes that are deleted in the meantime are skipped.
 pub(super) fn breadth_first<T: Send>(

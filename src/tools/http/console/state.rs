@@ -22,6 +22,8 @@ pub(in crate::http) struct Console {
     pub(super) list_queries: Arc<Queue<()>>,
     /// Makes the requests to the other members run one at a time.
     pub(super) other_queries: Arc<Queue<()>>,
+    /// Makes searches run one at a time, with pauses for the other reads of the tree.
+    pub(super) searches: Arc<Queue<()>>,
     /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
 use zoo_core::ids::SessionId;
 use zoo_core::pipeline::{acl, auth};
 use zoo_core::tree::ephemeral_type::OwnerKind;
@@ -123,6 +125,7 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
 /// user could reach by listing children.
 pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let (path, paging) = (path_of(request)?, Paging::of(request));
+    let (turn, runtime) = (context.console.searches.clone().lock_owned().await, Handle::current());
     read(context, peer, request, move |reader, reservation| {
         let (mut open, begun) = (vec![reader.find(&path, Perms::READ)?.child_paths()], clock::now());
         let below = iter::from_fn(|| {
@@ -137,8 +140,10 @@ pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) ->
         });
         let in_time = below.take_while(|_| clock::now().since(begun) < SEARCH_TIME_MAX);
         let is_match = |path: &&str| path.rsplit('/').next().is_some_and(|name| name.contains(&paging.filter));
-        let paths = reservation.collect(in_time.filter(is_match).take(MATCHES_MAX))?;
-        let mut page = paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }));
+        let paths = reservation.collect(in_time.filter(is_match).take(MATCHES_MAX));
+        let pause = clock::now().since(begun) * 2;
+        runtime.spawn(async move { (sleep(pause).await, drop(turn)) });
+        let mut page = paging.page(paths?, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }));
         page["isPartial"] = (!open.is_empty()).into();
         Ok(page)
     })

@@ -3,9 +3,12 @@
 mod file;
 mod live;
 mod load;
+mod plan;
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use serde_json::json;
@@ -25,13 +28,14 @@ pub(super) const EXIT_TROUBLE: u8 = 2;
 
 pub(super) fn save(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let [top, name] = parsed.exactly()?;
-    let check_is_free = || match fs::metadata(name) {
-        _ if name == "-" => Ok(()),
-        Ok(found) if !found.is_file() => Err(format!("{name} is not a file. Use - for standard output.")),
-        Ok(_) if !parsed.has("overwrite") => Err(format!("{name} exists. Add --overwrite to replace it.")),
-        _ => Ok(()),
-    };
-    check_is_free()?;
+    match fs::metadata(name) {
+        _ if name == "-" => {}
+        Ok(found) if !found.is_file() => return Err(format!("{name} is not a file. Use - for standard output.").into()),
+        Ok(_) if !parsed.has("overwrite") => {
+            return Err(format!("{name} exists. Add --overwrite to replace it.").into());
+        }
+        _ => {}
+    }
     let (subtree, ephemerals) = live::read(context.client, top, !parsed.has("no-acl"))?;
     let summary = format!("{} znodes, without {ephemerals} ephemeral ones", subtree.len());
     if parsed.has("dry-run") {
@@ -40,14 +44,21 @@ pub(super) fn save(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
         if name == "-" {
             context.screen.answer(&file::encode(&subtree));
         } else {
-            check_is_free()?;
-            // No ACL protects the data in the file.
-            let written = files::replace(Path::new(name), &file::encode(&subtree), 0o600, || Ok(()));
+            let written = write(Path::new(name), &file::encode(&subtree), parsed.has("overwrite"));
             written.map_err(|error| format!("cannot write {name}: {error}"))?;
         }
         context.screen.notice(format!("Saved {summary}"));
     }
     Ok(Answer::of(top).field("znodes", subtree.len()).field("ephemerals", ephemerals))
+}
+
+/// A new file belongs to the caller alone, because no ACL protects its data. It is never partly written.
+fn write(path: &Path, bytes: &[u8], may_exist: bool) -> io::Result<()> {
+    let is_new = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
+        Err(error) if may_exist && error.kind() == io::ErrorKind::AlreadyExists => false,
+        created => created.map(|_| true)?,
+    };
+    files::replace(path, bytes, 0o600, || Ok(())).inspect_err(|_| drop(is_new.then(|| fs::remove_file(path))))
 }
 
 pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
