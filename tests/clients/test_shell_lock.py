@@ -111,7 +111,6 @@ def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup)
                                                     stdout=subprocess.PIPE, text=True))
     cleanup.callback(holder.kill)
     first = holder.stdout.readline().strip()
-    ensemble.cut([leader], others)
     for identity in others:
         ensemble.network.reset(identity, [leader])
     ensemble.wait("a new leader", lambda: "leader" in [ensemble[identity].mode() for identity in others])

@@ -52,8 +52,8 @@ pub(super) fn lock(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
             }
             run(context.client, &inbox, &held, command)
         });
-    // Closing the session releases the lock too.
-    if context.invocation.command.is_empty() && lock.release().is_err() {
+    // Closing the session would not outlast an election. After a failure, the last command does not wait for the servers.
+    if (result.is_ok() || context.invocation.command.is_empty()) && lock.release().is_err() {
         context.client.close();
     }
     result.map(|code| Answer::of(path).field("exit_code", code).exit(code))
