@@ -111,8 +111,9 @@ def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup)
                                                     stdout=subprocess.PIPE, text=True))
     cleanup.callback(holder.kill)
     first = holder.stdout.readline().strip()
+    ensemble.cut([leader], others)
     for identity in others:
-        ensemble.network.reset(identity, [leader])
+        subprocess.run(ensemble.network.wrap(identity, ["ss", "--kill", "--tcp", "dst", ensemble[leader].host]), check=True, capture_output=True)
     ensemble.wait("a new leader", lambda: "leader" in [ensemble[identity].mode() for identity in others])
     assert zoo_server("shell", "-waitforconnection", *words(others[0], "test", "!", "-e", f"/proc/{first}/cwd")[1:]).returncode == 0
 
