@@ -15,7 +15,6 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
-use super::connector::{Connector, HostNames};
 use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
@@ -69,7 +68,7 @@ struct Loaded {
     /// The verifier of client certificates that `config` uses; `None` if clients are not asked for a certificate.
     trust: Option<Arc<Trust>>,
     expiry: i64,
-    twin: Option<Connector>,
+    protocols: Vec<Protocol>,
 }
 
 impl fmt::Debug for Acceptor {
@@ -156,13 +155,10 @@ impl Acceptor {
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions)
             .map_err(|_| TlsError::NoProtocol)?;
-        let trusted = trusted.into();
-        let own = keys.chains().flatten().cloned();
-        let twins: Vec<_> = own.chain(trusted.certificates.iter().cloned()).collect();
-        let twin = Connector::new(Some(keys.clone()), twins, HostNames::Ignored, protocols, suites).ok();
         let (builder, trust) = if client_auth == ClientAuth::None {
             (builder.with_no_client_auth(), None)
         } else {
+            let trusted = trusted.into();
             if trusted.certificates.is_empty() {
                 return Err(TlsError::NobodyTrusted);
             }
@@ -175,7 +171,8 @@ impl Acceptor {
         let mut config = builder.with_cert_resolver(keys.clone());
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        let current = Current::new(Loaded { config: Arc::new(config), keys, trust, expiry, twin });
+        let current =
+            Current::new(Loaded { config: Arc::new(config), keys, trust, expiry, protocols: protocols.to_vec() });
         Ok(Self { current, key_blocks_max: KEY_BLOCKS_MAX })
     }
 
@@ -194,10 +191,11 @@ impl Acceptor {
         self.current.get().expiry
     }
 
-    /// A client with this port's keys and settings, for the same port of another server. It trusts the port's own
-    /// certificates too, and checks neither names nor revocation.
-    pub fn twin(&self) -> Option<Connector> {
-        self.current.get().twin
+    /// The keys, the trusted certificates, the protocols and the cipher suites.
+    pub(super) fn settings(&self) -> (Keys, Vec<CertificateDer<'static>>, Vec<Protocol>, Vec<String>) {
+        let Loaded { config, keys, trust, protocols, .. } = self.current.get();
+        let suites = config.crypto_provider().cipher_suites.iter().map(suite_name).collect();
+        ((*keys).clone(), trust.map(|trust| trust.certificates.clone()).unwrap_or_default(), protocols, suites)
     }
 
     /// Whether a handshake fails without a client certificate.

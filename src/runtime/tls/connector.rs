@@ -81,6 +81,15 @@ impl Connector {
         Ok(Self { config: Current::new(Arc::new(config)), names })
     }
 
+    /// A client with the keys and the settings of a port, for the same port of another server. It trusts the port's own
+    /// certificates too, and checks neither names nor revocation.
+    #[doc(hidden)]
+    pub fn like(port: &Acceptor) -> Option<Self> {
+        let (keys, mut trusted, protocols, suites) = port.settings();
+        trusted.extend(keys.chains().flatten().cloned());
+        Self::new(Some(keys), trusted, HostNames::Ignored, &protocols, Some(&suites)).ok()
+    }
+
     /// Makes this connector and its clones use the keys and the trust store of `newer`.
     #[doc(hidden)]
     pub fn replace(&self, newer: &Self) {

@@ -139,7 +139,7 @@ pub fn own_problem(chain: &[CertificateDer<'_>], trust: Option<&Trust>, peers: P
 /// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
 #[derive(Debug)]
 pub struct Trust {
-    certificates: Vec<CertificateDer<'static>>,
+    pub(super) certificates: Vec<CertificateDer<'static>>,
     /// The certificates that may sign others.
     anchors: Vec<TrustAnchor<'static>>,
     /// The same certificates in the same order, with the fields that webpki does not keep.

@@ -221,8 +221,8 @@ impl Shell {
     fn dispatch(&mut self, words: &[String], number: Option<usize>) -> Result<Answer, Failure> {
         let Some((name, rest)) = words.split_first() else { return Err("No command entered".into()) };
         match name.as_str() {
-            "help" if let [command] = rest => self.help(command),
             _ if matches!(rest, [word] if word == "--help" || word == "-h") => self.help(name),
+            "help" if let [command] = rest => self.help(command),
             "quit" | "exit" => {
                 self.is_over = true;
                 Ok(Answer::default())

@@ -127,7 +127,7 @@ impl Source {
             self.port.dials.then(|| Connector::new(Some(keys), trusted.clone(), HostNames::Ignored, protocols, suites));
         let (acceptor, connector) = (acceptor.map_err(refuse)?, connector.transpose().map_err(refuse)?);
         let trust = (!trusted.certificates.is_empty()).then(|| Trust::of(trusted)).flatten().map(Arc::new);
-        let mismatch = acceptor.twin().and_then(|twin| twin.mismatch_with(&acceptor));
+        let mismatch = Connector::like(&acceptor).and_then(|client| client.mismatch_with(&acceptor));
         let mismatch =
             mismatch.map(|error| format!("the key suits none of the port's cipher suites and protocols: {error}"));
         Ok(Loaded { wrong_names: self.wrong_names(&acceptor), mismatch, acceptor, connector, trust, unused_keys })

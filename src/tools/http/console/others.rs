@@ -33,7 +33,7 @@ pub(super) async fn ask_others<T>(
     let mut requests = JoinSet::new();
     for (id, probed) in probed.into_iter().filter(|(id, _)| missing.contains(id)) {
         if let ProbeOutcome::Answered(_, Endpoint::Admin(address)) = probed.outcome {
-            let (path, tls) = (path.clone(), probe::admin_tls(context));
+            let (path, tls) = (path.clone(), probe::admin_tls(&context.options));
             requests.spawn(async move {
                 Some((id, probe::get(&address, tls.as_ref(), &path, RESPONSE_BYTES_MAX).await.ok()?))
             });

@@ -111,7 +111,7 @@ async fn members(
     for member in membership.members.values().filter(|member| member.id != own_id) {
         let mut target = target(context, sample, member, membership);
         target.election.take_if(|_| report.contacts.contains(&member.id));
-        probes.extend(peers.probe(member.id, target, admin_tls(context), evidence.committed()));
+        probes.extend(peers.probe(member.id, target, admin_tls(&context.options), evidence.committed()));
     }
     let all_ended = async {
         for probe in probes {

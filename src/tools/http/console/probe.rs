@@ -15,8 +15,7 @@ use zoo_runtime::tls::Connector;
 
 use super::options::Endpoint;
 use super::report::Report;
-use crate::http::context::Context;
-use crate::http::options::Transport;
+use crate::http::options::{Options, Transport};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -38,9 +37,9 @@ pub(super) enum ProbeError {
 }
 
 /// How to reach the other members' admin ports. They probably require HTTPS if this server's does.
-pub(super) fn admin_tls(context: &Context) -> Option<Connector> {
-    match &context.options.admin.as_ref()?.transport {
-        Transport::Secure(acceptor) => acceptor.twin(),
+pub(super) fn admin_tls(options: &Options) -> Option<Connector> {
+    match &options.admin.as_ref()?.transport {
+        Transport::Secure(acceptor) => Connector::like(acceptor),
         Transport::Plain | Transport::Unified(_) => None,
     }
 }
