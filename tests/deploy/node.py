@@ -1,7 +1,7 @@
 """A Kubernetes cluster with one node, inside a sandbox.
 
 It has no kube-proxy, so only headless Services work, and nothing enforces network policies. Like many real clusters,
-it caches DNS records for 30 s.
+it caches DNS records for 30 s. Pods reach the API server, which enforces RBAC.
 """
 
 import json
@@ -16,6 +16,8 @@ CHART = os.path.join(ROOT, "src", "deploy", "helm", "zoo-server")
 ADDRESS = "10.88.0.1"
 # The node's address is outside this range, so a route can cut a pod off from all other pods, but not from the node.
 POD_RANGE = "10.88.0.128/25"
+# The address of the Service `kubernetes`.
+API_ADDRESS = "10.89.0.1"
 TOKEN = "test"
 # Debian's containerd is so old that its default profile allows io_uring. Pods select this one instead.
 SECCOMP_PROFILE = {"type": "Localhost", "localhostProfile": "no-io-uring.json"}
@@ -87,7 +89,7 @@ class Node:
     def _start_control_plane(self):
         box, cert, key = self.box, self.box.path("cert.pem"), self.box.path("key.pem")
         box.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=test", "-keyout", key, "-out", cert,
-                "-addext", f"subjectAltName=IP:127.0.0.1,IP:{ADDRESS}")
+                "-addext", f"subjectAltName=IP:127.0.0.1,IP:{ADDRESS},IP:{API_ADDRESS}")
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=cert))
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
         kubeconfig = box.write("kubeconfig", json.dumps({
@@ -103,7 +105,9 @@ class Node:
                   f"--tls-cert-file={cert}", f"--tls-private-key-file={key}", f"--token-auth-file={tokens}",
                   f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
                   "--service-account-issuer=test", "--service-cluster-ip-range=10.89.0.0/24",
-                  "--kubelet-preferred-address-types=InternalIP", log="kube-apiserver.log")
+                  "--kubelet-preferred-address-types=InternalIP", "--authorization-mode=RBAC", log="kube-apiserver.log")
+        box.run("iptables", "-t", "nat", "-A", "PREROUTING", "-p", "tcp", "-d", API_ADDRESS, "--dport", "443",
+                "-j", "DNAT", "--to-destination", f"{ADDRESS}:6443")
         box.wait_for("the API server", lambda: box.succeeds("kubectl", "get", "--raw", "/readyz"), 300, pause=2)
         common = [f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0"]
         box.spawn("kube-scheduler", *common, log="kube-scheduler.log")

@@ -22,7 +22,8 @@ EVERYTHING = (
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
 REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
-           "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup")
+           "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup",
+           "clientTls.mode=preferred", "config.clientPortAddress=0.0.0.0,clientTls.mode=required")
 
 
 @pytest.fixture(scope="module")
@@ -37,6 +38,11 @@ def render(helm, tmp_path_factory):
     run(helm, "package", CHART, "--destination", folder)
     (package,) = folder.iterdir()
     return lambda name, *options: run(helm, "template", package, f"--show-only=templates/{name}.yaml", *options)
+
+
+def secrets(statefulset):
+    """The Secret of each volume."""
+    return dict(re.findall(r'name: ([\w-]+), secret: {secretName: "(.*?)"', statefulset))
 
 
 @pytest.mark.parametrize("settings", [(), EVERYTHING], ids=["defaults", "everything"])
@@ -71,7 +77,39 @@ def test_tls_between_servers(render):
     assert keys() == ["false", "true"] and "tls-combined.pem: " in render("tls")
     steps = [keys(f"--set=tls.mode={mode}") for mode in ("disabled", "accepted", "preferred")]
     assert steps == [[], ["true", "false"], ["true", "true"]]
-    assert "secretName: own}" in render("statefulset", "--set=tls.existingSecret=own")
+    assert secrets(render("statefulset", "--set=tls.existingSecret=own")) == {"quorum-tls": "own", "client-tls": "own"}
+
+
+@pytest.mark.parametrize("mode, ports, secret", [("disabled", ["2181"], "zk-tls"), ("accepted", ["2181", "2281"], "zk-client-tls"),
+                                                 ("required", ["2281"], "zk-client-tls")])
+def test_client_tls(render, mode, ports, secret):
+    rendered = lambda name: render(name, f"--set=clientTls.mode={mode},fullnameOverride=zk")
+    assert re.findall(r"name: client.*port: (\d+)", rendered("services")) == ports * 2
+    assert ("2181" in rendered("networkpolicy")) == ("2181" in ports)
+    config = rendered("configmap")
+    assert "secureClientPort=2281\n" in config and ("clientPortAddress=127.0.0.1\n" in config) == (mode == "required")
+    assert secrets(rendered("statefulset"))["client-tls"] == secret and f'"secretName":"{secret}"' in rendered("hooks")
+    assert f"name: {secret}\n" in rendered("tls")
+
+
+def test_given_secrets_make_the_output_repeatable(helm):
+    """Argo CD renders the chart at every sync."""
+    given = "--set=clientTls.mode=required,superUser.existingSecret=a,tls.existingSecret=b,clientTls.existingSecret=c"
+    assert run(helm, "template", CHART, given) == run(helm, "template", CHART, given)
+
+
+def test_own_client_stores(render, tmp_path):
+    """The hooks get the stores, but no claim, which may be in use on another node."""
+    (tmp_path / "values.yaml").write_text("""
+        clientTls: {mode: required, scriptFlags: -Da=b}
+        config: {ssl.keyStore.location: /keys/zk.p12}
+        extraVolumes: [{name: keys, projected: {sources: [{secret: {name: own}}]}}, {name: nfs, persistentVolumeClaim: {claimName: nfs}}]
+        extraVolumeMounts: [{name: keys, mountPath: /keys}, {name: nfs, mountPath: /nfs}]
+    """)
+    hooks, pods = (render(name, "--values", tmp_path / "values.yaml") for name in ("hooks", "statefulset"))
+    assert '"-Dzookeeper.ssl.keyStore.location=/keys/zk.p12 -Da=b"' in hooks and '"mountPath":"/keys"' in hooks
+    assert '{"name":"own","optional":true}' in hooks and "nfs" not in hooks
+    assert "client-tls" not in secrets(pods)
 
 
 def test_the_next_upgrade_finds_the_tls_mode(render):

@@ -7,220 +7,28 @@ every step, each pod must have all acknowledged writes, and there must never hav
 quorum must not interrupt the writes for more than 5 s. The logs go to target/test-logs/kubernetes.
 """
 
-import contextlib
-import glob
-import http.client
-import json
-import os
-import pathlib
-import random
-import shutil
-import threading
-import time
-
 import pytest
 
-from tests import ROOT
-from tests.deploy import image
 from tests.deploy.marks import SANDBOXED
-from tests.deploy.node import CHART, SECCOMP_PROFILE, Node, install_kubernetes
-from tests.deploy.sandbox import Failed, Sandbox
-from tests.lib.client import OK, Client, Gone, Refused
+from tests.deploy.release import Release, cluster, fetch, health
+from tests.deploy.sandbox import Failed
 
 pytestmark = [*SANDBOXED, pytest.mark.micromamba]
 
-NAMESPACE = "zoo"
-NAME = "test-zoo-server"
-LOGS = os.path.join(ROOT, "target", "test-logs", "kubernetes")
-GAP_SECONDS_MAX = 5
-WAIT_SECONDS_MAX = 400
-
-
-def fetch(address, port, path):
-    with contextlib.closing(http.client.HTTPConnection(address, port, timeout=1)) as connection:
-        connection.request("GET", path)
-        return connection.getresponse().read().decode()
-
-
-def health(address):
-    try:
-        return json.loads(fetch(address, 8080, "/health/ready"))
-    except (OSError, http.client.HTTPException):
-        return {}
-
-
-def leads(report):
-    return report.get("role") == "leader" and report["state"] == "serving"
-
-
-class Release:
-    """The installed chart, and three threads: one lists its pods, one writes, and one looks for a second leader."""
-
-    def __init__(self, node):
-        self.node, self.box = node, node.box
-        self.pods = {}  # The address of each pod, by ordinal.
-        self.endpoints = []  # The addresses to which kube-proxy would send the clients.
-        self.acknowledged = []  # (time, name of the znode)
-        self.problems = []
-        self.sizes = []  # The replicaCount of each revision.
-        self.step_start, self.keeps_quorum = time.monotonic(), True
-        self.is_over = threading.Event()
-        self.threads = [threading.Thread(target=self._repeat, args=(work,))
-                        for work in (self._list_pods, self._write, self._compare_leaders)]
-
-    def __enter__(self):
-        self.box.run("mkdir", "/var/log/kept")
-        for thread in self.threads:
-            thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.is_over.set()
-        for thread in self.threads:
-            thread.join()
-        with open(os.path.join(LOGS, "objects.log"), "w") as file:
-            file.write(self.box.attempt("kubectl", "-n", NAMESPACE, "describe", "pods,jobs,statefulsets").stdout)
-        self.box.attempt("cp", "-r", "/var/log/kept", os.path.join(LOGS, "pods"))
-
-    def kubectl(self, *args):
-        return self.box.run("kubectl", "-n", NAMESPACE, *args, timeout=2 * WAIT_SECONDS_MAX)
-
-    def helm(self, *args):
-        return self.box.run("helm", "-n", NAMESPACE, *args, timeout=2 * WAIT_SECONDS_MAX)
-
-    def upgrade(self, count, *options):
-        repository, _, tag = image.NAME.rpartition(":")
-        values = {
-            "replicaCount": count,
-            "image": {"repository": repository, "tag": tag, "pullPolicy": "Never"},
-            "podSecurityContext": {"seccompProfile": SECCOMP_PROFILE},
-            "resources": {"requests": {"cpu": "100m"}},
-        }
-        file = self.box.write("values.json", json.dumps(values))
-        # After `kubectl scale`, Helm changes the number of pods only by force.
-        self.helm("upgrade", "--install", "test", CHART, "--values", file, "--force-conflicts", *options)
-        self.sizes.append(count)
-
-    def rollback(self):
-        self.helm("rollback", "test")
-        self.sizes.append(self.sizes[-2])
-
-    def begin(self, *sizes, keeps_quorum=True):
-        """Begins a step. The latest revisions then have these sizes."""
-        self.step_start, self.keeps_quorum = time.monotonic(), True
-        if self.sizes[-len(sizes):] != list(sizes):
-            for size in sizes:
-                self.upgrade(size)
-                self.settle(size)
-        self.keeps_quorum = keeps_quorum
-
-    def wait_for(self, what, condition):
-        def is_done():
-            assert not self.problems, "; ".join(self.problems)
-            return condition()
-
-        return self.box.wait_for(what, is_done, WAIT_SECONDS_MAX)
-
-    def leader(self):
-        return self.wait_for("a leader", lambda: [ordinal for ordinal, at in self.pods.items() if leads(health(at))])[0]
-
-    def uids(self):
-        pods = self.node.get(f"/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=app.kubernetes.io/component%3Dserver")
-        return {pod["metadata"]["uid"] for pod in pods["items"]}
-
-    def delete_with_volumes(self, *ordinals):
-        self.kubectl("delete", "pvc", "--wait=false", *(f"data-{NAME}-{ordinal}" for ordinal in ordinals))
-        self.kubectl("delete", "pod", "--ignore-not-found", *(f"{NAME}-{ordinal}" for ordinal in ordinals))
-
-    def settle(self, voters, pods=None):
-        """Waits until the pods are available and the client writes. Then checks each pod's data and membership,
-        and the writes since the step began."""
-        pods = pods or voters
-
-        def is_available():
-            state = self.node.get(f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/{NAME}")
-            counts = [state["status"].get(key) for key in ("replicas", "updatedReplicas", "availableReplicas")]
-            is_current = state["status"].get("observedGeneration") == state["metadata"]["generation"]
-            return is_current and counts == [pods] * 3 and len(self.pods) == len(self.endpoints) == pods
-
-        self.wait_for(f"{pods} available pods", is_available)
-        count = len(self.acknowledged)
-        self.wait_for("a write", lambda: len(self.acknowledged) > count)
-        expected = {name for _, name in list(self.acknowledged)}
-        for ordinal, address in self.pods.items():
-            client = Client(address, 2181)
-            client.sync()
-            lost = expected - set(client.children("/"))
-            assert not lost, f"pod {ordinal} lacks {len(lost)} acknowledged writes"
-            config = client.get("/zookeeper/config")[1].decode()
-            ids = sorted(int(line.split("=")[0].removeprefix("server.")) for line in config.split() if ":participant" in line)
-            assert ids == list(range(1, voters + 1)), f"pod {ordinal} should have {voters} voters:\n{config}"
-            client.end()
-        times = [at for at, _ in list(self.acknowledged)]
-        gap = max((later - earlier for earlier, later in zip(times, times[1:]) if later > self.step_start), default=0)
-        print(f"{pods} pods, {len(times)} writes so far, longest gap {gap:.1f} s")
-        assert gap <= GAP_SECONDS_MAX or not self.keeps_quorum
-
-    def _repeat(self, work):
-        while not self.is_over.wait(0.1):
-            try:
-                work()
-            except Exception as error:
-                self.problems.append(repr(error))
-                return
-
-    def _list_pods(self):
-        pods, endpoints = {}, []
-        for service in (NAME, f"{NAME}-headless"):
-            path = f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices?labelSelector=kubernetes.io/service-name%3D"
-            for piece in self.node.get(path + service)["items"]:
-                for endpoint in piece["endpoints"] or []:
-                    if service != NAME:
-                        pods[int(endpoint["targetRef"]["name"].rpartition("-")[2])] = endpoint["addresses"][0]
-                    elif endpoint["conditions"]["ready"]:
-                        endpoints.append(endpoint["addresses"][0])
-        self.pods, self.endpoints = pods, endpoints
-        # The kubelet deletes the logs of a deleted pod, so keep a hard link to each.
-        logs = pathlib.Path(f"/proc/{self.box.pid}/root/var/log")
-        for file in glob.glob("pods/*/*/*.log", root_dir=logs):
-            with contextlib.suppress(OSError):
-                os.link(logs / file, logs / "kept" / file.replace("/", "_"))
-        self.is_over.wait(0.4)
-
-    def _write(self):
-        if not (endpoints := self.endpoints):
-            return
-        with contextlib.suppress(Gone, Refused):
-            client = Client(random.choice(endpoints), 2181, connect_seconds=1, answer_seconds=2)
-            with contextlib.closing(client.socket):
-                while not self.is_over.wait(0.1):
-                    # The name is unique, so that a second ensemble cannot create it again and hide its loss.
-                    name = f"write-{time.monotonic_ns()}"
-                    error, _ = client.create(f"/{name}")
-                    if error != OK:
-                        return
-                    self.acknowledged.append((time.monotonic(), name))
-
-    def _compare_leaders(self):
-        leaders = [address for address in self.pods.values() if leads(health(address))]
-        # The pods are asked one after another. Only a first leader that still leads has overlapped with the second.
-        assert len(leaders) < 2 or not leads(health(leaders[0])), f"two leaders: {leaders}"
-        self.is_over.wait(0.1)
+NAME = "zk-zoo-server"
 
 
 @pytest.fixture(scope="module")
-def installed():
-    shutil.rmtree(LOGS, ignore_errors=True)
-    archive, tools = image.build(), install_kubernetes()
-    with Sandbox(logs=LOGS) as box, box.network():
-        node = Node(box, tools)
-        node.load_image(archive)
-        node.add_volumes(12, owner=1000)
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        node.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE, "labels": labels}})
-        with Release(node) as release:
-            release.begin(3)
-            yield release
+def node():
+    with cluster("kubernetes", volumes=24) as node:
+        yield node
+
+
+@pytest.fixture(scope="module")
+def installed(node):
+    with Release(node, "zoo") as release:
+        release.begin(3)
+        yield release
 
 
 @pytest.fixture
@@ -304,6 +112,36 @@ def test_tls_modes(release):
             assert not before & release.uids(), f"a pod was not restarted for {mode}"
 
 
+def open_plaintext_ports(release):
+    """The pods whose port 2181 pod 0 can reach over the network, itself included."""
+    script = 'for at; do if nc -zw 5 "$at" 2181; then echo "$at"; else nc -zw 5 "$at" 2281 || exit; fi; done'
+    return release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", script, "sh", *release.pods.values()).split()
+
+
+def test_client_tls_modes(release):
+    """Closes the plaintext client port and opens it again. While it is closed, the hooks and the init container work."""
+    release.begin(3)
+    accepted, required = "--set=clientTls.mode=accepted", "--set=clientTls.mode=required"
+    with pytest.raises(Failed, match="upgrade to accepted first"):
+        release.upgrade(3, required)
+    with pytest.raises(Failed, match="lower replicaCount in another upgrade"):
+        release.upgrade(1, accepted)
+    release.upgrade(3, accepted)
+    release.settle(3)
+    assert len(open_plaintext_ports(release)) == 3
+    release.tls = release.tls_from(f"{NAME}-client-tls")
+    for count in (3, 4, 3):
+        release.upgrade(count, required)
+        release.settle(count)
+        assert not open_plaintext_ports(release)
+    release.upgrade(3, accepted)
+    release.settle(3)
+    assert len(open_plaintext_ports(release)) == 3
+    release.tls = None
+    release.upgrade(3)
+    release.settle(3)
+
+
 def test_total_restart(release):
     release.begin(3, keeps_quorum=False)
     release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=server")
@@ -336,8 +174,45 @@ def test_partitioned_growth(release):
 def test_reinstall(release):
     """The volumes outlive the release, and list more voters than the new one has."""
     release.begin(5, keeps_quorum=False)
-    release.helm("uninstall", "test")
-    release.sizes.clear()
-    release.wait_for("the pods to end", lambda: not release.uids())
+    release.uninstall()
     release.upgrade(3)
     release.settle(3)
+
+
+def test_install_with_client_tls(node):
+    """The port is closed from the start, also on volumes whose member list still names it."""
+    with Release(node, "closed") as release:
+        release.keeps_quorum = False
+        for mode in ("required", "accepted", "required"):
+            release.upgrade(3, f"--set=clientTls.mode={mode}")
+            release.tls = release.tls_from(f"{NAME}-client-tls")
+            release.settle(3)
+            assert len(open_plaintext_ports(release)) == (0 if mode == "required" else 3)
+            assert "zookeeper" in release.kubectl("exec", f"{NAME}-0", "--", "zoo-server", "shell", "ls", "/")
+            release.uninstall()
+
+
+def test_own_client_stores(node):
+    """The servers and the scripts use a PKCS12 store from extraVolumes."""
+    with Release(node, "stores") as release:
+        box, folder = node.box, node.box.path("stores")
+        box.run("sh", "-ec", f"""mkdir -p {folder}; cd {folder}
+            openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+            openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=zk -keyout zk.key -out zk.crt -CA ca.crt -CAkey ca.key \\
+                -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:localhost,DNS:*.{NAME}-headless.stores.svc.cluster.local'
+            cat zk.key zk.crt >client.pem
+            openssl pkcs12 -export -in client.pem -passout pass:changeit -out zk.p12""")
+        files = (f"--from-file={folder}/{name}" for name in ("ca.crt", "zk.p12", "client.pem"))
+        release.kubectl("create", "secret", "generic", "own", *files)
+        values = box.write("stores/own.yaml", """
+            clientTls: {mode: required}
+            config: {ssl.keyStore.location: /own/zk.p12, ssl.keyStore.password: changeit,
+                     ssl.trustStore.location: /own/ca.crt, ssl.trustStore.type: PEM}
+            extraVolumes: [{name: own, secret: {secretName: own}}]
+            extraVolumeMounts: [{name: own, mountPath: /own}]
+        """)
+        release.tls = release.tls_from("own")
+        for count in (1, 2, 1):
+            release.upgrade(count, f"--values={values}")
+            release.settle(count)
+            assert not open_plaintext_ports(release)

@@ -9,6 +9,8 @@ BOOTSTRAP_PORT=2889
 peers() { seq "$(</chart/replicaCount)" | sed "/^$id\$/d"; }
 # send ID PORT [TEXT]: succeeds if that pod accepts a connection.
 send() { timeout 2 bash -c 'printf %s "$2" >"/dev/tcp/$0/$1"' "$(host "$1")" "$2" "${3:-}" 2>/dev/null; }
+# save FILE: writes the standard input there. A crash leaves the old file or the new one.
+save() { cat >/data/incomplete; sync /data/incomplete; mv /data/incomplete "$1"; sync /data; }
 
 write_config() {
     local peers peer digest
@@ -23,10 +25,7 @@ write_config() {
 create_ensemble() {
     local peer
     echo "no pod has a membership, creating the ensemble"
-    for peer in $id "$@"; do member "$peer"; done >/data/first-membership
-    sync /data/first-membership
-    mv /data/first-membership /data/zoo.cfg.dynamic.1
-    sync /data
+    for peer in $id "$@"; do member "$peer"; done | save /data/zoo.cfg.dynamic.1
     for peer in "$@"; do send "$peer" $BOOTSTRAP_PORT created || true; done
 }
 
@@ -72,5 +71,10 @@ if ! grep -qsF "=$(host "$id"):" /data/zoo.cfg.dynamic.*[0-9a-f]; then
     # A volume that was copied from another release must not contact the members of that release.
     find /data -maxdepth 1 -regextype egrep -regex '.*/zoo\.cfg\.dynamic\.([0-9a-f]+|next)' -printf 'removed %p\n' -delete
     find_ensemble
+elif [ -z "$CLIENT_ADDRESS" ]; then
+    # A volume that has missed the hook, as after `helm uninstall`, would open the plaintext port again.
+    for file in $(grep -l '^server\..*;' /data/zoo.cfg.dynamic.*[0-9a-f]); do
+        sed '/^server\./s/;.*//' "$file" | save "$file"
+    done
 fi
 write_config

@@ -2,29 +2,34 @@
 # (PHASE=pre), where it adds no voter, and again after the upgrade has created pods (PHASE=post).
 wanted=$(seq "$REPLICA_COUNT")
 
-# An upgrade that removes no voter must be able to repair an ensemble that is down.
-# The members' lines must lose their client port before the pods restart, or the servers would open it again.
-closes=$([ -z "$CLIENT_ADDRESS" ] && [ "${INSTALLED_CLIENT_TLS:-}" = accepted ] && echo yes || true)
-if [ "$PHASE" = pre ] && [ "${INSTALLED_COUNT:-0}" -le "$REPLICA_COUNT" ] && [ -z "$closes" ]; then exit 0; fi
+# A member opens the client port that its line names. So the lines must lose it before the pods restart.
+closes_port() { [ -z "$CLIENT_ADDRESS" ] && [ "${INSTALLED_CLIENT_TLS:-}" = accepted ]; }
+
+# Any other upgrade that removes no voter must be able to repair an ensemble that is down.
+if [ "$PHASE" = pre ] && [ "${INSTALLED_COUNT:-0}" -le "$REPLICA_COUNT" ] && ! closes_port; then exit 0; fi
 
 reconfigure() {
-    local config voters id add= remove= staying=
+    local config old new voters id staying= future=$wanted
     config=$(as_super config $wanted) || return 1
-    voters=$(sed -n 's/^server\.\([0-9]*\)=.*:participant.*/\1/p' <<<"$config")
+    old=$(sed -n 's/;0\.0\.0\.0:/;/; /^server\./p' <<<"$config" | sort)
+    voters=$(sed -n 's/^server\.\([0-9]*\)=.*:participant.*/\1/p' <<<"$old")
     for id in $voters; do
-        if [ "$id" -gt "$REPLICA_COUNT" ]; then remove+="${remove:+,}$id"; else staying+=" $id"; fi
+        if [ "$id" -le "$REPLICA_COUNT" ]; then staying+=" $id"; fi
     done
-    for id in $wanted; do
-        [ "$PHASE" = post ] || grep -qx "$id" <<<"$voters" || continue
-        sed 's/;0\.0\.0\.0:/;/' <<<"$config" | grep -qxF "$(member "$id")" || add+="${add:+,}$(member "$id")"
-    done
-    [ -n "$add$remove" ] || { echo "the voters are" $voters; return; }
+    [ "$PHASE" = post ] || future=$staying
+    new=$({
+        for id in $future; do member "$id"; done
+        # Observers that the operator has added stay.
+        grep -v :participant <<<"$old" | grep -vf <(printf '^server\\.%s=\n' $future) || true
+    } | sort)
+    [ "$new" != "$old" ] || { echo "the voters are" $voters; return; }
 
     # A voter that is down would use up the failures that the new ensemble tolerates.
-    for id in $([ "$PHASE" = pre ] && echo "$staying" || echo "$wanted"); do
+    for id in $future; do
         as_super config "$id" >/dev/null || { echo "waiting for $(host "$id") to serve"; return 1; }
     done
-    as_super "reconfig -v ${config##*version=} ${add:+-add $add} ${remove:+-remove $remove}" $staying
+    # Unlike -add, -members accepts lines without a client port.
+    as_super "reconfig -v ${config##*version=} -members $(paste -sd , <<<"$new")" $staying
     # The response is lost if the leader changes, so the next attempt reads the result.
     return 1
 }

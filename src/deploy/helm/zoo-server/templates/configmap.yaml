@@ -10,6 +10,10 @@
 {{- if and (has "disabled" $both) (has "required" $both) }}
 {{- fail "clientTls.mode: this change would lock out the clients and the chart's scripts; upgrade to accepted first" }}
 {{- end }}
+{{- /* The first hook would bring the new certificates to servers that still have the old ones. */}}
+{{- if and (has "disabled" $both) (has "accepted" $both) (lt (int $.Values.replicaCount) (dig "data" "replicaCount" 0 . | int)) }}
+{{- fail "clientTls.mode: this change replaces the certificates with which the chart removes voters; lower replicaCount in another upgrade" }}
+{{- end }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap

@@ -54,7 +54,10 @@ spec:
           {{- end }}
           {{- range deepCopy .Values.extraVolumes }}
           {{- with .secret | default .configMap }}{{ $_ := set . "optional" true }}{{ end }}
-          {{- if or .secret .configMap }}{{ $volumes = append $volumes . }}{{ end }}
+          {{- range (.projected | default dict).sources }}
+          {{- with .secret | default .configMap }}{{ $_ := set . "optional" true }}{{ end }}
+          {{- end }}
+          {{- if or .secret .configMap .projected .csi }}{{ $volumes = append $volumes . }}{{ end }}
           {{- end }}
           volumeMounts:
             {{- range $mount := include "zoo-server.clientMounts" . | fromYamlArray }}
