@@ -73,11 +73,27 @@ class Node:
         """Creates volumes that any claim without a storage class may take. Each is used only once."""
         volumes = []
         for name in (f"volume-{number}" for number in range(count)):
-            os.mkdir(self.box.path(name))
-            os.chown(self.box.path(name), owner, owner)
-            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": self.box.path(name)}}
+            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": self.new_folder(name, owner)}}
             volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
         self.create(*volumes)
+
+    def add_folder(self, namespace, claim, folder):
+        """Creates a volume with this folder for one claim."""
+        spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(folder)},
+                "claimRef": {"namespace": namespace, "name": claim}}
+        self.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"{namespace}-{claim}"}, "spec": spec})
+
+    def share(self, namespace, claim, folder):
+        """Creates a claim with this folder. All pods can mount it, because there is only one node."""
+        self.add_folder(namespace, claim, folder)
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        metadata = {"namespace": namespace, "name": claim}
+        self.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
+
+    def new_folder(self, name, owner):
+        os.makedirs(self.box.path(name))
+        os.chown(self.box.path(name), owner, owner)
+        return self.box.path(name)
 
     def cut_off(self, address, is_cut):
         """Separates the pod with this address from all other pods, or joins it again."""

@@ -60,6 +60,7 @@ class Release:
     def __init__(self, node, namespace, name="zk-zoo-server"):
         self.node, self.box, self.namespace, self.name = node, node.box, namespace, name
         self.tls = None  # With an `ssl.SSLContext`, new clients use the TLS port.
+        self.is_paused = False  # Stops the writes.
         self.pods = {}  # The address of each pod, by ordinal.
         self.endpoints = []  # The addresses to which kube-proxy would send the clients.
         self.acknowledged = []  # (time, name of the znode)
@@ -121,7 +122,7 @@ class Release:
     def begin(self, *sizes, keeps_quorum=True):
         """Begins a step. The latest revisions then have these sizes."""
         self.step_start, self.keeps_quorum = time.monotonic(), True
-        if self.sizes[-len(sizes):] != list(sizes):
+        if sizes and self.sizes[-len(sizes):] != list(sizes):
             for size in sizes:
                 self.upgrade(size)
                 self.settle(size)
@@ -211,12 +212,12 @@ class Release:
         self.is_over.wait(0.4)
 
     def _write(self):
-        if not (endpoints := self.endpoints):
+        if self.is_paused or not (endpoints := self.endpoints):
             return
         with contextlib.suppress(Gone, Refused):
             client = self.client(random.choice(endpoints), connect_seconds=1, answer_seconds=2)
             with contextlib.closing(client.socket):
-                while not self.is_over.wait(0.1):
+                while not self.is_over.wait(0.1) and not self.is_paused:
                     # The name is unique, so that a second ensemble cannot create it again and hide its loss.
                     name = f"write-{time.monotonic_ns()}"
                     error, _ = client.create(f"/{name}")

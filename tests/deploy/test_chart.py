@@ -19,11 +19,13 @@ EVERYTHING = (
     "config.secureClientPort=2281,extraArgs={--log-format,json},tolerations[0].operator=Exists",
     "extraVolumes[0].name=keys,extraVolumeMounts[0].name=keys,topologySpreadConstraints[0].maxSkew=1",
     "backup.store=s3://b/zk,backup.s3.existingSecret=keys,backup.s3.endpoint=http://s3:9000,serviceAccountName=zk",
+    "extraEnv[0].name=A,extraEnv[0].value=b,persistence.logSize=1Gi,persistence.subPath=data,maintenance=true",
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
 REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
            "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup",
-           "clientTls.mode=preferred", "config.clientPortAddress=0.0.0.0,clientTls.mode=required")
+           "clientTls.mode=preferred", "config.clientPortAddress=0.0.0.0,clientTls.mode=required", "image.digest=latest",
+           "maintenance=true,persistence.enabled=false")
 
 
 @pytest.fixture(scope="module")
@@ -128,6 +130,42 @@ def test_archiving(render):
         *((name, f'valueFrom: {{secretKeyRef: {{name: "keys", key: {name}}}}}') for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
         ("AWS_REGION", 'value: "north"'), ("AWS_ENDPOINT_URL", 'value: "https://s3.example"'), ("AWS_ALLOW_HTTP", 'value: "false"')]
     assert "zoo.backup.store=/backup\n" in (text := rendered("backup.store=/backup", *s3)) and "AWS_" not in text
+
+
+def test_image_digest(render):
+    digest = "sha256:" + "ab" * 32
+    for name in ("statefulset", "hooks", "replace"):
+        assert set(re.findall(r"image: (.*)", render(name, f"--set=image.tag=v1,image.digest={digest}"))) == {f'"zoo-server@{digest}"'}
+
+
+def test_extra_variables_join_those_of_the_archive(render):
+    text = render("statefulset", "--set=backup.store=s3://b,backup.s3.region=north,extraEnv[0].name=A,extraEnv[0].value=b")
+    assert re.search(r'env:\n( +)- {name: AWS_REGION, value: "north"}\n\1- name: A\n\1  value: b\n', text)
+
+
+def test_claims(render):
+    claims = lambda setting: re.findall(r"name: (\S+)", render("statefulset", f"--set={setting}").partition("volumeClaimTemplates")[2])
+    settings = ("persistence.size=1Gi", "persistence.logSize=1Gi", "persistence.enabled=false")
+    assert list(map(claims, settings)) == [["data"], ["data", "data-log"], []]
+
+
+def test_maintenance(render):
+    """No server runs, no hook waits for one, and the pods can read another release's archive."""
+    pods, hooks = (render(name, "--set=maintenance=true,backup.s3.region=north") for name in ("statefulset", "hooks"))
+    assert "zoo-server, run" not in pods and "Probe" not in pods and "AWS_REGION" in pods
+    assert "post-upgrade" not in hooks
+
+
+def test_only_one_job_may_use_the_api(helm, render):
+    assert re.findall(r"- (zk-\d+)\n", render("replace", "--set=fullnameOverride=zk")) == ["zk-0", "zk-1", "zk-2"]
+    assert [render(name).count("automountServiceAccountToken: false") for name in ("statefulset", "hooks", "replace")] == [1, 2, 0]
+    assert not re.search("kind: (Role|ServiceAccount)", run(helm, "template", CHART, "--set=rbac.create=false"))
+
+
+def test_other_values_start_another_job(render):
+    """With `helm template`, the revision does not change. Kubernetes refuses to change a Job."""
+    job = lambda tag: re.search(r"name: (\S+-replace-\w+)", render("replace", f"--set=image.tag={tag},fullnameOverride={'a' * 48}"))[1]
+    assert job("a") != job("b") and len(job("a")) <= 63
 
 
 def test_large_number(render, tmp_path):

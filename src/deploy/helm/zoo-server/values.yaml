@@ -7,6 +7,8 @@ image:
   repository: zoo-server
   # The default is the chart's appVersion.
   tag: ""
+  # Replaces the tag, as in sha256:HEX.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -24,6 +26,16 @@ config:
   4lw.commands.whitelist: srvr,mntr,ruok
 # Further arguments of `zoo-server run`, as in [--log-format, json].
 extraArgs: []
+# Further variables of the server's container, as in [{name: JVMFLAGS, value: -Djute.maxbuffer=4194304}].
+extraEnv: []
+
+# Stops all servers. Their pods stay, so that `kubectl exec` can run `backup restore`, `recover` or `export` there.
+maintenance: false
+
+# A Job replaces the pods that a rolling update would never reach, as after a failed install. Its Role lets it read the
+# StatefulSet, and read and delete the servers' pods. Without it, you delete those pods yourself.
+rbac:
+  create: true
 
 # The user `super` changes the voters. By default the chart generates its password, and reads it back at each upgrade.
 # Tools that use `helm template`, such as Argo CD, cannot read it back. Give them a Secret with the key `password`.
@@ -66,8 +78,15 @@ backup:
     # The URL of a store other than Amazon's.
     endpoint: ""
 
+# Kubernetes does not let an upgrade change the claims.
 persistence:
+  # false is for tests: a pod that is deleted loses its data, and takes it from the others.
+  enabled: true
   size: 8Gi
+  # The size of a second volume for the transaction log, with the claims data-log-NAME-N. Empty means none.
+  logSize: ""
+  # "data" for the volumes of Bitnami's chart, which have their files in that folder.
+  subPath: ""
   # Empty selects the cluster's default class.
   storageClass: ""
 
@@ -127,7 +146,7 @@ serviceAccountName: ""
 podAnnotations: {}
 podLabels: {}
 
-# For key stores and JAAS files.
+# For key stores, JAAS files and an archive in a directory.
 extraVolumes: []
 extraVolumeMounts: []
 

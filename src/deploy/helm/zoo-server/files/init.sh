@@ -2,6 +2,8 @@
 #
 # The voters are stored on the volumes, in zoo.cfg.dynamic.VERSION. Only the first such file is written here.
 id=$((${POD_NAME##*-} + 1))
+# The server sees this folder as /data.
+data=/volume/$SUB_PATH
 # A pod accepts connections on this port while it has no membership and runs no server.
 BOOTSTRAP_PORT=2889
 
@@ -10,7 +12,7 @@ peers() { seq "$(</chart/replicaCount)" | sed "/^$id\$/d"; }
 # send ID PORT [TEXT]: succeeds if that pod accepts a connection.
 send() { timeout 2 bash -c 'printf %s "$2" >"/dev/tcp/$0/$1"' "$(host "$1")" "$2" "${3:-}" 2>/dev/null; }
 # save FILE: writes the standard input there. A crash leaves the old file or the new one.
-save() { cat >/data/incomplete; sync /data/incomplete; mv /data/incomplete "$1"; sync /data; }
+save() { cat >"$data"/incomplete; sync "$data"/incomplete; mv "$data"/incomplete "$1"; sync "$data"; }
 
 write_config() {
     local peers peer digest
@@ -25,7 +27,7 @@ write_config() {
 create_ensemble() {
     local peer
     echo "no pod has a membership, creating the ensemble"
-    for peer in $id "$@"; do member "$peer"; done | save /data/zoo.cfg.dynamic.1
+    for peer in $id "$@"; do member "$peer"; done | save "$data"/zoo.cfg.dynamic.1
     for peer in "$@"; do send "$peer" $BOOTSTRAP_PORT created || true; done
 }
 
@@ -62,18 +64,26 @@ find_ensemble() {
     done
 }
 
-if [ -s /data/myid ] && [ "$(</data/myid)" != "$id" ]; then
-    echo "this volume belongs to member $(</data/myid), not to member $id; bind it to the claim of its own pod" >&2
+# Bitnami's chart keeps its files in the folder `data`. A server that looks elsewhere would serve an empty tree.
+for folder in "" data; do
+    if [[ (-e /volume/$folder/myid || -e /volume/$folder/version-2) && $folder != "$SUB_PATH" ]]; then
+        echo "this volume has data in another folder; set persistence.subPath=$folder" >&2
+        exit 1
+    fi
+done
+mkdir -p "$data"
+if [ -s "$data"/myid ] && [ "$(<"$data"/myid)" != "$id" ]; then
+    echo "this volume belongs to member $(<"$data"/myid), not to member $id; bind it to the claim of its own pod" >&2
     exit 1
 fi
-[ -s /data/myid ] || echo "$id" >/data/myid
-if ! grep -qsF "=$(host "$id"):" /data/zoo.cfg.dynamic.*[0-9a-f]; then
+[ -s "$data"/myid ] || echo "$id" >"$data"/myid
+if ! grep -qsF "=$(host "$id"):" "$data"/zoo.cfg.dynamic.*[0-9a-f]; then
     # A volume that was copied from another release must not contact the members of that release.
-    find /data -maxdepth 1 -regextype egrep -regex '.*/zoo\.cfg\.dynamic\.([0-9a-f]+|next)' -printf 'removed %p\n' -delete
-    find_ensemble
+    find "$data" -maxdepth 1 -regextype egrep -regex '.*/zoo\.cfg\.dynamic\.([0-9a-f]+|next)' -printf 'removed %p\n' -delete
+    [ "$MAINTENANCE" = true ] || find_ensemble
 elif [ -z "$CLIENT_ADDRESS" ]; then
     # A volume that has missed the hook, as after `helm uninstall`, would open the plaintext port again.
-    for file in $(grep -l '^server\..*;' /data/zoo.cfg.dynamic.*[0-9a-f]); do
+    for file in $(grep -l '^server\..*;' "$data"/zoo.cfg.dynamic.*[0-9a-f]); do
         sed '/^server\./s/;.*//' "$file" | save "$file"
     done
 fi

@@ -21,7 +21,12 @@
 {{ (.Values.tls | default dict).existingSecret | default (printf "%s-tls" (include "zoo-server.fullname" .)) }}
 {{- end }}
 
-{{/* Selects the servers and the hooks. */}}
+{{/* Differs for each upgrade, because a Job cannot run twice. With `helm template`, the revision is always 1. */}}
+{{- define "zoo-server.upgradeId" -}}
+{{ list .Release.Revision .Chart.Version .Chart.AppVersion .Values (.Files.Get "files/replace.sh") | toJson | sha256sum | trunc 6 }}
+{{- end }}
+
+{{/* Selects the servers and the Jobs. */}}
 {{- define "zoo-server.releaseSelector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -93,9 +98,8 @@ ssl.trustStore.type: PEM
 {{- end }}
 {{- end }}
 
-{{/* The part of a pod's spec that the servers and the hooks share. */}}
+{{/* The part of a pod's spec that the servers and the Jobs share. */}}
 {{- define "zoo-server.pod" -}}
-automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
@@ -106,7 +110,8 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- end }}
 
 {{- define "zoo-server.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $tag := print ":" (.Values.image.tag | default .Chart.AppVersion) -}}
+image: {{ print .Values.image.repository (empty .Values.image.digest | ternary $tag (print "@" .Values.image.digest)) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 terminationMessagePolicy: FallbackToLogsOnError
@@ -132,7 +137,8 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "zoo-server.backupEnv" -}}
 {{- $backup := .Values.backup | default dict }}
 {{- $s3 := $backup.s3 | default dict }}
-{{- if hasPrefix "s3://" ($backup.store | default "") }}
+{{- /* A release without an archive of its own may restore another's. */}}
+{{- if or .Values.maintenance (hasPrefix "s3://" ($backup.store | default "")) }}
 {{- with $s3.existingSecret }}
 {{- range $key := list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
 - {name: {{ $key }}, valueFrom: {secretKeyRef: {name: {{ $s3.existingSecret | quote }}, key: {{ $key }}}}}
@@ -180,6 +186,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- /* The commands that `kubectl exec` runs in a pod then still need no options. */}}
 {{- $_ := set $fixed "clientPortAddress" "127.0.0.1" }}
 {{- end }}
+{{- if .Values.persistence.logSize }}{{ $_ := set $fixed "dataLogDir" "/datalog" }}{{ end }}
 {{- $defaults := dict "secureClientPort" 2281 "client.certReload" "true" }}
 {{- $backup := .Values.backup | default dict }}
 {{- if $backup.store }}

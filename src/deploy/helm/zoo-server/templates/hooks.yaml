@@ -1,4 +1,6 @@
-{{- range $phase, $events := dict "pre" "pre-upgrade,pre-rollback" "post" "post-install,post-upgrade,post-rollback" }}
+{{- $hooks := dict "pre" "pre-upgrade,pre-rollback" }}
+{{- if not .Values.maintenance }}{{ $_ := set $hooks "post" "post-install,post-upgrade,post-rollback" }}{{ end }}
+{{- range $phase, $events := $hooks }}
 {{- with $ }}
 ---
 apiVersion: batch/v1
@@ -23,6 +25,7 @@ spec:
         app.kubernetes.io/component: reconfig
     spec:
       {{- include "zoo-server.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
       restartPolicy: Never
       containers:
         - name: reconfig

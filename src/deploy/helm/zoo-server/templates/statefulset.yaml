@@ -1,3 +1,13 @@
+{{- $persists := dig "enabled" true .Values.persistence }}
+{{- $sizes := dict "data" .Values.persistence.size }}
+{{- with .Values.persistence.logSize }}{{ $_ := set $sizes "data-log" . }}{{ end }}
+{{- if and .Values.maintenance (not $persists) }}
+{{- fail "maintenance: this replaces all pods, and without persistence.enabled their data would be lost" }}
+{{- end }}
+{{- $logClaim := printf "data-log-%s-0" (include "zoo-server.fullname" .) }}
+{{- if and (not .Values.persistence.logSize) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $logClaim) }}
+{{- fail (printf "persistence.logSize: set it to the size of the claim %s, or the servers would lack the writes in its log" $logClaim) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -5,18 +15,23 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "zoo-server.labels" . | nindent 4 }}
+  annotations:
+    zoo-server/upgrade: {{ include "zoo-server.upgradeId" . | quote }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "zoo-server.fullname" . }}-headless
   # The first pod cannot become ready without the others.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
+  minReadySeconds: {{ if .Values.maintenance }}0{{ else }}{{ .Values.minReadySeconds }}{{ end }}
   selector:
     matchLabels: {{- include "zoo-server.serverSelector" . | nindent 6 }}
   template:
     metadata:
       labels:
         {{- include "zoo-server.serverSelector" . | nindent 8 }}
+        {{- if .Values.maintenance }}
+        zoo-server/maintenance: "true"
+        {{- end }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ include "zoo-server.files" . | sha256sum }}
@@ -24,6 +39,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "zoo-server.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
@@ -56,22 +72,22 @@ spec:
             {{- include "zoo-server.scriptEnv" . | nindent 12 }}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: SUB_PATH, value: {{ .Values.persistence.subPath | default "" | quote }}}
+            - {name: MAINTENANCE, value: {{ .Values.maintenance | default false | quote }}}
             - name: LOST_VOLUME_SECONDS
               value: {{ div (mul 3 .Values.config.initLimit .Values.config.tickTime | add 999) 1000 | quote }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: chart, mountPath: /chart}
             - {name: conf, mountPath: /conf}
-            - {name: data, mountPath: /data}
+            - {name: data, mountPath: /volume}
             {{- include "zoo-server.clientMounts" . | trim | nindent 12 }}
       containers:
         - name: server
           {{- include "zoo-server.container" . | nindent 10 }}
-          command: [zoo-server, run, /conf/zoo.cfg]
-          {{- with .Values.extraArgs }}
-          args: {{- toYaml . | nindent 12 }}
-          {{- end }}
-          {{- with include "zoo-server.backupEnv" . | trim }}
+          {{- $env := include "zoo-server.backupEnv" . }}
+          {{- with .Values.extraEnv }}{{ $env = print $env "\n" (toYaml .) }}{{ end }}
+          {{- with trim $env }}
           env: {{- . | nindent 12 }}
           {{- end }}
           ports:
@@ -82,6 +98,13 @@ spec:
             - {name: election, containerPort: 3888}
             - {name: metrics, containerPort: 7000}
             - {name: admin, containerPort: 8080}
+          {{- if .Values.maintenance }}
+          command: [bash, -c, 'echo "no server runs, because the value maintenance is set"; trap "exit 0" TERM; sleep infinity & wait']
+          {{- else }}
+          command: [zoo-server, run, /conf/zoo.cfg]
+          {{- with .Values.extraArgs }}
+          args: {{- toYaml . | nindent 12 }}
+          {{- end }}
           {{- $scheme := get .Values.config "admin.forceHttps" | toString | eq "true" | ternary "HTTPS" "HTTP" }}
           livenessProbe:
             httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}
@@ -92,11 +115,15 @@ spec:
             httpGet: {path: "/health/ready?allow=leader_only,memory_full", port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             # Because /conf is read-only, the server saves the membership in /data, where it outlives the pod.
             - {name: conf, mountPath: /conf, readOnly: true}
-            - {name: data, mountPath: /data}
+            - {name: data, mountPath: /data{{ with .Values.persistence.subPath }}, subPath: {{ . }}{{ end }}}
+            {{- if .Values.persistence.logSize }}
+            - {name: data-log, mountPath: /datalog}
+            {{- end }}
             {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
             - {name: quorum-tls, mountPath: /quorum-tls, readOnly: true}
             {{- end }}
@@ -111,13 +138,21 @@ spec:
         {{- include "zoo-server.secretVolume" (dict "root" $ "name" "client-tls" "secret" .) | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- if $persists }}
   volumeClaimTemplates:
+    {{- range $name, $size := $sizes }}
     - metadata:
-        name: data
+        name: {{ $name }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
+        {{- with $.Values.persistence.storageClass }}
         storageClassName: {{ . | quote }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.persistence.size | quote }}}
+          requests: {storage: {{ $size | quote }}}
+    {{- end }}
+  {{- else }}
+        {{- range $name, $_ := $sizes }}
+        - {name: {{ $name }}, emptyDir: {}}
+        {{- end }}
+  {{- end }}
