@@ -1,4 +1,4 @@
-"""Runs the Helm chart on a real Kubernetes node, while a client writes. It takes about 40 minutes.
+"""Runs the Helm chart on a real Kubernetes node, while a client writes. It takes about an hour.
 
 Each test is a step. It first brings the release to the size that it needs, unless the previous step has left that size.
 

@@ -26,7 +26,7 @@ STORE = "/backup/zk"
 
 @pytest.fixture(scope="module")
 def node():
-    with cluster("kubernetes-guide", volumes=30) as node:
+    with cluster("kubernetes-guide", volumes=40) as node:
         yield node
 
 
@@ -105,6 +105,16 @@ def resume(release, kept, undone=frozenset()):
 def server_status(release, ordinal):
     pods = release.node.get(f"/api/v1/namespaces/{release.namespace}/pods?fieldSelector=metadata.name%3D{release.name}-{ordinal}")
     return next((status for pod in pods["items"] for status in pod["status"].get("containerStatuses", [])), {})
+
+
+def lose_nodes(release, *ordinals):
+    """Ties the volumes of these pods to a node that does not exist, so that the pods stay pending."""
+    lost_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["lost"]}]}
+    patch = json.dumps({"spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [lost_node]}}}})
+    for ordinal in ordinals:
+        volume = release.kubectl("get", "pvc", f"data-{NAME}-{ordinal}", "-o=jsonpath={.spec.volumeName}")
+        release.kubectl("patch", "pv", volume, "-p", patch)
+    release.kubectl("delete", "pod", *(f"{NAME}-{ordinal}" for ordinal in ordinals))
 
 
 def test_failed_install(node):
@@ -187,16 +197,40 @@ def test_lost_quorum(node):
         kept = list(release.acknowledged)
         release.settle(3)
         release.is_paused = True
-        lost_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["lost"]}]}
-        for ordinal in (0, 1):
-            volume = release.kubectl("get", "pvc", f"data-{NAME}-{ordinal}", "-o=jsonpath={.spec.volumeName}")
-            patch = {"spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [lost_node]}}}}
-            release.kubectl("patch", "pv", volume, "-p", json.dumps(patch))
-        release.kubectl("delete", "pod", f"{NAME}-0", f"{NAME}-1")
+        lose_nodes(release, 0, 1)
         release.wait_for("the quorum to be lost", lambda: list(release.pods) == [2] and not release.endpoints)
         follow(release, "deployment.md", "Continue after a lost quorum")
         resume(release, kept)
         assert "zoo-1/" in release.kubectl("exec", f"{NAME}-2", "--", "find", "/data", "-name", "*.replaced"), "`recover` has not run"
+
+
+def test_two_survivors_without_rbac(node):
+    """The operator deletes the outdated pods. The survivors serve while the two lost pods are still pending."""
+    with Release(node, "survivors") as release:
+        release.keeps_quorum = False
+        release.upgrade(4, "--set=rbac.create=false")
+        release.settle(4)
+        kept = list(release.acknowledged)
+        release.settle(4)
+        release.is_paused = True
+        lose_nodes(release, 0, 3)
+
+        def set_maintenance(value):
+            release.helm("upgrade", "zk", CHART, "--reuse-values", f"--set=maintenance={value}", "--no-hooks")
+            release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=server")
+            release.wait_for("the survivors' pods", lambda: all(server_status(release, ordinal).get("ready") for ordinal in (1, 2)))
+
+        set_maintenance("true")
+        run_in = lambda ordinal, command: release.kubectl("exec", f"{NAME}-{ordinal}", "--", *command.split())
+        last = run_in(1, "zoo-server recover /conf/zoo.cfg").split()[5]
+        advice = run_in(1, f"zoo-server recover /conf/zoo.cfg --members 2,3 --accept {last} --yes")
+        run_in(2, advice.splitlines()[-1])
+        set_maintenance("false")
+        release.acknowledged[:], release.is_paused = kept, False
+        write_more(release)
+        release.delete_with_volumes(0, 3)
+        release.helm("upgrade", "zk", CHART, "--reuse-values")
+        release.settle(4)
 
 
 @pytest.mark.apache
