@@ -441,6 +441,38 @@ def test_entrypoint_finds_the_data(image, data, log, other):
     assert f"ignoring the data in {image.folder}/{other}" in said, said
 
 
+def test_entrypoint_reports_anonymous_volumes(image):
+    def said(*named, code=0, **variables):
+        anonymous = [path for path in ("data", "datalog", CONFLUENT_DATA, "var/lib/zookeeper/log") if path not in named]
+        mounts = image.write("mounts", *(f"1 1 0:1 /volumes/{'a' * 64}/_data {image.folder}/{path} rw" for path in anonymous),
+                             *(f"1 1 0:1 /volumes/mine/_data {image.folder}/{path} rw" for path in named))
+        (image.conf / "zoo.cfg").unlink(missing_ok=True)
+        return image.run("docker-entrypoint.sh", "true", code=code, ENTRYPOINT_MOUNTS=str(mounts), **variables).stderr
+
+    assert said() == said("data", "datalog") == said("bitnami") == ""
+    assert "/datalog ends with the container" in said("data")
+    parent = image.folder / "var/lib/zookeeper"
+    moved = {"ZOO_DATA_DIR": f"{parent}/own", "ZOO_DATA_LOG_DIR": f"{parent}/log"}
+    assert f"hides {parent}/log" in said("var/lib/zookeeper", code=3, **moved)
+    # Compose keeps the anonymous volumes when the operator adds a volume.
+    image.write("data/zoo-1/epochs.1")
+    assert f"{BITNAMI_DATA} is not used" in said("bitnami", ALLOW_ANONYMOUS_LOGIN="yes")
+
+
+@pytest.mark.parametrize("variables, port", [
+    ("ALLOW_ANONYMOUS_LOGIN=yes", "2181"), ("ZOO_PORT=2000", "2000"), ("ZOO_CFG_EXTRA=secureClientPort=2281", None),
+    ("ZOOKEEPER_SECURE_CLIENT_PORT=2281", None), ("JVMFLAGS=-DsecureClientPort=2281", None)])
+def test_members_without_a_client_port(image, variables, port):
+    assert translated(image, ZOO_SERVERS="server.1=a:1:2 server.2=b:1:2", **words(variables)).get("clientPort") == port
+
+
+def test_leftovers_of_confluent(image):
+    assert "no effect: ZOOKEEPER_SERVERS" in image.run(*START, ZOO_SERVER_OPTS="--check", ZOOKEEPER_SERVERS="server.1=a:1:2").stderr
+    image.run("docker-entrypoint.sh", "true", code=2, ZOOKEEPER_SERVERS="server.1=a:1:2 server.2=b:1:2")
+    image.write("etc/confluent/docker/zookeeper.properties.template", "sessionRequireClientSASLAuth=true")
+    assert "template" in image.run("docker-entrypoint.sh", "true", code=2, ZOO_SERVERS=member(1, 1)).stderr
+
+
 def test_logins_of_bitnami(image):
     image.env |= words(f"""ZOO_PORT_NUMBER={image.port} ZOO_ENABLE_ADMIN_SERVER=no ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=ann,b.b
         ZOO_SERVER_PASSWORDS=hush1,hush:2 ZOO_CLIENT_USER=b.b ZOO_CLIENT_PASSWORD=hush:2""")

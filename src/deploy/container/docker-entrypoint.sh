@@ -47,6 +47,7 @@ choose_user
 if [[ $UID == 0 && (${1:-} == zkServer.sh || ${1:-} == zoo-server) ]]; then drop_root "$@"; fi
 
 check_other_variables
+check_template
 check_volumes
 "${style}_defaults"
 write_config

@@ -19,7 +19,12 @@ CONFLUENT_KEYS=(
 
 translate_confluent() {
     confluent_keys
-    confluent_list ZOOKEEPER_SERVERS server '^[^=,]+:[0-9]+:[0-9]+(:[a-zA-Z]+)?$' HOST:2888:3888
+    # Many files have one member in the official image's form here. With each image, that gives a standalone server.
+    if [[ ${ZOOKEEPER_SERVERS:-} =~ ^server\.[0-9]+=[^=,\;[:space:]]+$ ]]; then
+        leave_idle ZOOKEEPER_SERVERS
+    else
+        confluent_list ZOOKEEPER_SERVERS server '^[^=,]+:[0-9]+:[0-9]+(:[a-zA-Z]+)?$' HOST:2888:3888
+    fi
     confluent_list ZOOKEEPER_GROUPS group '^[0-9:]+$' 1:2:3
     confluent_list ZOOKEEPER_WEIGHTS weight '^[0-9]+$' 1
     copy_id ZOOKEEPER_SERVER_ID
@@ -69,9 +74,13 @@ confluent_flags() {
     done
 }
 
-confluent_defaults() {
+# The template may hold members or protections, also if a volume or a variable suggests another style.
+check_template() {
     local template=$ROOT/etc/confluent/docker/zookeeper.properties.template
     [[ ! -e $template ]] || fail 2 "cannot use the template $template; mount a complete file at $ZOO_CONF_DIR/zoo.cfg instead"
+}
+
+confluent_defaults() {
     # Without the last key, Apache's server keeps all files, and ours does not.
     default_lines initLimit=10 syncLimit=5 autopurge.purgeInterval=0
     has_client_port || default_lines clientPort=2181

@@ -107,7 +107,7 @@ is_vital() {
 # write_id COMMAND...
 write_id() {
     local file=$data_dir/myid
-    if [[ -z $server_id ]] && is_given ZOOKEEPER_SERVERS && [[ ! -e $file ]]; then
+    if [[ -z $server_id && ${sources[server.1]:-} == ZOOKEEPER_SERVERS && ! -e $file ]]; then
         # Any other command may be a script that sets the id, and then starts the server.
         [[ ${1:-} == zkServer.sh ]] || return 0
         fail 2 "ZOOKEEPER_SERVERS needs ZOOKEEPER_SERVER_ID; set it to this server's position in the list, from 1"

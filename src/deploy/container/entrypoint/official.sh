@@ -19,6 +19,17 @@ translate_official() {
     copy_keys ZOO_4LW_COMMANDS_WHITELIST=4lw.commands.whitelist ZOO_BACKUP_STORE=zoo.backup.store \
         ZOO_BACKUP_KEEP=zoo.backup.keep ZOO_BACKUP_INTERVAL=zoo.backup.interval ZOO_BACKUP_HOLD=zoo.backup.hold
     add_free_lines
+    if has_official_servers && ! names_client_port; then
+        # Files for Bitnami's image and for the official one of 3.4 rely on this port.
+        if take ZOO_PORT; then set_key ZOO_PORT clientPort "$ZOO_PORT"; else default_lines clientPort=2181; fi
+    fi
+}
+
+# A flag counts too, so that a server with only a TLS port never gets a plain one.
+names_client_port() {
+    local flags
+    flags=$(env; cat "$ZOO_CONF_DIR"/{java.env,zookeeper-env.sh} 2>/dev/null || true)
+    [[ ${lines[*]} == *\;* || "${lines[*]} $flags" == *[cC]lientPort=* ]]
 }
 
 # These lines come last, because they override all other variables. Bitnami's ZOO_CFG_a_b sets the key a.b.

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # the parts share their variables
 # Finds the data. Each style has its own place for it, and a server that looked in the wrong one would serve an empty tree.
 
-# Tests move the other images' paths below this directory.
-ROOT=${ENTRYPOINT_ROOT:-}
+# Tests move the other images' paths below this directory, and name their own table of mounts.
+ROOT=${ENTRYPOINT_ROOT:-} MOUNTS=${ENTRYPOINT_MOUNTS:-/proc/self/mountinfo}
 declare -A DATA_DIRS=([official]=$ZOO_DATA_DIR [confluent]=$ROOT/var/lib/zookeeper/data [bitnami]=$ROOT/bitnami/zookeeper/data)
 
 log_dir_of() {
@@ -24,7 +24,7 @@ is_mounted() {
         if [[ $point == "$ROOT"/?* && $1/ == "$point"/* && ${#point} -ge ${#nearest} ]]; then
             nearest=$point nearest_source=$source
         fi
-    done </proc/self/mountinfo
+    done <"$MOUNTS"
     [[ -n $nearest && ! $nearest_source =~ /[0-9a-f]{64}(/_data)?$ ]]
 }
 
@@ -77,6 +77,7 @@ check_volumes() {
         say "ZOO_DATA_DIR has no effect, because the volume is at $data_dir"
     [[ ${ZOO_DATA_LOG_DIR:-$log_dir} == "$log_dir" ]] || say "ZOO_DATA_LOG_DIR has no effect, because the log is in $log_dir"
     check_hidden_volume "$in_use"
+    check_anonymous_volumes "$in_use"
 }
 
 # Like Confluent's, this image has volumes below /var/lib/zookeeper. They cover what a volume at that path has there.
@@ -87,6 +88,23 @@ check_hidden_volume() {
         # With Confluent's image, the data was hidden from that volume too.
         is_given ZOOKEEPER_CLIENT_PORT || is_given ZOOKEEPER_SECURE_CLIENT_PORT || has_data "$1" || fail 3 "$problem"
         say "$problem"
+    fi
+}
+
+# check_anonymous_volumes DATA_DIR: an operator who has mounted a volume expects that the data outlives the container.
+check_anonymous_volumes() {
+    local other log=${lines[dataLogDir]:-dataLogDir=$log_dir} parent=${DATA_DIRS[confluent]%/*}
+    log=${log#*=}
+    if has_own_config; then log=$(value_in dataLogDir "$ZOO_CONF_DIR/zoo.cfg"); fi
+    if ! is_mounted "$1"; then
+        for other in "${DATA_DIRS[@]}"; do
+            if is_mounted "$other"; then say "your volume at $other is not used; the data is in $1, and ends with the container"; fi
+        done
+    elif [[ -n $log ]] && ! is_mounted "$log"; then
+        if [[ $log == "$parent"/* ]] && is_mounted "$parent" && ! has_data "$log"; then
+            fail 3 "an anonymous volume hides $log in your volume at $parent; mount $log itself"
+        fi
+        say "$1 is on your volume, but the transaction log in $log ends with the container; mount a volume there too"
     fi
 }
 
