@@ -30,6 +30,7 @@ use zoo_runtime::rt::executor::{self, JoinHandle, Options};
 use zoo_runtime::rt::inbox::{self, Receiver, Sender};
 use zoo_runtime::rt::limits;
 use zoo_runtime::rt::listener::{Accepted, Listener};
+use zoo_runtime::rt::process;
 use zoo_runtime::rt::socket::Stream;
 
 /// A stall of this length means a lost wake-up, however slow the machine is.
@@ -398,7 +399,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     // Use the default options, so that the executors' periodic timers fire as often as in production. These timers use
     // CPU time even when the connections are idle.
     let (stop, executors) = start_shards(listener, &Options::default());
-    let resident = resident_bytes();
+    let (resident, spent) = (resident_bytes(), process::cpu_time());
 
     let started = Instant::now();
     let mut clients: Vec<TcpStream> = (0..count).map(|_| connect(addr)).collect();
@@ -450,7 +451,10 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
         idle_share * 100.0
     );
     assert!(grown / (count as u64) < 20_000, "5,000 idle connections must fit into 100 MB");
+    let (opening, before) = (process::cpu_time() - spent, process::cpu_time());
     join(stop, executors);
+    let closing = process::cpu_time() - before;
+    assert!(closing < 3 * opening, "the shutdown took {closing:?} of CPU time, and all before it {opening:?}");
     let mut end = [0; 1];
     for client in &mut clients {
         assert!(matches!(client.read(&mut end), Ok(0) | Err(_)), "closed with the server");

@@ -12,7 +12,7 @@ idle=()
 style=official
 
 is_on() { [[ ${1,,} =~ ^(yes|true|1)$ ]]; }
-is_off() { [[ ${1,,} =~ ^(no|false|0|none)$ ]]; }
+is_off() { [[ ${1,,} =~ ^\"?(no|false|0|none)\"?$ ]]; }
 
 # is_given VARIABLE: Kubernetes sets variables for each Service, such as ZOOKEEPER_CLIENT_PORT for zookeeper-client.
 is_given() {

@@ -216,8 +216,13 @@ impl Ring {
     /// Ends all operations.
     fn cancel_all(&mut self) -> io::Result<()> {
         while self.in_flight > 0 {
-            self.push(opcode::AsyncCancel2::new(CancelBuilder::any()).build(), Kind::Cancel.label(0, 0));
-            self.wait(None)?;
+            // The kernel needs quadratic time to cancel any operation, and counts those that are already ending.
+            if self.has_work() {
+                self.wait(Some(Duration::ZERO))?;
+            } else {
+                self.push(opcode::AsyncCancel2::new(CancelBuilder::any()).build(), Kind::Cancel.label(0, 0));
+                self.wait(None)?;
+            }
             while self.next().is_some() {}
         }
         Ok(())
