@@ -49,7 +49,8 @@ def make_chart(node, namespace, count, has_log_volume):
     }
     pod = {
         "containers": [container],
-        "securityContext": {"runAsNonRoot": True, "runAsUser": USER, "runAsGroup": USER, "seccompProfile": {"type": "RuntimeDefault"}},
+        "securityContext": {"runAsNonRoot": True, "runAsUser": USER, "runAsGroup": USER,
+                            "seccompProfile": {"type": "RuntimeDefault"}},
         "volumes": [{"name": "conf", "emptyDir": {}},
                     *({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in shared)],
     }

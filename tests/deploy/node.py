@@ -73,7 +73,8 @@ class Node:
         """Creates volumes that any claim without a storage class may take. Each is used only once."""
         volumes = []
         for name in (f"volume-{number}" for number in range(count)):
-            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": self.new_folder(name, owner)}}
+            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"],
+                    "hostPath": {"path": self.new_folder(name, owner)}}
             volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
         self.create(*volumes)
 

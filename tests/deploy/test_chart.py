@@ -105,7 +105,8 @@ def test_own_client_stores(render, tmp_path):
     (tmp_path / "values.yaml").write_text("""
         clientTls: {mode: required, scriptFlags: -Da=b}
         config: {ssl.keyStore.location: /keys/zk.p12}
-        extraVolumes: [{name: keys, projected: {sources: [{secret: {name: own}}]}}, {name: nfs, persistentVolumeClaim: {claimName: nfs}}]
+        extraVolumes: [{name: keys, projected: {sources: [{secret: {name: own}}]}},
+                       {name: nfs, persistentVolumeClaim: {claimName: nfs}}]
         extraVolumeMounts: [{name: keys, mountPath: /keys}, {name: nfs, mountPath: /nfs}]
     """)
     hooks, pods = (render(name, "--values", tmp_path / "values.yaml") for name in ("hooks", "statefulset"))
@@ -135,7 +136,8 @@ def test_archiving(render):
 def test_image_digest(render):
     digest = "sha256:" + "ab" * 32
     for name in ("statefulset", "hooks", "replace"):
-        assert set(re.findall(r"image: (.*)", render(name, f"--set=image.tag=v1,image.digest={digest}"))) == {f'"zoo-server@{digest}"'}
+        text = render(name, f"--set=image.tag=v1,image.digest={digest}")
+        assert set(re.findall(r"image: (.*)", text)) == {f'"zoo-server@{digest}"'}
 
 
 def test_extra_variables_join_those_of_the_archive(render):
@@ -144,9 +146,9 @@ def test_extra_variables_join_those_of_the_archive(render):
 
 
 def test_claims(render):
-    claims = lambda setting: re.findall(r"name: (\S+)", render("statefulset", f"--set={setting}").partition("volumeClaimTemplates")[2])
+    templates = lambda setting: render("statefulset", f"--set={setting}").partition("volumeClaimTemplates")[2]
     settings = ("persistence.size=1Gi", "persistence.logSize=1Gi", "persistence.enabled=false")
-    assert list(map(claims, settings)) == [["data"], ["data", "data-log"], []]
+    assert [re.findall(r"name: (\S+)", templates(setting)) for setting in settings] == [["data"], ["data", "data-log"], []]
 
 
 def test_maintenance(render):
@@ -164,7 +166,8 @@ def test_only_one_job_may_use_the_api(helm, render):
 
 def test_other_values_start_another_job(render):
     """With `helm template`, the revision does not change. Kubernetes refuses to change a Job."""
-    job = lambda tag: re.search(r"name: (\S+-replace-\w+)", render("replace", f"--set=image.tag={tag},fullnameOverride={'a' * 48}"))[1]
+    longest = "--set=fullnameOverride=" + "a" * 48
+    job = lambda tag: re.search(r"name: (\S+-replace-\w+)", render("replace", longest, f"--set=image.tag={tag}"))[1]
     assert job("a") != job("b") and len(job("a")) <= 63
 
 

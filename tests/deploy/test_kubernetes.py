@@ -199,7 +199,8 @@ def test_own_client_stores(node):
         box.run("sh", "-ec", f"""mkdir -p {folder}; cd {folder}
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=zk -keyout zk.key -out zk.crt -CA ca.crt -CAkey ca.key \\
-                -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:localhost,DNS:*.{NAME}-headless.stores.svc.cluster.local'
+                -addext basicConstraints=CA:FALSE \\
+                -addext 'subjectAltName=DNS:localhost,DNS:*.{NAME}-headless.stores.svc.cluster.local'
             cat zk.key zk.crt >client.pem
             openssl pkcs12 -export -in client.pem -passout pass:changeit -out zk.p12""")
         files = (f"--from-file={folder}/{name}" for name in ("ca.crt", "zk.p12", "client.pem"))

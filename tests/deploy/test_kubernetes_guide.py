@@ -1,4 +1,4 @@
-"""Runs the guides' procedures for the Helm chart on a real Kubernetes node, while a client writes. It takes about 40 minutes.
+"""Runs the guides' procedures for the Helm chart on a real Kubernetes node, while a client writes. It takes about 45 minutes.
 
 The commands come from the guides. Each test has a namespace of its own, and checks the writes as test_kubernetes.py does.
 The logs go to target/test-logs/kubernetes-guide.
@@ -107,6 +107,10 @@ def server_status(release, ordinal):
     return next((status for pod in pods["items"] for status in pod["status"].get("containerStatuses", [])), {})
 
 
+def three_servers_wait(release):
+    return [health(address).get("ready") for address in release.pods.values()] == [False] * 3
+
+
 def lose_nodes(release, *ordinals):
     """Ties the volumes of these pods to a node that does not exist, so that the pods stay pending."""
     lost_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["lost"]}]}
@@ -143,8 +147,7 @@ def test_restore(node):
         wait_for_archive(release)
         release.is_paused, old = True, release.uids()
         release.delete_with_volumes(0, 1, 2)
-        reports = lambda: [health(address) for address in release.pods.values()]
-        release.wait_for("three new servers", lambda: not old & release.uids() and [each.get("ready") for each in reports()] == [False] * 3)
+        release.wait_for("three new servers", lambda: not old & release.uids() and three_servers_wait(release))
         follow(release, "deployment.md", "Restore a release")
         resume(release, kept)
 
@@ -185,7 +188,7 @@ def test_servers_that_never_become_ready(node):
         release.uninstall()
         release.kubectl("delete", "pvc", f"data-{NAME}-0")
         release.upgrade(3, values, f"--set=backup.store={STORE}", "--no-hooks")
-        release.wait_for("three servers", lambda: [health(at).get("ready") for at in release.pods.values()] == [False] * 3)
+        release.wait_for("three servers", lambda: three_servers_wait(release))
         release.upgrade(3, values, "--set=backup.store=/backup/other")
         resume(release, [])
 
@@ -201,7 +204,7 @@ def test_lost_quorum(node):
         release.wait_for("the quorum to be lost", lambda: list(release.pods) == [2] and not release.endpoints)
         follow(release, "deployment.md", "Continue after a lost quorum")
         resume(release, kept)
-        assert "zoo-1/" in release.kubectl("exec", f"{NAME}-2", "--", "find", "/data", "-name", "*.replaced"), "`recover` has not run"
+        assert ".replaced" in release.kubectl("exec", f"{NAME}-2", "--", "ls", "/data/zoo-1"), "`recover` has not run"
 
 
 def test_two_survivors_without_rbac(node):
