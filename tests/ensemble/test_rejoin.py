@@ -216,6 +216,7 @@ def is_stopped(member):
     return set(states) == {"T"}
 
 
+@pytest.mark.full
 def test_a_truncation_replaces_the_tree(tight):
     ensemble, _ = tight(CONFIG, [1, 3])
     member = ensemble[3]

@@ -87,7 +87,7 @@ def test_prometheus_scrapes_with_the_guides_lines(tmp_path):
 cat >prometheus.yml <<END
 global: {{scrape_interval: 1s}}
 {lines}END
-{PROGRAMS}/prometheus --web.listen-address=127.0.0.1:9090 &
+{PROGRAMS}/prometheus --config.file=prometheus.yml --storage.tsdb.path=series --web.listen-address=127.0.0.1:9090 &
 until curl -s 'http://127.0.0.1:9090/api/v1/query?query=count(zoo_voters)' | grep -F '"3"'; do sleep 0.5; done
 ```
 """, tmp_path)

@@ -118,6 +118,7 @@ def requests_of_page(net_log):
 
 
 @pytest.mark.chromium
+@pytest.mark.full
 def test_report_page(start_server, tmp_path):
     page = tmp_path / "report.html"
     bench("report", *two_runs(start_server({"maxClientCnxns": 0}), tmp_path), "-o", page, "--title", "A <test> & more")

@@ -163,7 +163,8 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 /// The crash points include those of a power failure, which also loses what was not synced.
 #[test]
 fn every_command_can_be_killed_at_any_point_and_run_again() {
-    for row in ROWS {
+    // `tests/run full` uses a release build, and takes all rows.
+    for row in ROWS.iter().step_by(if cfg!(debug_assertions) { 3 } else { 1 }) {
         let site = (row.site)();
         let command = if row.words == "run" { site.command("run") } else { site.configure().plain_command(row.words) };
         let before = trace::image(&site.path(""));
