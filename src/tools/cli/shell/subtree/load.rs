@@ -71,9 +71,14 @@ impl Loader<'_> {
         let acls = plan.creates.iter().map(|(path, acl)| (*path, acl)).chain(last_acls);
         let distinct: BTreeMap<_, _> = acls.map(|(path, acl)| (acl.as_bytes(), (path, acl))).collect();
         let distinct: Vec<_> = distinct.into_values().filter(|(_, acl)| **acl != AclList::OPEN).collect();
-        in_parallel(&distinct, |(path, acl)| match ask(0, acl).and_then(|error| error.code()) {
-            Some(code @ ErrorCode::INVALID_ACL) => Err(Error::new("create", Some(path), code)),
-            _ => Ok(()),
+        in_parallel(&distinct, |(path, acl)| {
+            patiently(self.client, || match ask(0, acl) {
+                Some(error) if is_lost(&error) => Err(error),
+                Some(error) if error.code() == Some(ErrorCode::INVALID_ACL) => {
+                    Err(Error::new("create", Some(path), ErrorCode::INVALID_ACL))
+                }
+                _ => Ok(()),
+            })
         })?;
         let creates = plan.creates.iter().map(|(path, acl)| (self.len(path) + acl.as_bytes().len(), *path));
         let sets = plan.updates.iter().filter(|it| it.data_version.is_some()).map(|it| (self.len(it.path), it.path));
