@@ -10,6 +10,8 @@ import threading
 import time
 
 from tests.lib.client import Client, Gone
+from tests.lib.wait import wait_for
+from tests.lib.web import admin_keys, fetch
 
 CONFIG = {"tickTime": 500, "syncLimit": 20, "minSessionTimeout": 1000}
 LAG_SECONDS = 1.5
@@ -84,3 +86,17 @@ def test_lag(new_ensemble, cleanup):
     link.lag = 0
     assert not Client(follower).exists("/lock")
     assert "stopped following" not in follower.log(known)
+
+
+def test_a_follower_that_has_synchronized_shows_no_lag(new_ensemble):
+    """It acknowledges nothing until the next write."""
+    ensemble = new_ensemble()
+    for member in ensemble.members.values():
+        member.keys |= admin_keys()
+    leader = ensemble.start()
+    follower = min(set(ensemble.ids) - {leader})
+    Client(ensemble[leader]).create("/a")
+    ensemble.kill(follower)
+    ensemble.start([follower])
+    lags = lambda: [each["lag"] for each in fetch(ensemble[leader], "/console/api/member").json()["learners"]]
+    wait_for("no lag", lambda: lags() == [0, 0], 15)
