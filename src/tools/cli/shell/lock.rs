@@ -1,6 +1,6 @@
 //! The shell command `lock`, which runs a command under the lock of Curator's `InterProcessMutex`.
 //!
-//! A lost connection does not end the command, because the session outlasts an election. Instead, the leader must keep
+//! A lost connection does not end the command, because the session outlasts an election. Instead, a quorum must keep
 //! confirming the lock. Without that, the command is killed well before the session can expire.
 
 use std::io::{self, IsTerminal};

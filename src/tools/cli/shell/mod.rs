@@ -3,7 +3,7 @@
 //! Output and error messages match zkCli's, because scripts parse them. The deliberate differences are:
 //!
 //! - Notices and connection state changes go to standard error.
-//! - The shell exits with 1 if its only or last command fails, even where zkCli does not.
+//! - The shell exits with an error if its last command fails, even where zkCli does not.
 //! - `set` and `delete` ignore no argument, and an ACL with an invalid entry is not applied.
 //! - The session is closed on exit, so ephemeral znodes do not remain until it times out.
 //! - Times are in UTC.
