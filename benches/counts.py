@@ -18,7 +18,7 @@ a wide tolerance.
 
 `ZOO_SERVER` and `ZOO_COUNTED` name existing binaries of the server and of benches/counted. Otherwise the script builds them.
 
-Debian packages: valgrind, strace (tests/lib/setup --bench installs them).
+Debian packages: valgrind, strace (tests/system/lib/setup --bench installs them).
 """
 
 import argparse
@@ -31,9 +31,9 @@ import sys
 import tempfile
 import time
 
-from tests import ROOT
-from tests.lib.bench_binary import bench_binary
-from tests.lib.servers import Server, four_letters
+from tests.system import ROOT
+from tests.system.lib.bench_binary import bench_binary
+from tests.system.lib.servers import Server, four_letters
 
 BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
 # Workloads of benches/counted under callgrind: name, workload, measured function, iterations.
@@ -223,7 +223,7 @@ def main():
     args = parser.parse_args()
     needed = ["valgrind", "setarch"] if args.quick else ["valgrind", "setarch", "strace"]
     if not all(shutil.which(tool) for tool in needed):
-        subprocess.run([os.path.join(ROOT, "tests/lib/setup"), "--bench"], check=True)
+        subprocess.run([os.path.join(ROOT, "tests/system/lib/setup"), "--bench"], check=True)
     binary = bench_binary("counted", "ZOO_COUNTED")
     if not args.quick and "ZOO_SERVER" not in os.environ:
         subprocess.run(["cargo", "build", "--release", "--bin", "zoo-server", "-q"], cwd=ROOT, check=True)

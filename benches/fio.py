@@ -4,7 +4,7 @@
     fio-profiles/run --only efficiency --rounds 5 --seconds 2
     fio-profiles/run --folder /mnt/nvme/bench     on that device (default: target/ of this clone)
 
-Installs fio if it is missing (tests/lib/setup --bench) and builds the bench `log`, unless ZOO_LOG_BENCH names its binary.
+Installs fio if it is missing (tests/system/lib/setup --bench) and builds the bench `log`, unless ZOO_LOG_BENCH names its binary.
 
 *Log efficiency* is our durable frames per second divided by fio's durable writes per second. Both write one block of
 the same length at a time, to previously written blocks. fio uses its faster method (write and fdatasync, or DSYNC). Our
@@ -26,8 +26,8 @@ import subprocess
 import sys
 
 from benches.compare.lib.figures import plain
-from tests import ROOT
-from tests.lib.bench_binary import bench_binary
+from tests.system import ROOT
+from tests.system.lib.bench_binary import bench_binary
 
 SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
 TARGET = 0.9
@@ -229,7 +229,7 @@ def main():
     parser.add_argument("--only", choices=SECTIONS, action="append")
     args = parser.parse_args()
     if not shutil.which("fio"):
-        subprocess.run([os.path.join(ROOT, "tests/lib/setup"), "--bench"], check=True)
+        subprocess.run([os.path.join(ROOT, "tests/system/lib/setup"), "--bench"], check=True)
     bench = Bench(args)
     free = shutil.disk_usage(bench.folder).free
     if free < 8 << 30:

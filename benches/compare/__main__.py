@@ -30,9 +30,9 @@ from benches.compare.lib.load import Failed
 from benches.compare.lib.report import APACHE, BACKENDS, ETCD, OURS, Report
 from benches.compare.lib.sides import ROOT, One, server_binary, wait_quiet
 from benches.compare.lib.workloads import WORKLOADS
-from tests.lib.bench_binary import bench_binary
-from tests.lib.ensemble import namespaces_permitted
-from tests.takeover.releases import NEWEST, fetch
+from tests.system.lib.bench_binary import bench_binary
+from tests.system.lib.ensemble import namespaces_permitted
+from tests.system.takeover.releases import NEWEST, fetch
 
 OUT = Path(ROOT, "target", "compare")
 PARTS = ("one", "three", "fio")

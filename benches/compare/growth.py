@@ -23,8 +23,8 @@ from benches.compare.lib.begin import set_up
 from benches.compare.lib.figures import number, plain, with_unit
 from benches.compare.lib.load import Load
 from benches.compare.lib.sides import ROOT, One, Three, server_binary
-from tests.lib.client import OK, Client
-from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
+from tests.system.lib.client import OK, Client
+from tests.system.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
 
 OUT = os.path.join(ROOT, "target", "compare")
 SESSION_MS = 40_000

@@ -21,8 +21,8 @@ from benches.compare.lib.begin import set_up
 from benches.compare.lib.figures import with_unit
 from benches.compare.lib.load import Load, results_of
 from benches.compare.lib.sides import ROOT, One, server_binary
-from tests.lib.client import OK, Client
-from tests.lib.frames import Op, multi_body, path_watch, set_data_body
+from tests.system.lib.client import OK, Client
+from tests.system.lib.frames import Op, multi_body, path_watch, set_data_body
 
 OUT = os.path.join(ROOT, "target", "compare")
 NEVER = 100_000_000

@@ -66,7 +66,7 @@ fn only_a_forced_removal_of_watches_works_without_a_server() -> TestResult {
 
 #[test]
 fn tls_errors_name_the_file_and_passwords_are_not_printed() {
-    let store = |name| format!("{}/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let store = |name| format!("{}/tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let tls = TlsBuilder::new().ca_file(store("ca.pem")).certificate_file(store("client.pem"));
     tls.clone().property("zookeeper.client.secure", "false").build().expect("good files");
     let error = tls.clone().ca_file(store("none.pem")).build().expect_err("no such file").to_string();

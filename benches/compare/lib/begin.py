@@ -16,7 +16,7 @@ def set_up(is_wanted, benches=()):
             signal.signal(number, lambda number, _: sys.exit(128 + number))
     if not is_wanted:
         return
-    subprocess.run([os.path.join(ROOT, "tests", "lib", "setup"), "--bench"], check=True)
+    subprocess.run([os.path.join(ROOT, "tests", "system", "lib", "setup"), "--bench"], check=True)
     if "ZOO_SERVER" not in os.environ:
         subprocess.run(["cargo", "build", "--release", "--bins", *(f"--bench={bench}" for bench in benches)], check=True, cwd=ROOT)
     # Otherwise the kernel would write the build output to disk minutes later, during a measurement.

@@ -18,12 +18,12 @@ from pathlib import Path
 from benches.compare.lib.load import Load
 from benches.compare.lib.sides import START_SECONDS_MAX, One, Three, resident_bytes, server_binary
 from benches.compare.lib.workloads import DATA_BYTES
-from tests import TEST_ENV
-from tests.lib.bench_binary import bench_binary
-from tests.lib.client import OK, Client, Gone, Refused
-from tests.lib.ensemble import NETWORKS
-from tests.lib.servers import launched, spawn_child
-from tests.lib.wait import wait_for
+from tests.system import TEST_ENV
+from tests.system.lib.bench_binary import bench_binary
+from tests.system.lib.client import OK, Client, Gone, Refused
+from tests.system.lib.ensemble import NETWORKS
+from tests.system.lib.servers import launched, spawn_child
+from tests.system.lib.wait import wait_for
 
 ETCD = os.path.join(TEST_ENV, "etcd", "etcd")
 # From this many cores on, the load generator and each server get their own.

@@ -4,7 +4,7 @@ import threading
 import time
 from contextlib import closing
 
-from tests.lib.wait import wait_for
+from tests.system.lib.wait import wait_for
 
 CRASH, DEAD_MACHINE = "the leader's process crashes", "the leader's machine dies"
 PACE_SECONDS = 0.002

@@ -14,7 +14,7 @@ import os
 import re
 import subprocess
 
-from tests.lib.servers import die_with_parent
+from tests.system.lib.servers import die_with_parent
 
 ROOT_ZNODE = "/bench"
 PATIENCE_SECONDS = 600

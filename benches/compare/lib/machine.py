@@ -5,7 +5,7 @@ import platform
 import re
 import subprocess
 
-from tests import ROOT
+from tests.system import ROOT
 
 
 def _said(*command):

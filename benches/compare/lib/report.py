@@ -6,7 +6,7 @@ from pathlib import Path
 from benches.compare.lib import machine, plot
 from benches.compare.lib import workloads as work
 from benches.compare.lib.figures import markdown, with_unit
-from tests import ROOT
+from tests.system import ROOT
 
 OURS, APACHE, ETCD = SIDES = ("zoo_server", "Apache ZooKeeper", "etcd")
 BACKENDS = ("io_uring", "epoll")

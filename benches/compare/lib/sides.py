@@ -17,11 +17,11 @@ import tempfile
 import threading
 import time
 
-from tests import ROOT
-from tests.lib.client import OK, Client, Gone, Refused
-from tests.lib.ensemble import SAMPLE_CONFIG, Ensemble
-from tests.lib.servers import Server
-from tests.lib.servers import zoo_binary as server_binary  # noqa: F401
+from tests.system import ROOT
+from tests.system.lib.client import OK, Client, Gone, Refused
+from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
+from tests.system.lib.servers import Server
+from tests.system.lib.servers import zoo_binary as server_binary  # noqa: F401
 
 os.environ.setdefault("ZOO_TEST_TMP", os.path.join(ROOT, "target", "compare", "data"))
 os.makedirs(os.environ["ZOO_TEST_TMP"], exist_ok=True)

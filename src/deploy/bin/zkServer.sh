@@ -8,7 +8,7 @@ ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 # shellcheck source=src/deploy/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh" || exit
 
-# The release that the server follows. tests/deploy/test_scripts.py compares it with the response to `srvr`.
+# The release that the server follows. tests/system/deploy/test_scripts.py compares it with the response to `srvr`.
 ZOOKEEPER_VERSION=3.9.5
 STOP_SECONDS_MAX=60
 

@@ -6,7 +6,7 @@
 //!
 //! The parser must not trust its input, because certificates come from clients that are not yet authenticated.
 //!
-//! The crate `x509-cert` rejects or changes several kinds of certificates that Java accepts: see `tests/stores/odd_*`.
+//! The crate `x509-cert` rejects or changes several kinds of certificates that Java accepts: see `tests/data/stores/odd_*`.
 
 use std::net::IpAddr;
 

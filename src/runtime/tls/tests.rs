@@ -1,6 +1,6 @@
 //! Tests TLS certificate checks, protocol and cipher settings, and record handling.
 //!
-//! The tests run complete handshakes in memory, with rustls as the client and the certificates in `tests/stores`.
+//! The tests run complete handshakes in memory, with rustls as the client and the certificates in `tests/data/stores`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ use super::session::ReadStatus;
 use super::*;
 
 fn sections(name: &str, label: &str) -> Vec<Vec<u8>> {
-    let path = format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     text.split(&format!("-----BEGIN {label}-----"))
         .skip(1)

@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn pem_files_switch_tls_on() {
         let store =
-            |name: &str| Some(PathBuf::from(format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))));
+            |name: &str| Some(PathBuf::from(format!("{}/../../tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"))));
         assert!(ConnectArgs::default().credentials().expect("no TLS").tls.is_none());
         let args = ConnectArgs { cacert: store("ca.pem"), cert: store("client.pem"), ..ConnectArgs::default() };
         assert!(args.credentials().expect("good files").tls.is_some());

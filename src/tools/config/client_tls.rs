@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     fn store(name: &str) -> String {
-        format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
+        format!("{}/../../tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"))
     }
 
     fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {

@@ -65,7 +65,7 @@ impl State {
     }
 }
 
-/// The content of a `version-2` folder. `tests/takeover` covers folders that Apache itself has written.
+/// The content of a `version-2` folder. `tests/system/takeover` covers folders that Apache itself has written.
 pub(crate) struct Apache {
     pub(crate) files: Files,
     pub(crate) state: State,

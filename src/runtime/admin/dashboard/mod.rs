@@ -1,7 +1,7 @@
 //! A Grafana dashboard and Prometheus alert rules for the metrics of [`super::prometheus`].
 //!
-//! Both treat servers with the same `job` and `namespace` labels as one ensemble. `tests/admin/test_prometheus.py` runs
-//! every query on a real Prometheus, with classic and with native histograms. `tests/admin/test_alerts.py`
+//! Both treat servers with the same `job` and `namespace` labels as one ensemble. `tests/system/admin/test_prometheus.py` runs
+//! every query on a real Prometheus, with classic and with native histograms. `tests/system/admin/test_alerts.py`
 //! checks when each rule fires.
 
 use zoo_core::wire::op::{Class, OpCode};

@@ -148,7 +148,7 @@ fn the_guide_lists_every_state_and_warning() {
     }
 }
 
-/// `tests/admin/test_alerts.py` checks the rules with the names that they mention. This test checks these names.
+/// `tests/system/admin/test_alerts.py` checks the rules with the names that they mention. This test checks these names.
 #[test]
 fn the_alert_rules_name_every_warning_and_nothing_unknown() {
     let named = |selector: &str| -> Vec<_> {

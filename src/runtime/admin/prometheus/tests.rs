@@ -1,5 +1,5 @@
-//! Unit tests of the Prometheus output. Two checks are elsewhere: `tests/admin/test_metrics.py` compares the metric
-//! families with Apache's, and `tests/admin/test_prometheus.py` has Prometheus parse the text and protobuf formats.
+//! Unit tests of the Prometheus output. Two checks are elsewhere: `tests/system/admin/test_metrics.py` compares the metric
+//! families with Apache's, and `tests/system/admin/test_prometheus.py` has Prometheus parse the text and protobuf formats.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Tests of the audit log: its line format, the order of its records, its memory limits and write errors.
 //!
-//! They cover cases that a real server cannot produce on demand. `tests/admin/test_audit.py` compares a real server's
+//! They cover cases that a real server cannot produce on demand. `tests/system/admin/test_audit.py` compares a real server's
 //! audit lines with Apache's.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! Parses the certificates in `tests/stores`, and compares the results with Java's.
+//! Parses the certificates in `tests/data/stores`, and compares the results with Java's.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::*;
 
 fn certificate(name: &str) -> Vec<u8> {
-    let path = format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     let body = text.split("-----BEGIN CERTIFICATE-----").nth(1).and_then(|rest| rest.split("-----END").next());
     STANDARD.decode(body.expect("a certificate").split_whitespace().collect::<String>()).expect("base64")
@@ -15,7 +15,7 @@ fn certificate(name: &str) -> Vec<u8> {
 #[test]
 fn subjects_are_formatted_as_in_java() {
     let listing =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stores/subjects.txt")).unwrap();
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores/subjects.txt")).unwrap();
     assert!(listing.lines().count() > 5);
     for line in listing.lines() {
         let (name, subject) = line.split_once('\t').expect("a name and a subject");

@@ -1,4 +1,4 @@
-//! Tests of the shell's output that need no server. The tests with a server are in `tests/clients`.
+//! Tests of the shell's output that need no server. The tests with a server are in `tests/system/clients`.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};

@@ -10,7 +10,7 @@ use super::*;
 use crate::config::{Config, Location, Machine, Source, Variables, load, load_with_environment};
 
 fn store(name: &str) -> String {
-    format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/../../tests/data/stores/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {

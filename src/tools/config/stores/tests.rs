@@ -1,4 +1,4 @@
-//! Tests the loading of keys and certificates from JKS, PKCS#12 and PEM stores. The sample stores in `tests/stores`
+//! Tests the loading of keys and certificates from JKS, PKCS#12 and PEM stores. The sample stores in `tests/data/stores`
 //! were created with keytool and openssl.
 
 use super::*;
@@ -6,7 +6,7 @@ use super::*;
 const PASSWORD: &str = "apassword";
 
 fn file(name: &str) -> Vec<u8> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/stores").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/stores").join(name);
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the web console's metric history, health verdicts, probes of other members, access rules and logins.
 //!
-//! These are unit tests because the end-to-end test, `tests/admin/test_console.py`, cannot cover this logic. It would
+//! These are unit tests because the end-to-end test, `tests/system/admin/test_console.py`, cannot cover this logic. It would
 //! need several machines, many addresses or hours of run time.
 
 use std::collections::BTreeMap;

@@ -1,1 +1,0 @@
-from tests.admin.conftest import start_admin  # noqa: F401

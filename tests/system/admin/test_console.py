@@ -1,0 +1,630 @@
+"""Tests the web console in headless Chromium, and its access rules with plain HTTP requests.
+
+A test fails if the page logs an error or requests anything from another origin. Screenshots are saved in
+target/test-logs/console.
+"""
+
+import contextlib
+import http.client
+import http.server
+import json
+import os
+import re
+import threading
+from urllib.parse import urlencode
+
+import pytest
+
+from tests.system import ROOT
+from tests.system.admin.browser import Browser
+from tests.system.clients.credentials import CLIENT_SUBJECT, sasl_keys
+from tests.system.lib import ensemble as ensembles
+from tests.system.lib.client import Client
+from tests.system.lib.frames import ADMIN, ALL, OPEN, READ, Op, create_body, digest_id, i32, multi_body, path_watch, string
+from tests.system.lib.servers import free_port
+from tests.system.lib.tls import client_context, store
+from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
+from tests.system.lib.web import admin_keys, fetch
+
+# The tests share one browser.
+pytestmark = pytest.mark.xdist_group("console")
+
+SCREENSHOTS = os.path.join(ROOT, "target", "test-logs", "console")
+CHILDREN = 100_000
+EPHEMERAL = 1
+# A slow sync on a busy machine must not change the verdict.
+KEYS = {"fsync.warningthresholdms": 600_000, "maxSessionTimeout": 600_000}
+ATTACK = '<img src=x onerror="window.attacked=1"><svg onload="window.attacked=1">'
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with Browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def start_console(start_admin):
+    def start(keys=()):
+        server = start_admin(KEYS | dict(keys))
+        wait_started(server)
+        return server
+    return start
+
+
+def connect(server):
+    return Client(server, timeout_ms=600_000)
+
+
+def create(client, path, data=b"", **options):
+    assert client.create(path, data, **options)[0] == 0, path
+
+
+def url(server, view="", host=None):
+    return f"http://{host or server.host}:{server.keys['admin.serverPort']}/{view}"
+
+
+def tree(server, path):
+    return url(server, f"#tree?{urlencode({'path': path})}")
+
+
+def api(server, name, fields=None, *, post=False, headers=None, source="127.0.0.1", tls=None):
+    """Calls the API as the page does, from the address `source`. Returns the JSON response."""
+    kind, extra = (http.client.HTTPSConnection, {"context": tls}) if tls else (http.client.HTTPConnection, {})
+    connection = kind(server.host, server.keys["admin.serverPort"], timeout=WAIT_SECONDS_MAX, source_address=(source, 0), **extra)
+    form = urlencode(fields or {})
+    headers = {key: value for key, value in {"X-Zoo-Console": "1", **(headers or {})}.items() if value is not None}
+    with contextlib.closing(connection):
+        connection.request("POST" if post else "GET", f"/console/api/{name}?{'' if post else form}", form if post else None, headers)
+        return json.load(connection.getresponse())
+
+
+def outcome(server, path="/", **options):
+    """The error code of reading a znode, or OK."""
+    return api(server, "znode", {"path": path}, **options).get("code", "OK")
+
+
+def login(server, scheme, user, password, **options):
+    answer = api(server, "login", {"scheme": scheme, "user": user, "password": password}, post=True, **options)
+    return answer.get("code") or {"X-Zoo-Login": answer["token"]}
+
+
+def wait_started(server):
+    """The client port opens a moment before the console has its first sample."""
+    wait_for("the console has started", lambda: "state" in api(server, "overview"))
+
+
+def or_degraded(title, server):
+    """The expected title, unless this machine's disk is so full that the console rightly reports it."""
+    disk = wait_for("the disk is known", lambda: api(server, "member").get("disk"))
+    return "Degraded" if disk["free"] < min(disk["total"] // 10, 10 << 30) else title
+
+
+def shoot(browser, name, schemes=("light",)):
+    for scheme in schemes:
+        browser.prefer(scheme)
+        browser.screenshot(os.path.join(SCREENSHOTS, f"{name}-{scheme}.png"))
+    browser.prefer("light")
+
+
+@contextlib.contextmanager
+def watched(browser, *servers, expected=r"$^"):
+    """Checks afterwards that the page stayed on its origin and logged nothing except failed requests that match `expected`."""
+    del browser.problems[:], browser.requests[:]
+    try:
+        yield
+    finally:
+        browser.resize(1280, 900)
+        browser.open("about:blank")
+    problems = [text for text in browser.problems if not (text.startswith("Failed to load resource") and re.search(expected, text))]
+    assert not problems, problems
+    foreign = [address for address in browser.requests if not address.startswith(("data:", *map(url, servers)))]
+    assert browser.requests and not foreign, foreign
+
+
+@pytest.mark.chromium
+def test_top(browser, new_ensemble):
+    """The view adds up all members, hides what the user may not read, and sets and removes a limit."""
+    ensemble = new_ensemble(config=KEYS | {"DigestAuthenticationProvider.superDigest": digest_id("super:secret")})
+    members = list(ensemble.members.values())
+    for member in members:
+        member.keys.update(admin_keys())
+    members[0].keys["admin.console.members"] = f"2=http://{members[1].host}:{members[1].keys['admin.serverPort']}"
+    ensemble.start()
+    wait_started(members[0])
+    owner = connect(members[0])
+    create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
+    create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
+    clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
+    with watched(browser, members[0], expected="commands/limit"):
+        browser.open(url(members[0], "#top"))
+        browser.click("button", "1 min")
+        for client, path in zip(clients, ("/private/inner/hidden", f"/{ATTACK}")):
+            client.ask_all(Op.EXISTS, [path_watch(path, False)] * (3000 if client is clients[0] else 2000))
+        browser.wait_text("[aria-label='Who does what'] tr", ATTACK)
+        browser.wait_text("[aria-label='Who does what'] tbody tr:first-child", "/private/inner/*")
+        browser.wait_text(".notice", "missing: 3.")
+        assert "hidden" not in browser.text("main") and not browser.run("window.attacked")
+
+        def limit(rate):
+            browser.click("[aria-label=Clients] tbody tr:first-child button", "Limit")
+            browser.fill("[name=requests]", rate)
+            browser.press("Enter")
+        limit("5k")
+        browser.wait_text("dialog .problem", "Not authorized")
+        browser.press("Escape")
+        browser.click("button", "Log in")
+        browser.type("super")
+        browser.fill("[name=password]", "secret")
+        browser.press("Enter")
+        browser.wait_text("td", "/private/inner/hidden")
+        limit("fast")
+        browser.wait_text("dialog .problem", "is not a rate")
+        browser.fill("[name=requests]", "5k")
+        browser.press("Enter")
+        browser.wait_text("[aria-label=Limits] tr", "5,000")
+        assert fetch(members[0], "/health/ready").json()["limits"] == [{"server": 1, "client": "ip:127.0.0.2", "requests": 5000, "bytes": None}]
+        shoot(browser, "top", ("light", "dark"))
+        browser.click("[aria-label=Limits] button", "Remove")
+        browser.click("dialog button", "Remove")
+        browser.wait_gone("[aria-label=Limits]")
+        assert fetch(members[0], "/health/ready").json()["limits"] == []
+
+
+@pytest.mark.chromium
+def test_views(browser, start_console):
+    """The status views show what the clients did, by mouse and by keyboard, and on a narrow screen."""
+    server = start_console()
+    with watched(browser, server):
+        owner, other = connect(server), connect(server)
+        for path in ["/app", "/app/locks", "/zookeeper/quota/app"]:
+            create(owner, path)
+        create(owner, "/zookeeper/quota/app/zookeeper_limits", b"count=100,bytes=-1")
+        create(owner, "/zookeeper/quota/app/zookeeper_stats", b"count=0,bytes=0")
+        owner.ask_all(Op.CREATE, [create_body(f"/app/locks/{number:03}", b"", OPEN, EPHEMERAL) for number in range(150)])
+        for client in (owner, other):
+            client.ask(Op.GET_CHILDREN, path_watch("/app/locks", True))
+        other.ask(Op.GET_DATA, path_watch("/app", True))
+        other.ask(Op.ADD_WATCH, string("/app") + i32(1))
+        browser.open(url(server))
+        browser.wait_text("h1", or_degraded("Healthy", server))
+        browser.wait_text(".figure", "150 ephemerals")
+        check_history(server, other)
+        browser.click("button", "1 hour")
+        browser.wait_text("[aria-pressed=true]", "1 hour")
+        browser.click("button", "1 min")
+        browser.wait("document.querySelector('.chart .line').getAttribute('d').includes('L')")
+        shoot(browser, "standalone")
+
+        browser.click("#nav a", "Requests")
+        other.exists("/")
+        browser.click("button.select", "exists")
+        browser.wait_text("h2", "Latency of exists")
+        browser.wait_text("button.select", "decode")
+        browser.run("document.querySelector('.chart').focus()")
+        browser.press("ArrowLeft")
+        assert re.fullmatch(r"\d\d:\d\d:\d\d", browser.text(".legend time")), "the arrow keys move the cursor"
+        shoot(browser, "requests")
+
+        browser.click("#nav a", "Sessions")
+        browser.click("button.sort", "Ephemerals")
+        browser.wait_text("tbody tr:first-child", hex(owner.session))
+        browser.click("button.sort", "Watched paths")
+        browser.wait_text("tbody tr:first-child", hex(other.session))
+        assert browser.texts("tbody tr:first-child td")[3:5] == ["0", "2"]
+        shoot(browser, "sessions")
+        browser.press("/")
+        browser.type(hex(owner.session))
+        browser.wait_text(".pager", "1 in total")
+        browser.press("ArrowDown", "Enter")
+        browser.wait_text(".pager", "1–100 of 150")
+        browser.click("[aria-label='Next page']")
+        browser.wait_text("td", "/app/locks/149")
+        browser.wait_text("[aria-label=Watches] td", "/app/locks")
+
+        browser.click("#nav a", "Watches")
+        browser.wait_text(".pager", "2 in total")
+        assert [row.split() for row in browser.texts("tbody tr")] == [["/app", "1", "0", "0", "1"], ["/app/locks", "0", "2", "0", "0"]]
+        browser.click("#nav a", "Quotas")
+        browser.wait_text(".usage", "152 of 100")
+        browser.wait_text(".usage", "soft limit exceeded")
+        check_frame(browser, server)
+
+
+def check_history(server, client):
+    """Each request counts in exactly one point, even across `srst`, and a poll returns only new points."""
+    counts = {}
+
+    def counted():
+        counts.update({point["at"]: point["operations"].get("exists", [0])[0] for point in api(server, "overview")["points"]})
+        return sum(counts.values())
+
+    for batch, total in [(300, 300), (40, 340), (7, 347)]:
+        if batch == 7:
+            server.four_letters("srst")
+        client.ask_all(Op.EXISTS, [path_watch("/", False)] * batch)
+        assert wait_for("the requests are sampled", lambda: (seen := counted()) >= total and seen) == total
+    newest = api(server, "overview")["points"][-1]["at"]
+    assert all(point["at"] > newest for point in api(server, "overview", {"since": newest})["points"])
+
+
+def check_frame(browser, server):
+    """The tab order, the themes, and the layout on a phone."""
+    browser.open(url(server))
+    browser.wait_text(".member")
+    browser.press("Tab")
+    assert browser.text(":focus") == "Skip to content"
+    browser.press("Tab", "Tab", "Enter")
+    browser.wait_text("#nav [aria-current]", "Requests")
+    background = "getComputedStyle(document.body).backgroundColor"
+    light = browser.run(background)
+    browser.click("#theme")
+    assert browser.run(background) != light
+    browser.click("#theme")
+    assert browser.run(background) == light
+    browser.click("button", "1 min")
+    connect(server).exists("/")
+    browser.resize(375, 700)
+    for view, content in [("Overview", ".member"), ("Requests", "td"), ("Sessions", "td"), ("Quotas", "td"), ("Tree", ".children")]:
+        browser.click("#nav a", view)
+        browser.wait_text("#nav [aria-current]", view)
+        browser.wait_text(content)
+        assert browser.run("document.documentElement.scrollWidth") <= 375, f"{view} is wider than the screen"
+        nodes = browser.call("Accessibility.getFullAXTree")["nodes"]
+        controls = [node for node in nodes if node.get("role", {}).get("value") in ("button", "link", "textbox", "searchbox")]
+        assert controls and all(node["name"]["value"].strip() for node in controls), f"a control of {view} has no name"
+
+
+@pytest.mark.chromium
+def test_tree(browser, start_console):
+    """Paging through many children, the formats of data, hostile content, and a login."""
+    server = start_console()
+    with watched(browser, server, expected=r"status of 403 .*/api/(znode|children)"):
+        client = connect(server)
+        create(client, "/many")
+        names = [f"/many/n{number * 7919 % CHILDREN:06}" for number in range(CHILDREN)]
+        client.ask_all(Op.MULTI, [multi_body([(Op.CREATE, create_body(name, b"", OPEN, 0)) for name in names[at:at + 1000]])
+                                  for at in range(0, CHILDREN, 1000)], window=4)
+        create(client, "/json", b'{"id":12345678901234567890123,"tags":["a"],"empty":{}}')
+        create(client, "/binary", bytes(range(256)))
+        create(client, f"/{ATTACK}", f'{{"</pre><script>window.attacked=1</script>":{json.dumps(ATTACK)}}}'.encode(),
+               acls=[*OPEN, (READ, "digest", f"{ATTACK}:x")])
+        create(client, "/secret", b"swordfish", acls=[(READ, "digest", digest_id("bob:right"))])
+
+        browser.open(url(server, "#tree"))
+        browser.click(".children a", "many")
+        browser.wait_text(".pager", "1–100 of 100,000")
+        assert browser.texts(".children a") == [f"n{number:06}" for number in range(100)]
+        browser.click("[aria-label='Last page']")
+        browser.click(".children a", "n099950")
+        browser.wait_text("h2", "n099950")
+        assert browser.texts(".children a") == [f"n{number:06}" for number in range(99_900, CHILDREN)], "a leaf keeps its siblings"
+        browser.press("/")
+        browser.type("n04242")
+        browser.wait_text(".pager", "10 in total")
+        browser.press("ArrowDown", "ArrowDown", "Enter")
+        browser.wait_text("h2", "n042421")
+
+        browser.fill("[name=path]", "json")
+        browser.press("Enter")
+        browser.wait_text("pre.json", '"id": 12345678901234567890123,\n  "tags": [\n    "a"\n  ],\n  "empty": {}')
+        shoot(browser, "tree", ("light", "dark"))
+        browser.click("button", "Text")
+        browser.wait_text("pre.text", '{"id":1234')
+        browser.click(".children a", "binary")
+        browser.wait_text("pre.hex", "000040  40 41 42 43")
+        browser.click(".children a", ATTACK)
+        browser.wait_text("pre", "</pre><script>")
+        browser.wait_text("td", ATTACK)
+        assert browser.run("!window.attacked && document.querySelectorAll('img, script, [onload]').length") == 1
+
+        browser.click(".children a", "secret")
+        browser.wait_text(".empty", "The ACL does not let you see this znode")
+        for password, selector, text in [("wrong", ".empty", "The ACL does not let you"), ("right", "pre", "swordfish")]:
+            browser.click("button", "Log in")
+            browser.type("bob")
+            browser.press("Tab")
+            browser.type(password)
+            browser.press("Enter")
+            browser.wait_text(".identities", "digest:bob")
+            browser.wait_text(selector, text)
+            assert password == "wrong" or "bob:x" in browser.texts("td"), "the hash is masked without admin permission"
+            token = {"X-Zoo-Login": browser.run("sessionStorage.getItem('login')")}
+            browser.click("button", "Log out")
+            browser.wait_gone(".identities", "digest:bob")
+            browser.wait_gone("pre", "swordfish")
+            assert outcome(server, "/secret", headers=token) == "LOGIN_EXPIRED"
+
+        browser.click(".children a", "json")
+        browser.wait_text(".muted", "Editing is off")
+        assert not {"Delete", "Edit data", "Create child"} & set(browser.texts("button"))
+        assert api(server, "edit", {"op": "delete", "path": "/json", "version": 0}, post=True)["code"] == "READ_ONLY"
+        assert client.exists("/json")
+
+
+@pytest.mark.chromium
+def test_editing(browser, start_console):
+    """Create, set, set ACL and delete, with version checks, quotas and the audit log."""
+    keys = {"admin.console.write": "true", "enforceQuota": "true", "audit.enable": "true"}
+    server = start_console(keys)
+    with watched(browser, server, expected=r"status of 409 .*/api/edit"):
+        client = connect(server)
+        for path in ["/app", "/zookeeper/quota/app"]:
+            create(client, path)
+        create(client, "/zookeeper/quota/app/zookeeper_limits", b"count=-1,bytes=-1=;byteHardLimit=50;countHardLimit=-1")
+        create(client, "/zookeeper/quota/app/zookeeper_stats", b"count=0,bytes=0")
+        browser.open(tree(server, "/app"))
+        browser.click("button", "Create child")
+        browser.type("café")
+        browser.fill("[aria-label=Data]", "first ü")
+        shoot(browser, "create")
+        browser.click("[type=submit]")
+        browser.wait_text("pre", "first ü")
+        assert client.get("/app/café")[1] == "first ü".encode()
+
+        browser.click("button", "Edit data")
+        browser.fill("textarea", "x" * 51)
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "hard quota")
+        client.set("/app/café", b"second")
+        browser.fill("textarea", "lost update")
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "Another client has changed")
+        browser.press("Escape")
+        browser.wait_text("pre", "second")
+        browser.click("button", "Edit data")
+        browser.click("dialog button", "Hex")
+        browser.fill("textarea", "00 ff fb")
+        browser.click("[type=submit]")
+        browser.wait_text("pre.hex", "00 ff fb")
+        assert client.get("/app/café")[1] == b"\x00\xff\xfb"
+
+        browser.click("button", "Edit ACL")
+        browser.fill("textarea", "ip:127.0.0.1:ra\nip:127.0.0.7:w")
+        browser.click("[type=submit]")
+        browser.wait_text("td", "read, admin")
+        change = {"op": "set", "path": "/app/café", "version": 2, "data": "eA"}
+        assert api(server, "edit", change, post=True)["code"] == "NOAUTH"
+        assert "code" not in api(server, "edit", change, post=True, source="127.0.0.7"), "a write has the browser's address"
+        own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:auth:"}
+        bob = login(server, "digest", "bob", "right")
+        assert api(server, "edit", own, post=True, headers=bob) == {"created": "/own"}
+        assert api(server, "znode", {"path": "/own"}, headers=bob)["acl"][0]["id"] == digest_id("bob:right")
+
+        for line in ["ip=127.0.0.7\toperation=setData", "user=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=/own"]:
+            wait_for(f"the audit log has {line}", lambda: line in server.log_tail(1 << 20).replace("127.0.0.1,bob", "bob,127.0.0.1"))
+
+        browser.fill("[name=path]", "/app/café")
+        browser.press("Enter")
+        browser.wait_text("h2", "1 B")
+        browser.click("button", "Delete")
+        browser.click("[type=submit]")
+        browser.wait_gone("h2", "café")
+        assert client.children("/app") == []
+        wait_for("the edits have closed their sessions", lambda: api(server, "overview")["state"]["server"]["sessions"] == 1)
+        wait_for("and their connections", lambda: api(server, "overview")["state"]["server"]["connections"] == 1)
+
+
+class OtherSite(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Type", "text/html")
+        self.end_headers()
+        self.wfile.write(b"<body>another site</body>")
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.mark.chromium
+def test_other_sites(browser, start_console):
+    """Another site cannot write, read or frame the console, even under a name that resolves to the server."""
+    keys = {"admin.console.write": "true", "admin.console.hosts": "*.good.test"}
+    server = start_console(keys)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), OtherSite) as site:
+        threading.Thread(target=site.serve_forever, daemon=True).start()
+        fields = {"op": "create", "path": "/forged", "mode": "persistent", "data": "", "acl": f"{ALL}:world:anyone"}
+        # Another port of the same address is the strongest position: it is the same site, but not the same origin.
+        browser.open(f"http://127.0.0.1:{site.server_port}/")
+        request = f"'{url(server, 'console/api/edit')}', {{ method: 'POST', body: new URLSearchParams({json.dumps(fields)})"
+        # The browser sends this one without asking. The server must reject it.
+        browser.run(f"fetch({request}, mode: 'no-cors' }}).catch(() => null)")
+        assert browser.run(f"fetch({request}, headers: {{ 'X-Zoo-Console': '1' }} }}).then(() => 'sent', () => 'blocked')") == "blocked"
+        assert browser.run(f"fetch('{url(server, 'console/api/overview')}').then(() => 'read', () => 'blocked')") == "blocked"
+        browser.run(f"document.body.append(Object.assign(document.createElement('iframe'), {{ src: '{url(server)}' }}))")
+        wait_for("framing is refused", lambda: browser.run("1") and any("frame-ancestors" in text for text in browser.problems))
+        for headers in [{"X-Zoo-Console": None}, {"Origin": "http://evil.test"}, {"Sec-Fetch-Site": "same-site"}]:
+            assert api(server, "edit", fields, post=True, headers=headers)["code"] == "CROSS_SITE", headers
+        assert fetch(server, f"/console/api/edit?{urlencode(fields)}", headers={"X-Zoo-Console": "1"}).status == 405
+        # Under these names, the browser sends no Sec-Fetch-Site. An image has no Origin, and the page suppresses Referer.
+        browser.open(f"http://evil.test:{site.server_port}/")
+        image = f"{{ referrerPolicy: 'no-referrer', onerror: done, src: '{url(server, 'commands/stmk?traceMask=1', 'zk.good.test')}' }}"
+        browser.run(f"new Promise(done => Object.assign(new Image(), {image})).then(() => null)")
+        assert server.four_letters("gtmk") == "306"
+        browser.open(url(server, "commands", "zk.good.test"))
+        assert browser.run("fetch('/commands/stmk?traceMask=2').then(response => response.status)") == 200, "its own pages may"
+        browser.open(url(server, "#tree", "good.test.evil.test"))
+        browser.wait_text(".empty", "admin.console.hosts")
+        assert api(server, "edit", fields, post=True, headers={"Host": "evilgood.test"})["code"] == "UNKNOWN_HOST"
+        assert not connect(server).exists("/forged")
+        browser.open(url(server, "#tree", "zk.good.test"))
+        browser.wait_text(".children a", "zookeeper")
+        assert browser.run("(() => { try { document.body.innerHTML = '<b>'; } catch { return 'refused'; } })()") == "refused"
+        assert api(server, "edit", fields, post=True) == {"created": "/forged"}, "the forged request itself was valid"
+        browser.open("about:blank")
+        site.shutdown()
+
+
+def test_addresses(start_console):
+    """ACLs apply to the browser's address, and so do logins. A loopback client port stays private."""
+    server = start_console()
+    client = connect(server)
+    create(client, "/local", b"x", acls=[(READ, "ip", "127.0.0.1")])
+    create(client, "/admin", b"x", acls=[(ADMIN, "world", "anyone")])
+    assert (outcome(server, "/local"), outcome(server, "/local", source="127.0.0.7")) == ("OK", "NOAUTH")
+    assert api(server, "znode", {"path": "/admin"})["data"] is None
+    assert api(server, "children", {"path": "/admin"})["code"] == "NOAUTH"
+    assert outcome(server, headers={"X-Forwarded-For": "10.0.0.1"}) == "CLIENT_PORT_UNREACHABLE"
+    bob = login(server, "digest", "bob", "right")
+    assert (outcome(server, headers=bob), outcome(server, headers=bob, source="127.0.0.7")) == ("OK", "LOGIN_EXPIRED")
+    server = start_console({"admin.console.browse": "false"})
+    assert outcome(server) == api(server, "quotas")["code"] == login(server, "digest", "a", "b") == "DISABLED"
+
+
+def test_required_sasl(start_console, tmp_path):
+    server = start_console(sasl_keys(tmp_path) | {"sessionRequireClientSASLAuth": "true", "admin.console.write": "true"})
+    assert outcome(server) == outcome(server, headers=login(server, "digest", "jack", "secret")) == "LOGIN_REQUIRED"
+    assert login(server, "sasl", "jack", "wrong") == login(server, "sasl", "nobody", "") == "LOGIN_FAILED"
+    jack = login(server, "sasl", "jack", "secret")
+    own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:sasl:jack"}
+    assert api(server, "edit", own, post=True)["code"] == "LOGIN_REQUIRED"
+    assert api(server, "edit", own, post=True, headers=jack) == {"created": "/own"}
+    assert outcome(server, "/own", headers=jack) == "OK"
+    assert outcome(server, "/own", headers=login(server, "sasl", "root", "r")) == "NOAUTH"
+
+
+def test_required_certificates(new_server):
+    """With a TLS-only client port, the tree needs HTTPS and a certificate that the client port trusts."""
+    keys = {**admin_keys(), "clientPort": None, "clientPortAddress": None, "secureClientPort": free_port(),
+            "secureClientPortAddress": "127.0.0.1", "admin.portUnification": "true", "admin.needClientAuth": "true",
+            "ssl.trustStore.location": store("ca.pem"), "ssl.quorum.trustStore.location": store("trust.pem"),
+            "ssl.keyStore.location": store("server.pem"), "ssl.quorum.keyStore.location": store("server.pem")}
+    server = new_server(keys)
+    server.spawn()
+    wait_for("the server has started", lambda: "server started" in server.log_tail())
+    wait_started(server)
+    wait_for("the client port is open", lambda: outcome(server) == "TLS_REQUIRED")
+    assert outcome(server, tls=client_context("client_self.pem")) == "CERTIFICATE_REQUIRED", "only the admin port trusts it"
+    assert outcome(server, tls=client_context("client.pem")) == "OK"
+    assert {"scheme": "x509", "name": CLIENT_SUBJECT} in api(server, "identity", tls=client_context("client.pem"))["identities"]
+
+
+class SeparateHosts(ensembles.Loopback):
+    """Like separate machines: each member has its own address, and all use the same ports."""
+
+    def __init__(self, ids):
+        super().__init__([0])
+        self.ports = dict.fromkeys(ids, self.ports[0])
+
+    def host(self, identity):
+        return f"127.0.0.{10 + identity}"
+
+
+ensembles.NETWORKS["hosts"] = SeparateHosts
+
+
+def with_consoles(new_ensemble, kinds, network):
+    ensemble, port = new_ensemble(kinds, network=network, config={**KEYS, "admin.console.write": "true"}), free_port()
+    for member in ensemble.members.values():
+        if member.kind == "zoo":
+            member.keys.update(admin_keys())
+            if network == "hosts":
+                member.keys.update({"admin.serverAddress": member.host, "admin.serverPort": port})
+    return ensemble
+
+
+def roles(server):
+    members = api(server, "overview").get("state", {}).get("members", [])
+    return {int(member["id"]): member["report"]["role"] for member in members}
+
+
+@pytest.mark.chromium
+@pytest.mark.full
+def test_ensemble(browser, new_ensemble):
+    """A follower shows all members without configuration: healthy, with one member down, without quorum, and offline."""
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "hosts")
+    with watched(browser, *ensemble.members.values(), expected="net::ERR_|status of 503"):
+        ensemble.start()
+        leader = ensemble.leader()
+        own, other = [identity for identity in ensemble.ids if identity != leader]
+        server = ensemble[own]
+        browser.open(url(server))
+        browser.wait_text("h1", or_degraded("Healthy", server))
+        browser.wait_text(f"[data-member='{leader}']", "Leader")
+        browser.wait_text(f"[data-member='{other}']", "Follower")
+        browser.wait_text(f"[data-member='{other}'] .disk", "free of")
+        browser.wait_text(".verdict", "survives the failure of any one server")
+        fields = {"op": "create", "path": "/edited", "mode": "persistent", "data": "", "acl": f"{ALL}:world:anyone"}
+        assert api(server, "edit", fields, post=True) == {"created": "/edited"} and outcome(server, "/edited") == "OK"
+        shoot(browser, "healthy", ("light", "dark"))
+
+        ensemble.kill(other)
+        browser.wait_text("h1", f"Degraded. Server {other} is down")
+        browser.wait_text(".verdict", "one more failure can stop the ensemble")
+        shoot(browser, "member-down", ("light", "dark"))
+
+        ensemble.kill(leader)
+        browser.wait_text("h1", "No quorum. Only 1 of 3 voting servers is reachable, and 2 are needed.")
+        browser.wait_text(f"[data-member='{leader}']", "Down")
+        browser.wait_text(".advice", f"Start server {min(leader, other)} or {max(leader, other)}.")
+        assert outcome(server) == api(server, "edit", fields, post=True)["code"] == "NOT_SERVING"
+        shoot(browser, "no-quorum", ("light", "dark"))
+
+        ensemble.kill(own)
+        browser.wait_text("h1", "No contact")
+        ensemble.start()
+        browser.wait_text(".verdict", "survives the failure of any one server")
+
+
+def test_shared_host(new_ensemble):
+    """On one host the ports cannot be guessed. A running member is then unknown, not down, unless a key names its port."""
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "loopback")
+    ensemble[2].keys["admin.console.members"] = f"1={ensemble[1].address},3={url(ensemble[3])}"
+    ensemble.start([2, 3])
+    ensemble.start([1])
+    leader = ensemble.leader()
+    other = 5 - leader
+    expected = {1: "follower", other: "follower", leader: "leader"}
+    wait_for("the leader knows its learners", lambda: roles(ensemble[leader]) == expected)
+    wait_for("the key tells where to ask", lambda: roles(ensemble[2]) == expected)
+    wait_for("a follower knows only its leader", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
+    ensemble.kill(other)
+    wait_for("a closed election port is proof", lambda: roles(ensemble[1]) == {**expected, other: "down"})
+
+
+@pytest.mark.apache
+@pytest.mark.full
+def test_mixed(new_ensemble):
+    """An Apache member answers `srvr`."""
+    ensemble = with_consoles(new_ensemble, ["zoo", "apache"], "hosts")
+    ensemble.start()
+    wait_for("the roles are known", lambda: roles(ensemble[1]) == ensemble.modes())
+    wait_for("the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"]))
+
+
+@pytest.mark.chromium
+def test_finding_owners_and_json(browser, new_ensemble):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 2, "hosts")
+    ensemble.start()
+    own, other = ensemble[1], ensemble[2]
+    wait_started(own)
+    owner = Client(other, source="127.0.0.7", timeout_ms=600_000)
+    for path in "/app", "/app/deep":
+        create(owner, path, b'{"a": 1}')
+    create(owner, "/app/deep/needle-1", flags=1)
+    create(owner, "/private", acls=[(ALL, "ip", "127.0.0.7")])
+    create(owner, "/private/needle-2")
+    Client(own).sync()
+    assert api(own, "search", {"path": "/", "filter": "eedle"})["rows"] == [{"path": "/app/deep/needle-1"}]
+    assert api(own, "search", {"path": "/private", "filter": "eedle"})["code"] == "NOAUTH"
+    with watched(browser, own):
+        browser.open(url(own))
+        for identity in ensemble.ids:
+            browser.wait_text(f"[data-member='{identity}'] dd", "zoo-server 0.")
+        browser.wait_text("[data-member='2'] a", "console")
+        browser.open(tree(own, "/"))
+        browser.click("a", "Find by name")
+        browser.fill(".filter", "eedle")
+        browser.click("td a", "/app/deep/needle-1")
+        browser.wait_text("dd", "127.0.0.7:")
+        browser.wait_text("dd", "on server 2")
+        shoot(browser, "owner")
+
+        browser.open(tree(own, "/app"))
+        browser.click("button", "Edit data")
+        browser.fill("textarea", '{"a": 1')
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "was valid JSON")
+        assert Client(own).get("/app").data == b'{"a": 1}'
+        browser.click("[type=submit]")
+        wait_for("the second click saves", lambda: owner.get("/app").data == b'{"a": 1')

@@ -1,0 +1,161 @@
+"""`zoo-server top` and `limit`, the fair share, and the warning about long lists. tests.system.admin.test_floods.py measures them."""
+
+import json
+import os
+import pty
+import select
+
+import pytest
+
+from tests.system.lib.client import OK, Client
+from tests.system.lib.commands import status, zoo_server
+from tests.system.lib.frames import ALL, OPEN, Op, auth_body, create_body, digest_id, i32, path_watch, set_data_body, string
+from tests.system.lib.servers import spawn_child, zoo_binary
+from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
+from tests.system.lib.web import admin_address, admin_keys, command, fetch
+
+KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "maxSessionTimeout": 600_000,
+        "fsync.warningthresholdms": 600_000}
+SUPER = ("--auth", "digest:super:secret")
+PRIVATE = [(ALL, "digest", digest_id("bob:pw"))]
+
+
+def connect(server, source="127.0.0.1", login=None):
+    client = Client(server, timeout_ms=600_000, source=source)
+    assert not login or client.ask(Op.AUTH, auth_body("digest", login)).err == OK
+    return client
+
+
+def run(name, *words, code=0):
+    done = zoo_server(name, "--timeout", "30000", *words)
+    assert done.returncode == code, done
+    return done.stdout + done.stderr
+
+
+def top(server, *words, code=0):
+    return json.loads(run("top", admin_address(server), "--json", "--seconds", "60", *words, code=code))
+
+
+def limits(server):
+    return [(limit["client"], limit["requests"], limit["bytes"]) for limit in fetch(server, "/health/ready").json()["limits"]]
+
+
+def test_top_names_clients_paths_and_subtrees(start_admin):
+    server = start_admin(KEYS | {"zoo.shards": 2})
+    reader, writer, watcher = connect(server, "127.0.0.2"), connect(server, "127.0.0.3", b"bob:pw"), connect(server, "127.0.0.4")
+    for path in ["/app", "/app/queue", "/app/blob", *(f"/app/queue/{key}" for key in range(300))]:
+        assert writer.create(path).err == OK
+    watcher.ask(Op.ADD_WATCH, string("/app") + i32(1))
+    writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", bytes(100_000), -1)] * 50, window=5)
+    reader.ask_all(Op.GET_DATA, [path_watch(f"/app/queue/{key % 300}", False) for key in range(20_000)])
+    for sort, expected in [("requests", ("ip:127.0.0.2", "getData", "/app/queue/*")), ("bytes", ("digest:bob", "setData", "/app/blob"))]:
+        found = top(server, "--sort", sort)
+        assert tuple(found["details"][0][key] for key in ("client", "operation", "path")) == expected, found
+        assert (found["clients"][0]["client"], found["operations"][0]["operation"], found["paths"][0]["path"]) == expected, found
+    assert found["addresses"][0]["client"] == "ip:127.0.0.3" and found["subtrees"][0] == {"path": "/app/blob", "znodes": 1, "bytes": 100_000}
+    assert 14_000 < found["total"]["requests"] * found["seconds"] < 28_000, found
+    assert top(server)["subtrees"][0] == {"path": "/app/queue/*", "znodes": 300, "bytes": 0}
+    # These events outweigh the earlier requests, so the sample cannot miss them.
+    writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", b"", -1)] * 5000)
+    assert top(server, "--sort", "events")["clients"][0]["client"] == "ip:127.0.0.4"
+    table = run("top", admin_address(server), "--seconds", "60").splitlines()
+    assert table[2].split()[0] == "CLIENT" and table[3].split()[0] == "ip:127.0.0.2", table
+    assert command(server, "top?seconds=0").status == 400
+
+
+def test_top_refreshes_on_a_terminal(start_admin):
+    server, (ours, theirs), shown = start_admin(), pty.openpty(), b""
+    process = spawn_child([zoo_binary(), "top", "--timeout", "30000", admin_address(server)], stdout=theirs)
+    try:
+        while shown.count(b"SUBTREE") < 2:
+            assert select.select([ours], [], [], WAIT_SECONDS_MAX)[0], shown
+            shown += os.read(ours, 1 << 16)
+    finally:
+        process.kill()
+        process.wait()
+        os.close(ours), os.close(theirs)
+
+
+def test_names_are_as_private_as_in_the_tree(start_admin):
+    server = start_admin(KEYS | {"zoo.limit.1": "sasl:carol requests=5"})
+    bob = connect(server, login=b"bob:pw")
+    assert bob.create("/private", acls=PRIVATE).err == bob.create("/private/hidden").err == OK
+    bob.ask_all(Op.CREATE, [create_body(f"/private/hidden/{key:01000}", b"", OPEN, 0) for key in range(800)])
+    wait_for("the warning", lambda: "list_long" in fetch(server, "/health/ready").json()["warning_names"])
+    public = [run("top", admin_address(server)), run("status", admin_address(server), code=1), fetch(server, "/metrics").body.decode(),
+              fetch(server, "/health/live").body.decode()]
+    assert all("/private/*" in text and "hidden" not in text for text in public), public
+    assert top(server, "--auth", "digest:bob:pw")["nearly_full"] == [{"warning": "list_long", "path": "/private/hidden", "used": 803_200, "max": 0xf_ffff}]
+    assert command(server, "top", headers={"Origin": "http://evil.test"}).status == 403
+    for keys, advice in [({"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}, "Log in"), ({"admin.console.browse": "false"}, "browse=false")]:
+        server.stop()
+        server.keys.update(keys)
+        server.start()
+        wait_for("the warning", lambda: "list_long" in fetch(server, "/health/ready").json()["warning_names"])
+        assert advice in run("top", admin_address(server), code=1)
+        texts = [fetch(server, path).body.decode() for path in ("/health/ready", "/metrics", "/console/api/member", "/commands/sysp")]
+        assert not [text for text in texts + [server.four_letters("mntr")] if "private" in text or "carol" in text]
+    server.stop()
+    server.keys["zoo.clientMaxBuffer"] = 2 << 20
+    server.start()
+    connect(server, login=b"bob:pw").end()
+    assert "list_long" not in fetch(server, "/health/ready").json()["warning_names"]
+
+
+def test_a_limit_on_all_members(new_ensemble):
+    ensemble = new_ensemble(config=KEYS)
+    members = list(ensemble.members.values())
+    for member in members:
+        member.keys.update(admin_keys())
+    for member in members:
+        member.keys["admin.console.members"] = ",".join(f"{one.identity}=http://{admin_address(one)}" for one in members)
+    ensemble.start()
+    first, clients = admin_address(members[0]), [connect(member, "127.0.0.2") for member in members[1:]]
+    for client in clients:
+        client.ask_all(Op.EXISTS, [path_watch("/", False)] * 1000)
+    found = top(members[0])
+    assert (found["servers"], found["clients"][0]["client"], found["clients"][0]["servers"]) == ([1, 2, 3], "ip:127.0.0.2", [2, 3]), found
+
+    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "-server 127.0.0.1:2181 setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
+                               (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "check the credentials"),
+                               (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"), (["bob", "--requests", "9"], 2, "not the name of a client"),
+                               (["127.0.0.2", "--requests", "0"], 2, "not a rate"), (["127.0.0.2"], 2, "--requests"),
+                               (["127.0.0.2", "--remove", *SUPER], 2, "has no limit")]:
+        assert error in run("limit", words[0], first, *words[1:], code=code), words
+    for body in [{"client": "ip:127.0.0.9", "requests": 5}, {"client": "ip:127.0.0.2"}, {"client": "ip:127.0.0.2", "request": 5},
+                 {"client": "ip:127.0.0.2", "requests": -1}, {"client": "ip:127.0.0.2", "remove": True}, []]:
+        assert command(members[1], "limit", "POST", body=json.dumps(body), headers={"Authorization": "digest super:secret"}).status == 400, body
+    assert [limits(member) for member in members] == [[]] * 3
+
+    assert zoo_server("shell", "-server", members[0].address, "setAcl", "/", "world:anyone:cdrwa,ip:127.0.0.1:cdrwa").returncode == 0
+    assert all(client.sync() == OK for client in clients)
+    assert "zoo.limit.1=ip:127.0.0.2 requests=1 bytes=2000000" in run("limit", "127.0.0.2", first, "--requests", "1", "--bytes", "2M")
+    assert [limits(member) for member in members] == [[("ip:127.0.0.2", 1, 2_000_000)]] * 3
+    assert "ip:127.0.0.2 is limited to 1 requests/s and 2000000 bytes/s" in zoo_server("status", "--timeout", "30000", first).stdout
+    assert len(status(members[0].address, options=["--alone"])["servers"][0]["limits"]) == 1
+    # At this rate, the backlog would take hours.
+    slow = connect(members[1], "127.0.0.2")
+    slow.send(b"".join(slow.encode(Op.EXISTS, path_watch("/", False)) for _ in range(10_000)))
+    assert slow.take().err == slow.take().err == connect(members[1]).create("/other").err == OK
+    assert int(members[1].mntr()["zk_op_exists_latency_cnt"]) < 2000
+    ensemble.kill(3)
+    assert "may lack the change" in run("limit", "127.0.0.2", first, "--remove", code=1)
+    assert [row["address"] for row in top(members[0], code=1)["missing"]] == [admin_address(members[2])]
+    assert limits(members[0]) == limits(members[1]) == []
+
+
+def test_a_removed_limit_frees_the_backlog(start_admin):
+    server = start_admin(KEYS | {"zoo.limit.1": "127.0.0.2 requests=1", "zoo.limit.b": "x509:CN=a b bytes=5k", "admin.commandURL": "/other"})
+    assert limits(server) == [("ip:127.0.0.2", 1, None), ("x509:CN=a b", None, 5000)]
+    slow = connect(server, "127.0.0.2")
+    slow.send(b"".join(slow.encode(Op.SET_DATA, set_data_body("/", b"", -1)) for _ in range(5000)))
+    assert slow.take().err == slow.take().err == OK and connect(server).exists("/")["version"] < 1000
+    run("limit", "127.0.0.2", admin_address(server), "--remove", *SUPER)
+    assert {slow.take().err for _ in range(4998)} == {OK}
+
+
+@pytest.mark.parametrize("setting", ["zoo.limit.1=bob requests=5", "zoo.limit.1=sasl:bob", "zoo.limit.1=sasl:bob request=5 bytes=5",
+                                     "zoo.limit.1=::1 bytes=5MiB", "zoo.fairShare=-1", "zoo.clientMaxBuffer=1M"])
+def test_invalid_settings_are_refused(tmp_path, setting):
+    done = zoo_server("run", "--check", "-D", setting, cwd=tmp_path)
+    assert done.returncode == 2 and setting.split("=")[0] in done.stderr, done

@@ -1,0 +1,157 @@
+"""The archive survives mistakes, and says when it is in danger."""
+
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from tests.system import ROOT
+from tests.system.backup.helpers import archiving, away, backup, figure, is_warned, objects, restore, spans, timelines, wait_archived, write
+from tests.system.lib.client import OK, Client
+from tests.system.lib.clocks import DAY, Clock
+from tests.system.lib.disks import fill
+from tests.system.lib.wait import wait_for
+
+
+def add_snapshots(server, store, count):
+    """Each `backup create` adds one, as a day would. The server needs a low `snapCount`."""
+    def has_enough():
+        write(server, 12)
+        backup("create", server.config_file, "--to", store)
+        return len(timelines(store)[-1]["snapshots"]) >= count
+    wait_for(f"the archive has {count} snapshots", has_enough)
+
+
+@pytest.mark.cc
+def test_a_wrong_clock_removes_nothing(start_server, tmp_path):
+    clock, store = Clock(tmp_path), tmp_path / "archive"
+    server = start_server({"snapCount": 10}, environment=clock.environment)
+    add_snapshots(server, store, 4)
+    server.stop()
+    before = objects(store)
+    clock.set(30 * DAY)
+    assert "removed 0 objects" in backup("prune", store, "--keep", "14d", environment=clock.environment)
+    server.keys |= archiving(store)
+    server.start()
+    wait_for("the wrong clock brings a snapshot", lambda: write(server) and "archived a snapshot" in server.log(), every=0.2)
+    server.stop()
+    server.start()
+    wait_archived(server, write(server))
+    server.stop()
+    assert objects(store).items() >= before.items()
+
+
+def test_a_server_that_was_restored_from_elsewhere_writes_nothing(start_server, tmp_path):
+    own, other = start_server(archiving(tmp_path / "own")), start_server(archiving(tmp_path / "other"))
+    for server in own, other:
+        wait_archived(server, write(server, 3))
+        server.stop()
+    before = objects(tmp_path / "own")
+    shutil.rmtree(other.data_folder)
+    restore(tmp_path / "other", other)
+    other.keys |= archiving(tmp_path / "own", keep="1s")
+    other.start()
+    write(other)
+    wait_for("the server refuses the archive", lambda: is_warned(other) and "another ensemble" in other.log())
+    other.stop()
+    assert objects(tmp_path / "own") == before and "stopping before the archive is complete" in other.log()
+
+
+def test_a_clean_stop_of_all_members_archives_every_write(new_ensemble, tmp_path):
+    # After the first round, only a stop writes.
+    ensemble = new_ensemble(config=archiving(tmp_path, interval="1h"))
+    leader = ensemble.start()
+    first, second = (identity for identity in ensemble.ids if identity != leader)
+    write(ensemble[leader])
+    ensemble.stop(first)
+    last = write(ensemble[leader], 5)
+    ensemble.kill(second)
+    ensemble.wait("the leader has lost its quorum", lambda: ensemble[leader].mode() != "leader")
+    ensemble.stop(leader)
+    # A busy machine may exceed the time limit.
+    assert "stopping before the archive is complete" in ensemble[leader].log() or spans(tmp_path) == [(0, last)]
+
+
+@pytest.mark.mounts
+def test_a_full_store_is_freed(start_server, mount):
+    disk = mount("tmpfs", megabytes=4)
+    server, store = start_server({"snapCount": 10}), Path(disk, "archive")
+    add_snapshots(server, store, 6)
+    fill(disk)
+    assert "would remove" in backup("prune", store, "--keep", "0s", "--dry-run")
+    server.stop()
+    server.keys |= archiving(store, keep="1s")
+    server.start()
+    wait_archived(server, write(server, 5))
+    server.stop()
+    assert len(timelines(store)[0]["snapshots"]) < 6
+    backup("verify", store)
+
+
+def test_prune(start_server, tmp_path):
+    server = start_server({"snapCount": 10})
+    add_snapshots(server, tmp_path, 3)
+    assert "--keep" in backup("prune", tmp_path, code=2)
+    assert "must stay" in backup("prune", tmp_path, "--timeline", 1, "--all", code=1)
+    assert "removed 0 objects" in backup("prune", tmp_path, "--keep", "1h")
+    before, [timeline] = objects(tmp_path), timelines(tmp_path)
+    command = "prune", tmp_path, "--before", timeline["spans"][0]["to"]["time"]
+    planned = {line.removeprefix("remove ") for line in backup(*command, "--dry-run").splitlines() if line.startswith("remove ")}
+    assert objects(tmp_path) == before
+    backup(*command)
+    assert before.keys() - objects(tmp_path).keys() == planned
+    assert timelines(tmp_path)[0]["snapshots"] == timeline["snapshots"][-1:] and "removed 0 objects" in backup(*command)
+    backup("create", server.config_file, "--to", tmp_path, "--new-timeline")
+    assert "timeline 1 is unchanged" in backup("prune", tmp_path, "--keep", "0s")
+    [part] = tmp_path.glob("2/part/*")
+    part.rename(tmp_path / "2/aside")
+    assert "must stay" in backup("prune", tmp_path, "--timeline", 1, "--all", code=1)
+    (tmp_path / "2/aside").rename(part)
+    assert "--even-last" in backup("prune", tmp_path, "--timeline", 2, "--all", code=1)
+    backup("prune", tmp_path, "--timeline", 1, "--all")
+    assert [timeline["timeline"] for timeline in timelines(tmp_path)] == [2]
+    backup("verify", tmp_path)
+
+
+def test_health_says_what_the_store_has(start_server, tmp_path):
+    store = tmp_path / "link"
+    (tmp_path / "archive").mkdir()
+    store.symlink_to("archive")
+    server = start_server(archiving(store))
+    for _ in range(3):
+        wait_archived(server, last := write(server))
+    assert not is_warned(server)
+
+    # The server is idle from here on, so no write reveals anything.
+    with away(store):
+        wait_for("the span is unknown", lambda: is_warned(server) and figure(server, "restorable_to_ms") == -1)
+    wait_for("the store is back", lambda: not is_warned(server) and figure(server, "archived_zxid") == last)
+
+    middle = sorted(store.glob("1/log/*"))[1]
+    middle.rename(tmp_path / "object")
+    wait_for("the hole is found", lambda: is_warned(server) and figure(server, "archived_zxid") == -1)
+    assert f"{middle.name} is missing" in server.log()
+    (tmp_path / "object").rename(middle)
+    wait_for("the hole is closed", lambda: not is_warned(server) and figure(server, "archived_zxid") == last)
+
+    # The archive vanishes, and the place takes nothing but its first small objects.
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "empty" / "1").symlink_to(tmp_path / "absent" / "folder")
+    (tmp_path / "new").symlink_to("empty")
+    (tmp_path / "new").replace(store)
+    wait_for("the loss is reported", lambda: is_warned(server) and figure(server, "archived_zxid") == -1)
+
+
+def test_an_archive_of_b9780fb1_is_restored_and_continued(new_server, tmp_path):
+    with tarfile.open(Path(ROOT, "tests/data/archive-b9780fb1.tar.gz")) as sample:
+        sample.extractall(tmp_path, filter="data")
+    assert "the archive is whole" in backup("verify", tmp_path)
+    server = new_server(archiving(tmp_path))
+    restore(tmp_path, server)
+    server.start()
+    with Client(server) as client:
+        assert len(client.children("/app")) == 30 and client.get("/app/item-0000000029").data == b"29"
+        assert client.create("/app/item-", flags=2) == (OK, "/app/item-0000000030")
+    wait_archived(server, client.last_zxid)
+    assert len(timelines(tmp_path)) == 2

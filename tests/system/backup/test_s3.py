@@ -1,0 +1,104 @@
+"""Archives in S3, behind proxies that fail."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.system.backup.helpers import archiving, backup, spans, timelines, wait_archived, write
+from tests.system.backup.s3 import FAULTS
+from tests.system.lib import tls
+from tests.system.lib.client import Client
+from tests.system.lib.wait import wait_for
+
+pytestmark = [pytest.mark.moto, pytest.mark.xdist_group("s3")]
+
+
+def test_a_faulty_store_gets_a_whole_archive(new_proxy, s3_store, start_server, seed):
+    proxy = new_proxy(seed)
+    proxy.fault_rate = 0.25
+    server = start_server(archiving(s3_store) | {"snapCount": 20}, environment=proxy.environment)
+    last = 0
+
+    def has_met_every_fault():
+        nonlocal last
+        wait_archived(server, last := write(server, 15))
+        return all(proxy.seen[fault] for fault in FAULTS) and proxy.seen["log"] >= 4
+    wait_for("every fault has occurred", has_met_every_fault, seconds_max=300)
+    server.stop()
+    # A command gives up if one request fails six times in a row.
+    proxy.fault_rate = 0.1
+    assert "the archive is whole" in backup("verify", s3_store, environment=proxy.environment)
+    [(_, end)] = spans(s3_store, environment=proxy.environment)
+    assert end == last and "hidden-secret" not in server.log()
+
+
+def test_members_that_lose_the_store_in_turn_leave_one_chain(new_proxy, s3_store, new_ensemble):
+    ensemble = new_ensemble(config=archiving(s3_store, interval="500ms"))
+    proxies = {identity: new_proxy() for identity in ensemble.ids}
+    for identity, proxy in proxies.items():
+        ensemble[identity].environment, proxy.is_away = proxy.environment, identity == 3
+    ensemble.start()
+    for cut_off, other in [(1, 2), (2, 1)]:
+        # The member that is cut off may hang in the middle of a write.
+        proxies[cut_off].is_away = True
+        before = proxies[other].seen["log"]
+        wait_archived(ensemble[other], last := write(ensemble[other], 5))
+        assert proxies[other].seen["log"] > before
+        proxies[cut_off].come_back()
+        wait_archived(ensemble[cut_off], last)
+    assert ensemble.stop(3)[0] == 0 and "stopping before the archive is complete" in ensemble[3].log()
+    environment = proxies[1].environment
+    assert len(timelines(s3_store, environment=environment)) == 1 and spans(s3_store, environment=environment) == [(0, last)]
+    backup("verify", s3_store, environment=environment)
+
+
+def test_only_a_single_server_may_use_a_store_without_conditional_writes(new_proxy, s3_store, new_ensemble, server):
+    proxy = new_proxy()
+    proxy.drops_conditions = True
+    ensemble = new_ensemble(config=archiving(s3_store))
+    ensemble[1].environment = proxy.environment
+    ensemble.spawn([1])
+    wait_for("the member refuses the store", lambda: "ignores conditional writes" in ensemble[1].log())
+    write(server)
+    backup("create", server.config_file, "--to", s3_store, environment=proxy.environment)
+
+
+def test_the_store_must_prove_who_it_is(new_proxy, s3, s3_store, server):
+    write(server)
+    plain, secure = new_proxy().environment, new_proxy(tls=True).environment | {"SSL_CERT_FILE": tls.store("ca.pem")}
+    backup("create", server.config_file, "--to", s3_store, environment=secure)
+    assert "certificate" in backup("list", s3_store, code=1, environment=secure | {"SSL_CERT_FILE": tls.store("untrusted.pem")})
+    assert "AWS_ALLOW_HTTP" in backup("list", s3_store, code=1, environment=plain | {"AWS_ALLOW_HTTP": "false"})
+    assert "NoSuchBucket" in backup("list", "s3://absent/zk", code=1, environment=plain)
+
+    # A range of an empty object is an error in S3, but it is damage in the archive.
+    name = s3_store.removeprefix("s3:/") + "/1/snapshot/0000000000000000"
+    assert s3.send("PUT", name, headers={"Authorization": "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/s3/aws4_request"})[0] == 200
+    assert "0000000000000000 is damaged" in backup("verify", s3_store, code=1, environment=plain)
+
+
+def test_every_object_is_encrypted_with_the_configured_key(new_proxy, s3_store, server):
+    write(server)
+    proxy = new_proxy()
+    environment = proxy.environment | {"AWS_SERVER_SIDE_ENCRYPTION": "aws:kms", "AWS_SSE_KMS_KEY_ID": "alias/zk"}
+    assert "has no effect" in backup("list", s3_store, code=1, environment=proxy.environment | {"AWS_SSE_KMS_KEY_ID": "alias/zk"})
+    backup("create", server.config_file, "--to", s3_store, environment=environment)
+    assert proxy.seen["PUT", "alias/zk"] >= 4 and not proxy.seen["PUT", None]
+    backup("verify", s3_store, environment=proxy.environment)
+
+
+def test_create_outlasts_the_purges_of_a_busy_server(new_proxy, s3_store, start_server):
+    server, proxy = start_server({"snapCount": 4, "preAllocSize": 64}), new_proxy()
+    folder = Path(server.data_folder, "zoo-1")
+    wait_for("the server has a snapshot", lambda: write(server, 5) and list(folder.glob("snapshot.0*")))
+    last, files = write(server), [*folder.glob("snapshot.0*"), min(folder.glob("log.0*"))]
+
+    def wait_for_purge(_):
+        with Client(server) as client:
+            client.create("/large")
+            wait_for("the files are purged", lambda: client.set("/large", bytes(1_000_000)) and not any(map(Path.exists, files)))
+        proxy.gate = None
+    proxy.gate = wait_for_purge
+    backup("create", server.config_file, "--to", s3_store, environment=proxy.environment)
+    assert proxy.gate is None and spans(s3_store, environment=proxy.environment)[0][1] == last
+    backup("verify", s3_store, environment=proxy.environment)

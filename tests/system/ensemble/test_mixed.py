@@ -1,0 +1,410 @@
+"""Ensembles that mix Debian's Apache ZooKeeper and our server. test_reconfig.py and test_names.py have more of them."""
+
+import os
+import signal
+import time
+
+import pytest
+
+from tests.system.ensemble.scenario import MIXED, SESSIONS_SURVIVE, back, scenario
+from tests.system.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
+from tests.system.lib.compare import connect, ttl_owner
+from tests.system.lib.frames import (ALL, OPEN, READ, Op, Reader, create_body, create_ttl_body, multi_body, path_version, path_watch,
+                              session_password, set_acl_body, set_data_body, string)
+
+COMMIT_LOG = 2000            # of Apache's leader; more than the load writes while one server starts
+SHORT_MS, LONG_MS = 500, 3_600_000
+# Log patterns of Apache's learner, Apache's leader and our learner. Apache's leader does not log a TRUNC, and our
+# leader logs no sync mode. Between two of our servers, the learner's log is used.
+MODES = {"Getting a diff from the leader": "DIFF", "Getting a snapshot from leader": "SNAP",
+         "Truncating log to get in sync": "TRUNC", "Sending DIFF zxid": "DIFF", "Sending snapshot last zxid": "SNAP",
+         "truncated the log at the leader's request": "TRUNC", 'synchronized_by="SNAP"': "SNAP", 'synchronized_by="DIFF"': "DIFF"}
+
+
+def leads(ensemble, identity):
+    assert ensemble.wait_settled() == identity
+
+
+def fence(client):
+    """Makes this session see all writes acknowledged so far. It writes, because a sync is not enough on Apache's
+    leader."""
+    client.create("/fence")
+    assert client.set("/fence", b"").err == OK
+
+
+# --- every kind of transaction, through every member -----------------------------------------------------
+
+def variety(ensemble):
+    """Sends every kind of transaction through each member. Checks the responses, and watches across members."""
+    fleeting = []
+    for identity in ensemble.running():
+        client = connect(ensemble[identity])
+        top = f"/variety-{ensemble.sequence()}"
+        transactions(ensemble, identity, client, top)
+        for reader in ensemble.running():
+            watcher = connect(ensemble[reader])
+            fence(watcher)
+            assert watcher.exists(f"{top}/other") is None, f"{top}: the ephemeral of a closed session on {reader}"
+            assert watcher.get(f"{top}/m").data == b"n", f"{top}: the data written in a multi on {reader}"
+            watcher.ask(Op.GET_DATA, path_watch(top, True))
+            assert client.set(top, b"%d" % reader).err == OK
+            fence(watcher)
+            assert len(watcher.events) == 1, f"{top}: events on {reader} before what caused them is read"
+            watcher.end()
+        client.end()
+        fleeting += [f"{top}/box", f"{top}/ttl"]
+    client = connect(ensemble[ensemble.running()[0]])
+    ensemble.wait(f"the leader removes {fleeting}", lambda: not any(client.exists(path) for path in fleeting))
+    client.end()
+
+
+def transactions(ensemble, identity, client, top):
+    def ask(op, body, due=OK):
+        _, err, answer = client.ask(op, body)
+        assert err == due, f"{top} through {identity}: the error of opcode {op}"
+        return answer
+    ask(Op.CREATE, create_body(top, b"top", OPEN, 0))
+    ask(Op.CREATE2, create_body(f"{top}/two", None, [(READ, "world", "anyone"), (ALL, "ip", "10.0.0.0/8")], 0))
+    ask(Op.CREATE, create_body(f"{top}/n-", b"", OPEN, 2))
+    ask(Op.CREATE, create_body(f"{top}/e", b"e", OPEN, 1))
+    ask(Op.CREATE, create_body(f"{top}/en-", b"e", OPEN, 3))
+    ask(Op.CREATE_CONTAINER, create_body(f"{top}/box", b"", OPEN, 4))
+    ask(Op.CREATE, create_body(f"{top}/box/in", b"", OPEN, 0))
+    ask(Op.DELETE, path_version(f"{top}/box/in", -1))
+    ask(Op.CREATE_TTL, create_ttl_body(f"{top}/ttl", b"", OPEN, 5, SHORT_MS))
+    answer = ask(Op.CREATE_TTL, create_ttl_body(f"{top}/ttl-", b"", OPEN, 6, LONG_MS))
+    ensemble.hidden_owners[Reader(answer).string()] = ttl_owner(LONG_MS)
+    ask(Op.SET_ACL, set_acl_body(top, [(ALL, "world", "anyone"), (READ, "digest", "u:x")], -1))
+    ask(Op.SET_DATA, set_data_body(top, b"x" * 5000, 0))
+    ask(Op.SET_DATA, set_data_body(top, b"y", 0), BAD_VERSION)
+    ask(Op.DELETE, path_version(f"{top}/none", -1), NO_NODE)
+    ask(Op.SYNC, string("/"))
+    ask(Op.CREATE, create_body(f"{top}/gone", b"", OPEN, 0))
+    ask(Op.MULTI, multi_body([
+        (Op.CREATE, create_body(f"{top}/m", b"m", OPEN, 0)), (Op.SET_DATA, set_data_body(f"{top}/m", b"n", 0)),
+        (Op.CHECK, path_version(top, 1)), (Op.DELETE, path_version(f"{top}/gone", -1)),
+        (Op.CREATE2, create_body(f"{top}/m/n-", b"", OPEN, 2)), (Op.CREATE, create_body(f"{top}/me", b"", OPEN, 1))]))
+    client.ask(Op.MULTI, multi_body([(Op.CREATE, create_body(f"{top}/never", b"", OPEN, 0)), (Op.CHECK, path_version(top, 77))]))
+    assert client.exists(f"{top}/never") is None, f"{top}: a znode of a multi that failed"
+    # When a session ends, its ephemerals are deleted on every member.
+    other = connect(ensemble[identity])
+    other.create(f"{top}/other", b"", 1)
+    other.end()
+
+
+# --- the largest records ----------------------------------------------------------------------------------
+
+REQUEST_MAX = 0xfffff        # `jute.maxbuffer` of every server here
+
+
+def filled(op, count, bytes_of_one):
+    """Returns as many of these operations as fit into one request."""
+    return [op(number) for number in range(min(count, (REQUEST_MAX - 64) // bytes_of_one))]
+
+
+def largest_records(ensemble, client, top):
+    """The largest record that a request can cause, of each kind."""
+    def ask(what, op, body, due=OK):
+        assert len(body) + 8 <= REQUEST_MAX, f"{what}: a request of {len(body)} bytes is longer than any server accepts"
+        assert client.ask(op, body).err == due, f"{top}: the error of {what}"
+    data = b"x" * (REQUEST_MAX - 200)
+    ask("a create with much data", Op.CREATE, create_body(f"{top}/data", data, OPEN, 0))
+    ask("a set of much data", Op.SET_DATA, set_data_body(f"{top}/data", data, -1))
+    # The final comparison of all members reads them.
+    acl = [(READ, "world", "anyone")] + [(READ, "digest", f"u{number}:" + "x" * 1000) for number in range(1000)]
+    ask("a create with a long ACL", Op.CREATE, create_body(f"{top}/acl", b"", acl, 0))
+    ask("a long ACL", Op.SET_ACL, set_acl_body(f"{top}/data", acl, -1))
+    create = create_body(f"{top}/s", b"", OPEN, 2)
+    sequential = filled(lambda _: (Op.CREATE, create), 1 << 20, len(create) + 9)
+    ask(f"a multi of {len(sequential)} sequential creates", Op.MULTI, multi_body(sequential))
+    # Delete them again, because the comparison of all members reads every znode.
+    created = client.children(top)
+    while names := [name for name in created if name.startswith("s")]:
+        deletes = filled(lambda number: (Op.DELETE, path_version(f"{top}/{names[number]}", -1)), len(names), 60)
+        ask(f"a multi of {len(deletes)} deletes", Op.MULTI, multi_body(deletes))
+        created = names[len(deletes):]
+    check = path_version(top, -1)
+    failing = filled(lambda _: (Op.CHECK, check), 1 << 20, len(check) + 9)[1:] + [(Op.CHECK, path_version(top, 77))]
+    ask("a long multi that fails", Op.MULTI, multi_body(failing))
+
+
+@scenario(full="AAZ", config=MIXED)
+def test_largest(ensemble, load):
+    """Our leader writes the largest records of each kind; Apache's followers accept them live, from disk and by DIFF"""
+    leads(ensemble, 3)
+    client = connect(ensemble[3])
+    client.create("/largest", b"")
+    largest_records(ensemble, client, "/largest")
+    # A closeSession record lists the session's ephemerals, up to the size that Apache's servers accept.
+    for kilobytes in (900, 1100, 2100, 5000):
+        ending = connect(ensemble[3])
+        names = [f"/largest/{number}-" + "e" * 60_000 for number in range(kilobytes // 60)]
+        for name in names:
+            assert ending.ask(Op.CREATE, create_body(name, b"", OPEN, 1)).err == OK
+        ending.end()
+        for identity in ensemble.ids:
+            reader = connect(ensemble[identity])
+            fence(reader)
+            assert reader.exists(names[0]) is None, f"ephemerals of {kilobytes} KB of names on {identity}"
+            reader.end()
+            client.ping()  # on a busy machine, this loop outlasts the idle client's session
+    load.progress()
+    ensemble.kill(1)
+    client.create("/while-away", b"")
+    largest_records(ensemble, client, "/while-away")
+    client.end()
+    back(ensemble, load, 1)
+    leads(ensemble, 3)
+    ensemble.kill(1, 2)
+    back(ensemble, load, 1, 2)
+
+
+# --- leadership ------------------------------------------------------------------------------------------
+
+@scenario(full="AZZ ZAA AAZ ZZA", start=(2, 3), config=MIXED)
+def test_lead(ensemble, load):
+    """Server 3 leads by its id, then server 1 by its zxid; all kinds of transactions through each member"""
+    leads(ensemble, 3)
+    back(ensemble, load, 1)
+    leads(ensemble, 3)
+    variety(ensemble)
+    ensemble.kill(3)
+    load.progress()
+    ensemble.kill(1, 2)
+    # Server 3 lacks transactions that server 1 has. The newer history wins over the higher id.
+    ensemble.spawn([1, 3])
+    leads(ensemble, 1)
+    load.progress()
+    back(ensemble, load, 2)
+    variety(ensemble)
+
+
+# --- synchronization ---------------------------------------------------------------------------------------
+
+def sync_mode(ensemble, learner, since):
+    """Returns DIFF, TRUNC or SNAP, according to the logs of both servers. `since` holds the earlier lengths of the
+    logs."""
+    seen = set()
+    for identity in (learner, ensemble.leader()):
+        for line in ensemble[identity].log(since[identity]).splitlines():
+            # Ignore the leader's lines about other learners. For a snapshot, it logs only the starting zxid.
+            if identity == learner or "peer sid:" not in line or f"peer sid: {learner}" in line:
+                seen.update(mode for words, mode in MODES.items() if words in line)
+    # A TRUNC is followed by a DIFF of the later transactions.
+    return next((mode for mode in ("TRUNC", "SNAP", "DIFF") if mode in seen), "?")
+
+
+def catch_up(ensemble, load, learner, due):
+    """Starts a server and checks how it synchronizes. Then restarts it, to check that the result is on its disk."""
+    since = {identity: ensemble[identity].log_length() for identity in ensemble.ids}
+    ensemble.start([learner])
+    load.go_on()
+    assert sync_mode(ensemble, learner, since) == due
+    ensemble.kill(learner)
+    back(ensemble, load, learner)
+
+
+def write_much(ensemble, identity):
+    """Writes more than a leader keeps for a DIFF. Our limit is 64 MiB, and Apache's is a number of transactions."""
+    client = connect(ensemble[identity])
+    client.create("/much", b"")
+    for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
+        for zxid, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
+            assert err == OK
+    client.end()
+
+
+@scenario(full="ZZA AAZ ZAA AZZ", start=(2, 3), config=MIXED | {"commitLogCount": COMMIT_LOG},
+          load={"pace": 0.02, "leave": 0.0, "session_ms": 60_000})
+def test_sync(ensemble, load):
+    """Led by 3, server 1 gets a DIFF, a SNAP (far behind) and a SNAP (wiped); led by 2, server 3 gets a TRUNC"""
+    leads(ensemble, 3)
+    back(ensemble, load, 1)
+    ensemble.kill(1)
+    load.progress()
+    catch_up(ensemble, load, 1, "DIFF")
+    leads(ensemble, 3)
+    ensemble.kill(1)
+    load.progress()
+    write_much(ensemble, 3)
+    catch_up(ensemble, load, 1, "SNAP")
+    leads(ensemble, 3)
+    ensemble.kill(1)
+    load.progress()
+    ensemble.wipe(1)
+    write_much(ensemble, 3)
+    catch_up(ensemble, load, 1, "SNAP")
+    truncate(ensemble, load)
+
+
+def truncate(ensemble, load):
+    """Leader 3 logs a transaction that no follower receives, dies, and returns to a new leader. Nothing may be written
+    in between, because Apache's leader sends SNAP instead of TRUNC across an epoch change."""
+    load.hold()
+    client = connect(ensemble[3])
+    client.create("/marker")
+    client.end()
+    for _ in range(10):
+        leads(ensemble, 3)
+        marker = b"never acknowledged " + os.urandom(8).hex().encode()
+        if proposed_alone(ensemble, marker):
+            break
+        # The leader stepped down before proposing, or a follower received the proposal. Retry with all members at one
+        # zxid.
+        ensemble.kill(*ensemble.ids)
+        ensemble.start([2, 3])
+        ensemble.start([1])
+    else:
+        pytest.fail("in ten trials the leader has logged nothing: there is nothing to truncate")
+    ensemble.start([1, 2])
+    catch_up(ensemble, load, 3, "TRUNC")
+    for identity in ensemble.ids:
+        client = connect(ensemble[identity])
+        fence(client)
+        assert client.get("/marker").data != marker, f"an unacknowledged, truncated write exists on {identity}"
+        client.end()
+
+
+def proposed_alone(ensemble, marker):
+    """Kills followers 1 and 2, writes through leader 3 before it notices, and kills it too. Returns whether only the
+    leader has logged the write."""
+    # A session expiry would also be a transaction, so this session has a long timeout.
+    client = connect(ensemble[3], answer_seconds=1.0, timeout_ms=60_000)
+    for identity in (1, 2):
+        ensemble[identity].send_signal(signal.SIGKILL)
+    time.sleep(0.01)  # until the signal has reached their other threads
+    try:
+        for _ in range(20):
+            client.push(Op.SET_DATA, set_data_body("/marker", marker, -1))
+        acknowledged = client.take().err == OK
+    except Gone:
+        acknowledged = False
+    client.drop()
+    ensemble.kill(1, 2)
+    ensemble.wait("the leader has stepped down", lambda: ensemble[3].mode() is None)
+    ensemble.kill(3)
+    at_followers = any(ensemble[identity].has_on_disk(marker) for identity in (1, 2))
+    assert not acknowledged or at_followers, "a leader without followers has acknowledged a write"
+    return not at_followers and ensemble[3].has_on_disk(marker)
+
+
+# --- closing large sessions -----------------------------------------------------------------------------------
+
+def open_with_ephemerals(ensemble, identity, path, count, **more):
+    """Opens a session on this member and creates this many ephemerals below the path."""
+    client = connect(ensemble[identity], **more)
+    assert client.create(path, b"").err == OK
+    bodies = [multi_body([(Op.CREATE, create_body(f"{path}/{number}", b"", OPEN, 1)) for number in range(start, start + 1000)])
+              for start in range(0, count, 1000)]
+    for _, err, _ in client.ask_all(Op.MULTI, bodies, window=4):
+        assert err == OK
+    return client
+
+
+@scenario(full="AZZ ZZa", config=MIXED)
+def test_long_end(ensemble, load):
+    """Our leader closes sessions with 5,000 ephemerals on every member and expires one, while others are served"""
+    leads(ensemble, max(ensemble.participants))
+    for identity in ensemble.ids:
+        path = f"/ended-{identity}"
+        client = open_with_ephemerals(ensemble, identity, path, 5_000)
+        client.end()
+        reader = connect(ensemble[identity])
+        assert reader.exists(path)["numChildren"] == 0, f"ephemerals of a closed session on {identity}"
+        reader.end()
+        load.progress()
+        path = f"/expired-{identity}"
+        open_with_ephemerals(ensemble, identity, path, 5_000, timeout_ms=4_000).drop()
+        reader = connect(ensemble[identity])
+        ensemble.wait(f"{path} is empty", lambda: reader.exists(path)["numChildren"] == 0)
+        reader.end()
+    load.progress()
+
+
+# --- crashes and replacements ------------------------------------------------------------------------------
+
+@scenario(full="AZZ AAZ ZAZ ZAA", load=SESSIONS_SURVIVE, config=MIXED)
+def test_kill_each(ensemble, load):
+    """kill -9 and restart of every member in turn"""
+    for identity in ensemble.ids:
+        ensemble.kill(identity)
+        load.progress()
+        back(ensemble, load, identity)
+
+
+@scenario(full="AAz ZZa AZz AZa", config=MIXED)
+def test_observe(ensemble, load):
+    """The observer is killed, wiped, and killed with a voter; it keeps following and serving clients"""
+    variety(ensemble)
+    ensemble.kill(3)
+    load.progress()
+    back(ensemble, load, 3)
+    ensemble.kill(3)
+    write_much(ensemble, ensemble.wait_settled())
+    ensemble.wipe(3)
+    back(ensemble, load, 3)
+    for voter in (1, 2):
+        ensemble.kill(voter, 3)
+        back(ensemble, load, voter, 3)
+    variety(ensemble)
+
+
+@scenario(full="AAAz ZZZa", config=MIXED)
+def test_observe_four(ensemble, load):
+    """Three of one kind, an observer of the other: the leader killed, the observer killed and wiped"""
+    for wipe in (False, True):
+        leader = ensemble.leader()
+        ensemble.kill(leader)
+        load.progress()
+        ensemble.kill(4)
+        if wipe:
+            ensemble.wipe(4)
+        back(ensemble, load, leader, 4)
+        variety(ensemble)
+
+
+def replacement(ensemble, load, kinds, keeps_data=False):
+    for kind in kinds:
+        leader = ensemble.leader()
+        # Replace the leader last, as an operator would. That causes one leader change instead of three.
+        for identity in sorted(ensemble.ids, key=lambda identity: identity == leader):
+            ensemble.replace(identity, kind, keeps_data)
+            load.progress()
+            back(ensemble, load, identity)
+            if keeps_data and kind == "zoo":
+                assert "imported version-2" in ensemble[identity].log(), "it did not start with its predecessor's data"
+        variety(ensemble)
+
+
+@scenario("AAA", load=SESSIONS_SURVIVE, config=MIXED)
+def test_rolling_replacement(ensemble, load):
+    """Apache, ours, Apache, ours: each server in turn takes over its predecessor's data; no session is lost"""
+    variety(ensemble)
+    replacement(ensemble, load, ["zoo", "apache", "zoo"], keeps_data=True)
+
+
+@scenario(full="AAAAA", load=SESSIONS_SURVIVE, config=MIXED)
+def test_rolling_replacement_of_five(ensemble, load):
+    """Five servers, each in turn replaced by one with an empty data folder"""
+    replacement(ensemble, load, ["zoo", "apache"])
+
+
+@pytest.mark.apache
+@scenario(full="ZZZ", only_ours=True, load=SESSIONS_SURVIVE, config=MIXED)
+def test_replacement_by_apache(ensemble, load):
+    """Ours, Apache, ours: no session is lost, although clients need new passwords; ours cannot be derived"""
+    for identity in ensemble.ids:
+        client = connect(ensemble[identity])
+        guessed = [other for other in ensemble.ids if is_guessed(ensemble, other, client.session)]
+        assert guessed == [], f"members that give the session of a client of {identity} to an attacker"
+        client.end()
+    replacement(ensemble, load, ["apache", "zoo"])
+
+
+def is_guessed(ensemble, identity, session):
+    """Whether this member gives the session to a client that knows only its id."""
+    try:
+        Client(ensemble[identity], session=session, password=session_password(session)).drop()
+    except Refused:
+        return False
+    return True

@@ -1,0 +1,192 @@
+"""Leader changes that clients do not notice. See "Kept connections" and "Ending a term" in the protocol guide."""
+
+import statistics
+
+import pytest
+
+from tests.system.ensemble.scenario import others
+from tests.system.ensemble.steady import change_under_load
+from tests.system.ensemble.writes import check_serve, start_in_turn, write
+from tests.system.lib.client import OK, Client, Gone
+from tests.system.lib.commands import zoo_server
+from tests.system.lib.frames import CLOSED
+from tests.system.lib.wait import WAIT_SECONDS_MAX
+
+ALLOWED = {"4lw.commands.whitelist": "*,ydld,rqld"}
+# Connections are kept for two ticks, which must suffice on a busy machine.
+PATIENT = ALLOWED | {"tickTime": 4000}
+
+
+def transfer(*arguments):
+    done = zoo_server("transfer", *arguments)
+    assert done.returncode == 0 and done.stdout.endswith("\n"), done
+    return done.stdout
+
+
+def refusal(*arguments):
+    done = zoo_server("transfer", *arguments)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def yield_leadership(ensemble, leader):
+    assert ensemble[leader].ask("ydld", WAIT_SECONDS_MAX) == "Sent yield leadership request to leader."
+
+
+def stop(ensemble, leader):
+    assert ensemble.stop(leader)[0] == 0
+
+
+def kill(ensemble, leader):
+    ensemble.kill(leader)
+
+
+def replace_leader(ensemble, how, rate=1000):
+    leader = ensemble.wait_settled()
+    result = change_under_load(ensemble, set(ensemble.ids) - {leader}, lambda: how(ensemble, leader), rate)
+    assert ensemble.leader() != leader
+    if not ensemble[leader].alive():
+        ensemble.spawn([leader])
+    return result
+
+
+def elections(ensemble):
+    return sum(member.log().count("starting election") for member in ensemble.members.values())
+
+
+@pytest.mark.kazoo
+@pytest.mark.fallback
+def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shards):
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
+    leader = ensemble.start()
+    before, addresses = elections(ensemble), ",".join(member.address for member in ensemble.members.values())
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer(addresses)).closed == 0
+    assert ensemble.wait_settled() != leader
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer("--to", ensemble[leader].address)).closed == 0
+    assert ensemble.wait_settled() == leader
+    assert replace_leader(ensemble, stop).closed == 0
+    assert elections(ensemble) == before
+    assert replace_leader(ensemble, kill).closed == 0
+    assert elections(ensemble) > before
+
+
+@pytest.mark.kazoo
+def test_local_sessions_outlast_a_leader(new_ensemble):
+    ensemble = new_ensemble(config=PATIENT | {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"})
+    leader = ensemble.start()
+    upgraded = [Client(member) for member in ensemble.members.values()]
+    assert all(client.create(f"/lock{number}", flags=1).err == OK for number, client in enumerate(upgraded))
+    transfer(ensemble[leader].address)
+    assert all(client.sync() == OK for client in upgraded)
+    assert replace_leader(ensemble, kill).closed == 0
+
+
+@pytest.mark.parametrize("how", [yield_leadership, kill])
+def test_a_renegotiated_timeout_outlasts_a_leader(new_ensemble, how):
+    """The log has only the first timeout, and the clients are silent for longer than that."""
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT | {"minSessionTimeout": 5000, "maxSessionTimeout": 120_000})
+    leader, clients = ensemble.start(), []
+    for host in set(ensemble.ids) - ({leader} if how is kill else set()):
+        ticket = Client(ensemble[leader], timeout_ms=5000).ticket()
+        clients.append(Client(ensemble[host], **ticket | {"timeout_ms": 120_000}))
+    witness, (_, epoch) = Client(ensemble[4], timeout_ms=120_000), ensemble.term()
+
+    def outwait_a_session():
+        assert Client(ensemble[4], timeout_ms=5000).create("/short", flags=1).err == OK
+        ensemble.wait("a session with the first timeout expires", lambda: witness.exists("/short") is None)
+
+    outwait_a_session()
+    how(ensemble, leader)
+    ensemble.wait("a new epoch", lambda: ensemble.term()[1] > epoch and witness.sync() == OK)
+    outwait_a_session()
+    assert all(client.sync() == OK for client in clients)
+
+
+def test_a_member_without_a_quorum_closes_its_connections(new_ensemble):
+    ensemble = new_ensemble()
+    host = others(ensemble, leader := ensemble.start())[0]
+    client = Client(ensemble[host])
+    ensemble.kill(*others(ensemble, leader, host))
+    ensemble.kill(leader)
+    with pytest.raises(Gone, match=CLOSED):
+        client.create("/unanswered")
+
+
+def test_a_successor_that_does_not_serve_closes_its_connections(new_ensemble):
+    ensemble = new_ensemble(config=PATIENT | {"leaderServes": "no"})
+    ensemble.spawn()
+    ensemble.wait("two follow", lambda: list(ensemble.modes().values()).count("follower") == 2)
+    leader, successor, other = sorted(ensemble.ids, key=lambda identity: ensemble[identity].mode() == "follower")
+    dropped, kept = Client(ensemble[successor]), Client(ensemble[other])
+    assert ensemble[successor].ask("rqld", WAIT_SECONDS_MAX) == "Sent leadership request to leader."
+    assert dropped.socket.receive(WAIT_SECONDS_MAX) == CLOSED
+    assert kept.create("/a").err == OK
+    ensemble.wait("the old leader follows", ensemble[leader].mode)
+    assert "now serves as follower" in transfer(ensemble[successor].address)
+
+
+def test_the_command_says_why_it_fails(new_ensemble, start_server):
+    assert "add ydld to 4lw.commands.whitelist" in refusal(start_server({"4lw.commands.whitelist": "*"}).address)
+    assert "standalone" in refusal(start_server(ALLOWED).address)
+    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=ALLOWED | {"syncLimit": 120})
+    leader = ensemble.start()
+    term, followers = ensemble.term(), others(ensemble, leader)
+    assert "nothing to do" in transfer(ensemble[followers[0]].address)
+    assert "now serves as leader" in transfer("--to", ensemble[leader].address)
+    assert "has no vote" in refusal("--to", ensemble[4].address)
+    ensemble.pause(*followers)
+    assert "does not serve as follower" in refusal("--timeout", "100", ensemble[leader].address)
+    ensemble.wait("the leader gives up", lambda: "cannot transfer the leadership" in ensemble[leader].log())
+    ensemble.resume(*followers)
+    write(ensemble, leader, "after")
+    assert ensemble.term() == term
+    ensemble.kill(4)
+    assert "a running zoo-server" in refusal(ensemble[4].address)
+
+
+@pytest.mark.kazoo
+@pytest.mark.apache
+def test_transfer_with_an_apache_voter(new_ensemble):
+    """Our two are a quorum, so they need no election. If one of them stops, Apache's vote is needed"""
+    ensemble = new_ensemble(["apache", "zoo", "zoo"], config=PATIENT | {"zoo.sessionPasswords": "apache"})
+    leader = ensemble.start([2, 3])
+    ensemble.start([1])
+    names = write(ensemble, 1, "before")
+    assert change_under_load(ensemble, [2, 3], lambda: yield_leadership(ensemble, leader)).closed == 0
+    assert ensemble.wait_settled() == 5 - leader
+    assert "An Apache server" in refusal("--to", ensemble[1].address)
+    # The session leaves a move record in Apache's log, and another one when it goes back.
+    client = Client(ensemble[leader])
+    for identity in (1, leader):
+        client = Client(ensemble[identity], **client.ticket())
+        assert client.sync() == OK and names <= set(client.children("/"))
+    print(f"FIGURE SIGTERM with an Apache voter: a pause of {replace_leader(ensemble, stop).pause * 1000:.0f} ms")
+    ensemble.wait_settled()
+
+
+@pytest.mark.full
+@pytest.mark.apache
+def test_transfer_to_an_apache_majority(new_ensemble):
+    ensemble = new_ensemble(["apache", "apache", "zoo"], config=ALLOWED | {"tickTime": 2000})
+    start_in_turn(ensemble, (3, 2, 1))
+    assert ensemble.wait_settled() == 3
+    names = write(ensemble, 1, "before")
+    transfer("--timeout", "60000", ensemble[3].address)
+    assert ensemble.wait_settled() != 3
+    assert "the leader is an Apache server" in refusal("--to", ensemble[3].address)
+    check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.full
+@pytest.mark.quiet
+@pytest.mark.kazoo
+@pytest.mark.parametrize("name, ways", [("transfers", [yield_leadership, stop] * 50), ("leader kills", [kill] * 100)],
+                         ids=["transfers", "kills"])
+def test_a_hundred_leader_changes(new_ensemble, name, ways):
+    ensemble = new_ensemble(config=ALLOWED | {"tickTime": 2000})
+    ensemble.start()
+    closed, pauses, writes, seconds = zip(*(replace_leader(ensemble, how, rate=5000) for how in ways))
+    print(f"FIGURE {len(ways)} {name} at {sum(writes) / sum(seconds):.0f} writes/s: 0 of {sum(writes)} writes lost or doubled, "
+          f"0 watch events missing, {closed.count(0)} rounds without a closed connection or SUSPENDED; "
+          f"pause {statistics.median(pauses) * 1000:.0f} ms in the median, {max(pauses) * 1000:.0f} ms at worst")
+    assert closed.count(0) >= 0.99 * len(ways)

@@ -1,0 +1,153 @@
+"""Under a memory limit, writes that add data are rejected before memory runs out. Everything else keeps working."""
+
+import contextlib
+
+import pytest
+
+from tests.system.faults.helpers import GIB, MIB, NO_PROC, ONLY_PIDS, limit
+from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client, Gone
+from tests.system.lib.frames import OPEN, Op, create_body, i32, path_watch, set_watches_body
+from tests.system.lib.wait import wait_for
+
+CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}
+
+
+def fill_memory(client):
+    """Creates znodes until the server rejects one. Returns their number."""
+    for number in range(3000):
+        err = client.create(f"/n{number}", bytes(500_000)).err
+        if err != OK:
+            assert err == SYSTEM_ERROR
+            return number
+    raise AssertionError("1.5 GB were accepted with a limit of 1 GiB")
+
+
+def refuses_and_resumes(server):
+    client = Client(server)
+    count = fill_memory(client)
+    wait_for("the refusal is logged", lambda: "memory is nearly full" in server.log())
+    assert client.create("/more", b"").err == SYSTEM_ERROR
+    assert client.set("/n0", bytes(500_001)).err == SYSTEM_ERROR
+    assert client.set("/n0", bytes(500_000)).err == OK
+    assert len(client.get("/n1").data) == 500_000
+    with Client(server) as other:
+        assert other.exists("/n1")
+    for number in range(count // 2, count):
+        assert client.delete(f"/n{number}") == OK
+    wait_for("memory is available again", lambda: client.create("/again", b"").err == OK)
+    server.check_healthy()
+    return count
+
+
+@pytest.mark.cgroups
+@pytest.mark.full
+def test_memory_of_a_control_group(start_server, cgroup):
+    """Near the limit of a parent control group, creates are rejected and deletes work. Then creates resume."""
+    server = start_server(CONFIG, launch=cgroup(GIB))
+    count = refuses_and_resumes(server)
+    print(f"memory: 1 GiB in a control group took {count} znodes of 500 KB, then creates were refused")
+
+
+@pytest.mark.full
+def test_address_space(start_server):
+    """The same with `ulimit -v`."""
+    refuses_and_resumes(start_server(CONFIG, launch=limit("AS", GIB)))
+
+
+def test_address_space_too_small_to_start(new_server):
+    code, said = new_server(CONFIG, launch=limit("AS", GIB // 4)).fails_to_start()
+    assert code > 0 and "ulimit -v" in said
+
+
+@pytest.mark.cgroups
+@pytest.mark.mounts
+@pytest.mark.parametrize("hidden", [
+    ONLY_PIDS,
+    # A container sees its own limit at the top of /sys/fs/cgroup.
+    pytest.param([*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
+                 marks=pytest.mark.full),
+], ids=["only_pids", "container"])
+def test_memory_limit_with_hidden_proc(start_server, cgroup, hidden):
+    """Without /proc/meminfo, and without any /proc, creates are rejected before the kernel kills the server."""
+    assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB) + hidden)) > 200
+
+
+@pytest.mark.full
+@pytest.mark.mounts
+def test_address_space_with_hidden_proc(start_server):
+    refuses_and_resumes(start_server(CONFIG, launch=NO_PROC + limit("AS", 768 * MIB)))
+
+
+@pytest.mark.cgroups
+@pytest.mark.mounts
+def test_data_on_tmpfs_counts_as_memory(start_server, mount, cgroup):
+    """256 MiB and a larger tmpfs: neither new data nor overwrites get the server killed, and it restarts with its data."""
+    keys = {"tickTime": 200, "maxSessionTimeout": CONFIG["maxSessionTimeout"]}
+    disk = mount("tmpfs", 2048)
+    server = start_server(keys | {"dataDir": f"{disk}/data"}, launch=cgroup(256 * MIB))
+    client = Client(server)
+    assert (count := fill_memory(client)) > 60
+    overwrites = [client.set("/n0", bytes(500_000)).err for _ in range(600)]
+    assert set(overwrites) <= {OK, SYSTEM_ERROR}
+    assert len(client.get(f"/n{count - 1}").data) == 500_000
+    server.kill()
+    server.start()
+    with Client(server) as client:
+        assert len(client.get(f"/n{count - 1}").data) == 500_000
+    print(f"memory: 256 MiB with data on tmpfs took {count} znodes of 500 KB and {overwrites.count(0)} overwrites")
+
+
+def test_watches_without_end(start_server):
+    """1 GiB, and a client that sets a million watches on paths of 1 KB: its connection is closed, others keep their watches."""
+    server = start_server(CONFIG, launch=limit("AS", GIB))
+    modest, greedy = Client(server), Client(server)
+    modest.ask(Op.EXISTS, path_watch("/", True))
+    body = set_watches_body(0, exist=[f"/####-{n:0990}" for n in range(1000)])
+    with contextlib.suppress(Gone):
+        for number in range(1000):
+            greedy.ask(Op.SET_WATCHES, body.replace(b"####", b"%04d" % number))
+    wait_for("the server logs why it has closed the connection", lambda: "watches use too much memory" in server.log())
+    assert server.log().count("watches use too much memory") == 1
+    assert modest.exists("/")
+    server.check_healthy()
+
+
+def test_requests_that_never_end(start_server):
+    """1 GiB, and 700 clients that send all but the end of a 1 MB request: some are closed, reads go on, and the memory comes back."""
+    server = start_server(CONFIG | {"maxClientCnxns": 0}, launch=limit("AS", GIB))
+    modest, greedy = Client(server), [Client(server) for _ in range(700)]
+    incomplete = i32(1_048_000) + bytes(1_047_000)
+    for client in greedy:
+        client.socket.send(incomplete)
+    wait_for("connections are closed", lambda: "incomplete requests" in server.log())
+    assert modest.exists("/")
+    for client in greedy:
+        client.drop()
+    # The buffers can fragment the heap so much that the server refuses new data until they are freed.
+    wait_for("the connections are gone", lambda: server.connections() == 1)
+    wait_for("writes are accepted", lambda: modest.create("/later").err == OK)
+    server.check_healthy()
+
+
+@pytest.mark.cgroups
+@pytest.mark.full
+def test_answers_that_nobody_takes(start_server, cgroup):
+    """1 GiB, and 40 clients that list 100,000 children and do not read: the server survives and serves others."""
+    server = start_server(CONFIG, launch=cgroup(GIB))
+    with Client(server) as writer:
+        assert writer.create("/parent", b"").err == OK
+        creates = [create_body(f"/parent/{'c' * 100}{number}", b"", OPEN, 0) for number in range(100_000)]
+        assert {response.err for response in writer.ask_all(Op.CREATE, creates, window=1000)} == {OK}
+    idle = []
+    for _ in range(40):
+        client = Client(server, receive_buffer=64 << 10)
+        for _ in range(50):
+            client.push(Op.GET_CHILDREN, path_watch("/parent", False))
+        idle.append(client)
+    for _ in range(20):
+        with Client(server) as other:
+            assert other.exists("/parent")
+    server.check_healthy()
+    print(f"memory: 40 clients that do not read their answers: {server.memory('VmHWM'):.0f} MB of 1 GiB")
+    for client in idle:
+        client.drop()

@@ -1,0 +1,142 @@
+"""The tests' own machinery must not hide a fault. Each test here runs faulty tests in another pytest."""
+
+import os
+import subprocess
+import sys
+from xml.etree import ElementTree
+
+import pytest
+
+from tests.system import ROOT
+from tests.system.clients import test_kazoo_suite
+
+HEAD = """
+import contextlib, itertools, os, resource, signal, pytest
+from tests.system.hostile.arena import TooSlow
+from tests.system.lib.wait import wait_for
+
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+attempts = itertools.count(1)
+
+def crash(server, sign=signal.SIGABRT):
+    os.kill(server.pid, sign)
+    wait_for("its end", lambda: not server.alive())
+"""
+
+DEATHS = """
+def test_unnoticed(server):
+    crash(server)
+
+def test_out_of_memory(server):
+    crash(server, signal.SIGKILL)
+
+def test_exit(server):
+    crash(server, signal.SIGTERM)
+
+def test_restarted_by_a_test_that_ignores_errors(server):
+    with contextlib.suppress(Exception):
+        crash(server)
+        server.kill()
+        server.start()
+
+def test_crash_instead_of_an_exit(server):
+    crash(server)
+    assert server.wait_ended() != 0
+
+def test_member(new_ensemble):
+    ensemble = new_ensemble()
+    ensemble.start()
+    crash(ensemble[1])
+    ensemble.kill(1)
+
+def test_teardown(server, cleanup):
+    cleanup.callback(crash, server)
+
+def test_survived_panic(server):
+    with open(server.log_file, "a") as log:
+        log.write("thread 'zoo-archiver' panicked at")
+
+def test_intended(server):
+    server.kill()
+    server.start()
+    server.stop()
+"""
+
+ATTACKS = """
+@pytest.fixture(autouse=True)
+def count_anew():
+    global attempts
+    attempts = itertools.count(1)
+
+def test_crash_once(arena):
+    if next(attempts) == 1:
+        crash(arena.server)
+
+def test_slow_and_crash_once(arena):
+    if next(attempts) == 1:
+        crash(arena.server)
+        raise TooSlow("slow")
+
+def test_wrong_once(arena):
+    assert next(attempts) > 1, "wrong response"
+
+def test_slow_once(arena):
+    if next(attempts) == 1:
+        raise TooSlow("slow")
+
+def test_always_slow(arena):
+    raise TooSlow("always slow")
+"""
+
+
+def run_tests(folder, source, *plugins):
+    """Returns each failed test with its message, and the output."""
+    (folder / "test_inner.py").write_text(HEAD + source)
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    environment["PYTEST_PLUGINS"] = ",".join(["tests.system.conftest", *plugins])
+    done = subprocess.run([sys.executable, "-m", "pytest", "--junitxml=report.xml", "test_inner.py"], cwd=folder,
+                          env=environment | {"PYTHONPATH": ROOT}, capture_output=True, text=True, timeout=600)
+    print(done.stdout, done.stderr)
+    cases = list(ElementTree.parse(folder / "report.xml").iter("testcase"))
+    assert len({case.get("name") for case in cases}) == source.count("def test_")
+    failed = {case.get("name"): found.get("message") for case in cases for found in case if found.tag in ("failure", "error")}
+    return failed, done.stdout
+
+
+def check_failures(failed, expected):
+    assert failed.keys() == expected.keys()
+    for name, words in expected.items():
+        assert words in failed[name], name
+
+
+def test_a_server_that_dies_fails_its_test(tmp_path):
+    failed, _ = run_tests(tmp_path, DEATHS)
+    aborted = ("test_unnoticed", "test_restarted_by_a_test_that_ignores_errors", "test_crash_instead_of_an_exit",
+               "test_member", "test_teardown")
+    check_failures(failed, dict.fromkeys(aborted, "died with signal 6") | {
+        "test_out_of_memory": "died with signal 9", "test_exit": "died with exit code 0", "test_survived_panic": "panicked"})
+
+
+def test_an_attack_is_repeated_only_for_a_missed_latency_bound(tmp_path):
+    failed, output = run_tests(tmp_path, ATTACKS, "tests.system.hostile.conftest")
+    check_failures(failed, {"test_crash_once": "died with signal 6", "test_slow_and_crash_once": "died with signal 6",
+                            "test_wrong_once": "wrong response", "test_always_slow": "always slow"})
+    assert sorted(line for line in output.splitlines() if line.startswith("REPEATED")) == [
+        *["REPEATED test_always_slow: always slow"] * 2, "REPEATED test_slow_once: slow"]
+
+
+@pytest.mark.kazoo_suite
+def test_a_server_that_dies_fails_kazoos_suite(tmp_path):
+    (tmp_path / "test_inner.py").write_text("""
+from kazoo.testing import KazooTestCase
+
+class TestInner(KazooTestCase):
+    def test_death(self):
+        self.client.stop()
+        self.cluster[0].process.kill()
+        self.cluster[0].process.wait()
+        self.cluster[0].stop()
+        self.cluster[0].run()
+""")
+    with pytest.raises(AssertionError, match="died with signal 9"):
+        test_kazoo_suite.run(tmp_path, 1, [str(tmp_path / "test_inner.py")])

@@ -1,0 +1,102 @@
+"""Small file systems, and helpers that fill them."""
+
+import contextlib
+import os
+import subprocess
+import tempfile
+
+from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client
+from tests.system.lib.wait import wait_for
+
+VALUE_LEN = 64 << 10
+# The smallest segment size that the server accepts, so that it fills quickly.
+SMALL_SEGMENTS = {"preAllocSize": 16 << 10, "tickTime": 200, "maxSessionTimeout": SESSION_MS}
+# Reserve no blocks for root, so that the disk is full for every user.
+MKFS = {"ext4": ["mkfs.ext4", "-q", "-F", "-m", "0"], "btrfs": ["mkfs.btrfs", "-q", "-f", "--mixed"]}
+
+
+def temporary_folder():
+    """A context manager for a folder under ZOO_TEST_TMP."""
+    return tempfile.TemporaryDirectory(prefix="zoo-test-", dir=os.environ.get("ZOO_TEST_TMP"), ignore_cleanup_errors=True)
+
+
+def _run(*command):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    if done.returncode != 0:
+        raise OSError(f"{' '.join(command)}: {done.stderr.strip()}")
+
+
+@contextlib.contextmanager
+def mounted(kind, megabytes=160):
+    """A folder on a file system of its own: "ext4" or "btrfs" on a loop device, "tmpfs" or "ramfs"."""
+    with temporary_folder() as folder:
+        point = os.path.join(folder, "mount")
+        os.mkdir(point)
+        if kind in MKFS:
+            image = os.path.join(folder, "image")
+            with open(image, "wb") as file:
+                file.truncate(megabytes << 20)
+            _run(*MKFS[kind], image)
+            _run("mount", "-o", "loop", image, point)
+        else:
+            _run("mount", "-t", kind, *(["-o", f"size={megabytes}m"] if kind == "tmpfs" else []), "none", point)
+        try:
+            yield point
+        finally:
+            # The kernel may still be busy with the files of a process that has just ended.
+            _run("umount", "--lazy", point)
+
+
+@contextlib.contextmanager
+def frozen_file_system(folder):
+    """Blocks all writes to this mount, as a disk that hangs would."""
+    _run("fsfreeze", "--freeze", folder)
+    try:
+        yield
+    finally:
+        _run("fsfreeze", "--unfreeze", folder)
+
+
+def fill(folder, is_exact=True):
+    """Fills the disk to the last block. btrfs reports free space even when it is full (`is_exact`)."""
+    def is_full():
+        with open(os.path.join(folder, "ballast"), "ab") as file:
+            for step in (1 << 20, 4096):
+                with contextlib.suppress(OSError):
+                    while True:
+                        os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
+        return os.statvfs(folder).f_bavail == 0 or not is_exact
+    # A running server may free some blocks meanwhile.
+    wait_for("the disk is full", is_full)
+
+
+def give_room(folder):
+    os.remove(os.path.join(folder, "ballast"))
+
+
+class Promises:
+    """What the server has acknowledged."""
+
+    def __init__(self):
+        self.values = {}    # None for a rejected write
+
+    def write(self, client, size=VALUE_LEN):
+        """Sends one create and returns its error code."""
+        number = len(self.values) + 1
+        path, value = f"/n{number}", b"%d-" % number + os.urandom(size)
+        err = client.create(path, value).err
+        self.values[path] = value if err == OK else None
+        return err
+
+    def write_until_refused(self, client, size=VALUE_LEN, count_max=5000):
+        for _ in range(count_max):
+            if (err := self.write(client, size)) != OK:
+                assert err == SYSTEM_ERROR
+                return
+        raise AssertionError(f"{count_max} writes of {size} bytes succeeded on a full disk")
+
+    def check(self, server):
+        """Checks that every acknowledged write exists, and no rejected one."""
+        with Client(server) as client:
+            wrong = [path for path, value in self.values.items() if client.get(path).data != value]
+        assert not wrong, "these differ from what the server has answered"

@@ -1,0 +1,1 @@
+from tests.system.admin.conftest import start_admin  # noqa: F401
