@@ -11,10 +11,10 @@ use zoo_core::tree;
 use zoo_runtime::rt::process;
 
 use super::common::{failure, mebibytes, recovery_options, stamp_text, utc};
-use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
 use crate::cli::logging::print_text;
 use crate::cli::progress::ProgressLine;
+use crate::cli::{EXIT_DATA, EXIT_FAILED};
 use crate::store::Location;
 
 /// Options of `backup list` and `backup verify`.
@@ -30,7 +30,14 @@ pub(in crate::cli) struct InspectArgs {
 
 pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
     let store = args.store.open();
-    let numbers = archive::timelines(&*store).map_err(|error| failure(&args.store, &error))?;
+    let numbers = archive::timelines(&*store).map_err(|error| {
+        let mut failure = failure(&args.store, &error);
+        // A script must tell a store without an archive from one that gives no answer.
+        if matches!(error, ArchiveError::NoArchive(_)) {
+            failure.code = EXIT_DATA;
+        }
+        failure
+    })?;
     if numbers.is_empty() && !args.json {
         print_text("the archive has no data yet\n");
     }
