@@ -176,11 +176,13 @@ fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
     ];
     let mut found = Vec::new();
     for (module, text) in sources() {
-        if ["cli", "config"].contains(&module[0].as_str()) && !module.contains(&"tests".to_owned()) {
+        if ["cli", "shell", "bench", "command", "config"].contains(&module[0].as_str())
+            && !module.contains(&"tests".to_owned())
+        {
             let (name, product) = (module.join("::"), text.split("\nmod tests {").next().unwrap_or_default());
             let whole_files = ["files::"]
                 .into_iter()
-                .filter(|_| !["cli::certs", "cli::shell::subtree", "config::dynamic"].contains(&&*name));
+                .filter(|_| !["cli::certs", "shell::subtree", "config::dynamic"].contains(&&*name));
             let calls = CALLS.into_iter().chain(whole_files).filter(|call| product.contains(call));
             found.extend(calls.map(|call| format!("{name}: {call}")));
         }

@@ -2,7 +2,10 @@
 //!
 //! This crate is internal, and may change at any time. The supported API is the crate `zoo_server`.
 
+mod bench;
 pub mod cli;
+mod command;
 pub mod config;
 pub mod http;
+pub mod shell;
 pub mod store;

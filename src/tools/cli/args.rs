@@ -7,16 +7,16 @@ use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use zoo_core::ids::Zxid;
 
 use super::backup::BackupCommand;
-use super::bench::BenchArgs;
 use super::certs::CertsArgs;
-use super::connect::ConnectArgs;
 use super::limit::LimitArgs;
-use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
 use super::sessions::SessionArgs;
-use super::setting::parse_setting;
-use super::shell::ShellArgs;
 use super::top::TopArgs;
+use crate::bench::BenchArgs;
+use crate::command::connect::ConnectArgs;
+use crate::command::log_args::LogArgs;
+use crate::command::setting::parse_setting;
+use crate::shell::ShellArgs;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -501,7 +501,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::cli::log_args::{LOG_LEVEL_DEFAULT, LogFormat};
+    use crate::command::log_args::{LOG_LEVEL_DEFAULT, LogFormat};
     use crate::config::Source;
 
     fn run_args(line: &str) -> RunArgs {

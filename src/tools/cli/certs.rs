@@ -19,7 +19,7 @@ use zoo_runtime::tls::certificate::Certificate;
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use super::logging::{print_error, print_text};
+use crate::command::logging::{print_error, print_text};
 
 const DAY: Duration = Duration::from_hours(24);
 const CA_DAYS: u32 = 3650;

@@ -7,7 +7,7 @@ use zoo_runtime::admin::dashboard;
 
 use super::EXIT_FAILED;
 use super::args::DashboardCommand;
-use super::logging::print_error;
+use crate::command::logging::print_error;
 
 pub(super) fn run(command: DashboardCommand) -> ExitCode {
     let text = match command {

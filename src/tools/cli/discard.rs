@@ -11,9 +11,9 @@ use zoo_runtime::server::options::Options;
 use super::advice::data_failed;
 use super::args::DiscardArgs;
 use super::failure::Failure;
-use super::logging::print_text;
 use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA};
+use crate::command::logging::print_text;
 use crate::config::Config;
 
 pub(super) fn run(args: &DiscardArgs) -> ExitCode {

@@ -14,7 +14,7 @@ use zoo_core::storage::snapshot::snapshot_name;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::live_folder::LiveFolder;
 
-use super::logging::print_error;
+use crate::command::logging::print_error;
 use crate::config::{self, APACHE_FOLDER};
 
 /// A file of the log.

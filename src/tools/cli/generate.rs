@@ -8,7 +8,7 @@ use clap::CommandFactory;
 
 use super::EXIT_FAILED;
 use super::args::{Cli, GenerateCommand};
-use super::logging::print_error;
+use crate::command::logging::print_error;
 
 pub(super) fn run(command: &GenerateCommand) -> ExitCode {
     let (result, place) = match command {

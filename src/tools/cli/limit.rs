@@ -12,11 +12,11 @@ use zoo_core::shard::{ClientName, Limit};
 use zoo_runtime::admin::health::LimitStatus;
 use zoo_runtime::client::HostPort;
 
-use super::columns::printable;
 use super::failure::Failure;
-use super::logging::{print_error, print_text};
 use super::survey::admin::{AdminArgs, Members};
 use super::{EXIT_CONFIG, EXIT_FAILED};
+use crate::command::columns::printable;
+use crate::command::logging::{print_error, print_text};
 
 const AFTER_HELP: &str = "\
 Examples:

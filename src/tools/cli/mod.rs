@@ -3,12 +3,8 @@
 mod advice;
 mod args;
 mod backup;
-mod bench;
 mod certs;
-mod columns;
 mod configure;
-mod connect;
-mod copy;
 mod dashboard;
 mod describe;
 mod discard;
@@ -18,21 +14,14 @@ mod folder;
 mod generate;
 mod limit;
 mod log;
-mod log_args;
-mod log_limit;
-mod logging;
 mod machine;
 mod notify;
-mod progress;
 mod purge;
 mod recover;
 mod refresh;
 mod repair;
-mod restart;
 mod run;
 mod sessions;
-mod setting;
-pub mod shell;
 mod snapshot;
 mod status;
 mod summary;
@@ -49,7 +38,9 @@ use clap::{CommandFactory, FromArgMatches};
 
 use args::{Cli, Command, RunArgs};
 pub use fault::FaultInjection;
-use logging::print_error;
+
+use crate::command::logging::{self, print_error};
+use crate::{bench, shell};
 
 /// The server failed while it ran, or a command found something wrong.
 const EXIT_FAILED: u8 = 1;

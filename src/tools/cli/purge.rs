@@ -13,9 +13,9 @@ use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::failure::Failure;
-use super::logging::print_text;
-use super::setting::parse_setting;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::command::logging::print_text;
+use crate::command::setting::parse_setting;
 use crate::config::{self, FOLDER, Source};
 
 const AFTER_HELP: &str = "\

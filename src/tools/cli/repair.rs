@@ -15,10 +15,10 @@ use zoo_runtime::rt::ring::OpenError;
 
 use super::args::RepairArgs;
 use super::failure::Failure;
-use super::logging::print_text;
 use super::summary::folders;
 use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
+use crate::command::logging::print_text;
 use crate::config::{self, Config, FOLDER};
 use crate::store::Location;
 

@@ -17,11 +17,12 @@ use zoo_runtime::server::options::Options;
 use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
-use super::logging::{self, print_error, print_text};
 use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
-use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, restart, unprotected};
+use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
+use crate::command::logging::{self, print_error, print_text};
+use crate::command::restart;
 use crate::config::{self, Config, Source};
 use crate::http::{self, HttpServer};
 

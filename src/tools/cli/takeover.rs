@@ -9,8 +9,8 @@ use zoo_runtime::server::options::Options;
 use super::advice::data_failed;
 use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
 use super::failure::Failure;
-use super::logging::print_text;
 use super::{EXIT_DATA, EXIT_FAILED, configure};
+use crate::command::logging::print_text;
 use crate::config::{Config, Source};
 
 pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {

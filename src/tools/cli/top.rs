@@ -13,10 +13,10 @@ use zoo_runtime::admin::wire;
 use zoo_runtime::client::HostPort;
 
 use super::EXIT_FAILED;
-use super::columns::{aligned, grouped, printable, size};
 use super::failure::Failure;
-use super::logging::print_text;
 use super::survey::admin::AdminArgs;
+use crate::command::columns::{aligned, grouped, printable, size};
+use crate::command::logging::print_text;
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
 

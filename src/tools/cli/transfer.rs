@@ -13,8 +13,8 @@ use zoo_runtime::tls::Connector;
 
 use super::args::TransferArgs;
 use super::failure::Failure;
-use super::logging::print_text;
 use super::{EXIT_CONFIG, EXIT_FAILED};
+use crate::command::logging::print_text;
 
 /// How long one server may take to respond. A server that is down must not use up the time of the others.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);

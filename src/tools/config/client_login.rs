@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use zoo_runtime::client::sasl::Sasl;
 use zoo_runtime::tls::Connector;
 
-use super::client_tls::{self, ClientSource};
 use super::error::{ConfigError, Location};
 use super::key::{Key, key};
 use super::sasl::{self, JAAS_FILE};
 use super::settings::Settings;
 use super::tls::CLIENT;
+use super::tls::client::{self, ClientSource};
 
 const USES_SASL: Key = key("sasl.client").or("true");
 const SECTION: Key = key("sasl.clientconfig").or("Client");
@@ -22,12 +22,12 @@ pub(crate) struct ClientSettings(Settings);
 
 impl ClientSettings {
     pub(super) fn read(source: ClientSource<'_>) -> Result<Self, ConfigError> {
-        client_tls::read(source).map(Self)
+        client::read(source).map(Self)
     }
 
     /// `None` unless `client.secure` is true.
     pub(crate) fn connector(&mut self) -> Result<Option<Connector>, ConfigError> {
-        client_tls::connector(&mut self.0)
+        client::connector(&mut self.0)
     }
 
     /// Connects to a port of this machine's own server. Its `stores` fill in for those that the operator does not name.
@@ -37,7 +37,7 @@ impl ClientSettings {
                 own.iter().for_each(|(key, value)| self.0.add(key, value, Location::Default));
             }
         }
-        client_tls::own_connector(&mut self.0, &stores[0])
+        client::own_connector(&mut self.0, &stores[0])
     }
 
     /// Whether the client presents a certificate.

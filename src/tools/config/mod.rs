@@ -20,7 +20,6 @@ mod audit;
 mod backup;
 mod client;
 mod client_login;
-mod client_tls;
 mod console;
 mod cores;
 mod credentials;
@@ -53,10 +52,8 @@ mod settings;
 mod sharing;
 mod spelling;
 mod storage;
-mod stores;
 mod throttling;
 mod tls;
-mod tls_builder;
 mod tree;
 
 use std::path::PathBuf;
@@ -82,7 +79,7 @@ pub use quorum::QuorumConfig;
 pub use sasl::KRB5_CONFIG;
 pub use secret::without_secrets;
 pub use storage::Folders;
-pub use tls_builder::{TlsBuilder, TlsConfigError};
+pub use tls::builder::{TlsBuilder, TlsConfigError};
 
 /// The effective configuration, after defaults, unit conversions and corrections.
 #[derive(Clone, Debug)]

@@ -34,8 +34,8 @@ def test_bad_input_gets_an_error_and_changes_nothing(start_server, tmp_path):
     own, other = start_server(), start_server()
     write(own, 5)
     write(other, 9)
-    for command in ("list", "verify"):
-        assert "not an archive" in backup(command, tmp_path / "absent", code=1)
+    for command, code in (("list", 3), ("verify", 1)):
+        assert "not an archive" in backup(command, tmp_path / "absent", code=code)
         assert "s3://BUCKET/PREFIX" in backup(command, "https://example.invalid/zk", code=2)
     (tmp_path / "notes.txt").write_text("mine")
     assert "it has notes.txt" in backup("create", own.config_file, "--to", tmp_path, code=1)

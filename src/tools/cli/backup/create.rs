@@ -23,12 +23,12 @@ use super::common::{failure, mebibytes, stamp_text};
 use crate::cli::advice::data_failed;
 use crate::cli::args::ConfigArgs;
 use crate::cli::configure::environment;
-use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_text;
-use crate::cli::progress::ProgressLine;
 use crate::cli::takeover::configured;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::command::connect::ConnectArgs;
+use crate::command::logging::print_text;
+use crate::command::progress::ProgressLine;
 use crate::config;
 use crate::store::Location;
 

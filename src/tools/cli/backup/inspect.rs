@@ -12,9 +12,9 @@ use zoo_runtime::rt::process;
 
 use super::common::{failure, mebibytes, recovery_options, stamp_text, utc};
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_text;
-use crate::cli::progress::ProgressLine;
 use crate::cli::{EXIT_DATA, EXIT_FAILED};
+use crate::command::logging::print_text;
+use crate::command::progress::ProgressLine;
 use crate::store::Location;
 
 /// Options of `backup list` and `backup verify`.

@@ -9,8 +9,8 @@ use zoo_runtime::rt::clock;
 
 use super::common::{failure, mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options};
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_text;
-use crate::cli::progress::ProgressLine;
+use crate::command::logging::print_text;
+use crate::command::progress::ProgressLine;
 use crate::store::Location;
 
 /// Options of `backup prune`.

@@ -8,9 +8,9 @@ use super::common::{self, TargetArgs};
 use crate::cli::advice::data_failed;
 use crate::cli::args::ConfigArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::print_text;
 use crate::cli::sessions::SessionArgs;
 use crate::cli::takeover::configured;
+use crate::command::logging::print_text;
 use crate::store::Location;
 
 /// Options of `backup restore`.

@@ -23,9 +23,9 @@ use zoo_runtime::server::options::Options;
 use self::members::NewMembers;
 use super::args::RecoverArgs;
 use super::failure::Failure;
-use super::logging::{print_error, print_text};
 use super::takeover::{configured, ended};
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard};
+use crate::command::logging::{print_error, print_text};
 use crate::config::{APACHE_FOLDER, Config, FOLDER};
 
 pub(super) fn run(args: &RecoverArgs) -> ExitCode {

@@ -13,13 +13,13 @@ use zoo_runtime::admin::verdict::{CanStop, Verdict};
 use zoo_runtime::client::HostPort;
 
 use super::args::{StatusArgs, parse_wait};
-use super::columns::printable;
 use super::configure::environment;
-use super::connect::Credentials;
 use super::failure::Failure;
-use super::logging::{print_error, print_text};
 use super::survey::{Survey, parse_hosts};
 use super::{EXIT_CONFIG, EXIT_FAILED};
+use crate::command::columns::printable;
+use crate::command::connect::Credentials;
+use crate::command::logging::{print_error, print_text};
 use crate::config::{self, Source};
 
 /// The exit code if clients cannot write, or if no server responds.

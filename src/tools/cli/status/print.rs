@@ -8,8 +8,8 @@ use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::verdict::{CanStop, Port, Verdict};
 
 use super::Outcome;
-use crate::cli::columns::{aligned, printable};
 use crate::cli::survey::Answer;
+use crate::command::columns::{aligned, printable};
 
 const HEADINGS: [&str; 9] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "IO", "NOTE"];
 

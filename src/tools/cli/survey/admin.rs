@@ -10,8 +10,8 @@ use zoo_runtime::client::HostPort;
 use super::ask::Server;
 use super::{Answer, Survey, parse_hosts};
 use crate::cli::EXIT_CONFIG;
-use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
+use crate::command::connect::ConnectArgs;
 
 const CLIENT_PORT: u16 = 2181;
 const ADMIN_PORT: u16 = 8080;

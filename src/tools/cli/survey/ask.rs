@@ -15,7 +15,7 @@ use zoo_runtime::admin::verdict::Port;
 use zoo_runtime::client::{self, HostPort};
 
 use super::parse_hosts;
-use crate::cli::connect::Credentials;
+use crate::command::connect::Credentials;
 use crate::http::console::{OwnPorts, Target};
 
 pub(super) const TIMED_OUT: &str = "no response in time";

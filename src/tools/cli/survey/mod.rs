@@ -23,7 +23,7 @@ use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::rt::resolver;
 
 use self::ask::{Server, TIMED_OUT};
-use super::connect::Credentials;
+use crate::command::connect::Credentials;
 
 /// What one address reported.
 #[derive(Clone, Debug)]

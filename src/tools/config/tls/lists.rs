@@ -12,7 +12,7 @@ use zoo_core::time::Instant;
 use zoo_runtime::tls::certificate::Certificate;
 use zoo_runtime::tls::revocation::{Request, Revocation};
 
-use crate::config::stores;
+use super::stores;
 
 /// How long Java caches a list.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);

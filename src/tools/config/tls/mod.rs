@@ -2,12 +2,15 @@
 //!
 //! Each function takes `by`, the setting that enables TLS on the port. With `None`, it loads nothing.
 
+pub(super) mod builder;
+pub(super) mod client;
 mod handshake;
 mod keys;
 mod lists;
 mod reload;
 mod source;
 mod store;
+mod stores;
 
 use std::sync::Arc;
 

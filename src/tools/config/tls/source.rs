@@ -10,9 +10,9 @@ use zoo_runtime::tls::trust::{Peers, Trust, Trusted, own_problem};
 use zoo_runtime::tls::{Acceptor, ClientAuth, Connector, HostNames, Keys, Names, Protocol, TlsError};
 
 use super::store::StoreSettings;
+use super::stores::{self, Purpose};
 use crate::config::error::ConfigError;
 use crate::config::settings::Setting;
-use crate::config::stores::{self, Purpose};
 
 /// A kind of TLS port.
 #[derive(Clone, Copy)]

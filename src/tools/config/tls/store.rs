@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use super::stores::{self, Purpose, Store, StoreType};
 use crate::config::error::ConfigError;
 use crate::config::key::Key;
 use crate::config::settings::{Setting, Settings};
-use crate::config::stores::{self, Purpose, Store, StoreType};
 
 /// The keys of a store.
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ impl StoreSettings {
         self.location.iter().chain(&self.password_path).map(|setting| Path::new(&setting.value))
     }
 
-    pub(in crate::config) fn load(&self, location: &Setting, purpose: Purpose) -> Result<Store, ConfigError> {
+    pub(super) fn load(&self, location: &Setting, purpose: Purpose) -> Result<Store, ConfigError> {
         let kind =
             StoreType::of(self.kind.as_ref().map(|kind| kind.value.as_str()), &location.value).map_err(|problem| {
                 self.kind.as_ref().unwrap_or(location).refuse(problem, "set the store type: JKS, PEM or PKCS12")

@@ -9,8 +9,8 @@ use zoo_core::tree::{View, Znode};
 use zoo_runtime::client::{Client, CreateMode, Error, ErrorCode, ErrorKind, Op, Stat};
 
 use super::plan::{self, Action, Change, Plan, SMALL_DATA_MAX};
-use crate::cli::copy::{self, BATCH_BYTES_MAX, BATCH_CHANGES_MAX, COUNTING_BYTES, counting, counting_child};
-use crate::cli::progress::ProgressLine;
+use crate::command::copy::{self, BATCH_BYTES_MAX, BATCH_CHANGES_MAX, COUNTING_BYTES, counting, counting_child};
+use crate::command::progress::ProgressLine;
 
 /// How often a write is sent. A change of the leader cuts the connection.
 const TRIES_MAX: usize = 5;

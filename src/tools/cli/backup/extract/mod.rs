@@ -20,10 +20,10 @@ use self::apply::Refusal;
 use self::later::{Later, Mistake};
 use self::plan::{Action, Conflict, Plan, Planner, Reset};
 use super::common::{self, TargetArgs};
-use crate::cli::connect::ConnectArgs;
 use crate::cli::failure::Failure;
-use crate::cli::logging::{print_error, print_text};
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
+use crate::command::connect::ConnectArgs;
+use crate::command::logging::{print_error, print_text};
 use crate::store::Location;
 
 /// A failed run lists at most this many znodes.

@@ -7,8 +7,8 @@ use zoo_core::tree::{View, Znode};
 use zoo_runtime::client::{Acl, AclList, Client, Error, ErrorCode, ErrorKind, Id, Perms, Stat};
 
 use super::later::Later;
-use crate::cli::copy::{counter_of, is_same_acl, is_within};
-use crate::cli::progress::ProgressLine;
+use crate::command::copy::{counter_of, is_same_acl, is_within};
+use crate::command::progress::ProgressLine;
 
 /// The number of digits at the end of a sequential znode's name.
 const SEQUENCE_DIGITS: usize = 10;

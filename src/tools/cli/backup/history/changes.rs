@@ -13,10 +13,10 @@ use zoo_core::tree::{Tree, View};
 use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use crate::cli::backup::common::{operations, utc};
-use crate::cli::copy::is_within;
 use crate::cli::describe;
-use crate::cli::logging::{print_error, print_text};
-use crate::cli::progress::ProgressLine;
+use crate::command::copy::is_within;
+use crate::command::logging::{print_error, print_text};
+use crate::command::progress::ProgressLine;
 
 /// A longer pause ends a run.
 const PAUSE_MAX: Duration = Duration::from_secs(10);

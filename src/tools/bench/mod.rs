@@ -43,14 +43,14 @@ mod worker;
 
 use std::process::ExitCode;
 
-pub(super) use args::BenchArgs;
+pub(crate) use args::BenchArgs;
 
 /// There were errors or wrong answers, or the run failed.
 const EXIT_BAD: u8 = 1;
 /// The command line is wrong.
 const EXIT_USAGE: u8 = 2;
 
-pub(super) fn run(args: &BenchArgs) -> ExitCode {
+pub(crate) fn run(args: &BenchArgs) -> ExitCode {
     let done = match (&args.command, &args.load) {
         (Some(args::BenchCommand::Report(words)), _) => report::run(words),
         (None, Some(load)) => runner::run(load, &args.connect),

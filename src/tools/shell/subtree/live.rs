@@ -6,9 +6,9 @@ use zoo_core::ids::{SessionId, Zxid};
 use zoo_runtime::client::{AclList, Client, Stat};
 
 use super::file::{Subtree, Znode, is_masked, parent};
-use crate::cli::copy::counter_of;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::walk::breadth_first;
+use crate::command::copy::counter_of;
+use crate::shell::failure::Failure;
+use crate::shell::walk::breadth_first;
 
 /// Whether this is the servers' own `/zookeeper`. Below a chroot, that name is an ordinary one.
 pub(super) fn is_system(path: &str, stat: &Stat) -> bool {

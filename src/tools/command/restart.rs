@@ -19,7 +19,7 @@ const ARENA_MAX: &str = "MALLOC_ARENA_MAX";
 const LARGE_SNAPSHOT_DIVISOR: u64 = 8;
 
 /// Starts this program again with `path` as its Kerberos configuration. Returns only on failure, with the problem.
-pub(super) fn with_krb5_conf(path: &Path) -> String {
+pub(crate) fn with_krb5_conf(path: &Path) -> String {
     let error = with_variable(KRB5_CONFIG, path.as_os_str());
     format!("cannot apply java.security.krb5.conf: {error}; set {KRB5_CONFIG}={} instead", path.display())
 }
@@ -29,7 +29,7 @@ pub(super) fn with_krb5_conf(path: &Path) -> String {
 /// Freed memory serves only the threads of its own arena. One thread loads a tree and another overwrites it, so that
 /// data would take its memory twice. An arena also keeps its address space. The price of one arena is that threads
 /// wait for each other more often.
-pub(super) fn with_one_arena_if_tight(data_dir: &Path, address_space: u64, can_repeat: bool) {
+pub(crate) fn with_one_arena_if_tight(data_dir: &Path, address_space: u64, can_repeat: bool) {
     if env::var_os(ARENA_MAX).is_some_and(|arenas| arenas == "1") {
         return;
     }

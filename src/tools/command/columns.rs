@@ -1,7 +1,7 @@
 //! Formats tables and figures for the terminal.
 
 /// One line for each row, with aligned columns.
-pub(super) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
+pub(crate) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let line = |row: &Vec<String>| {
         let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
@@ -11,14 +11,14 @@ pub(super) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
 }
 
 /// Joins lines that hold text from a server. Control characters are replaced, so that it cannot send escape sequences.
-pub(super) fn printable(lines: &[String]) -> String {
+pub(crate) fn printable(lines: &[String]) -> String {
     // The others would reverse the direction of the text.
     let is_unsafe = |own: char| own.is_control() || matches!(own, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     lines.iter().map(|line| line.replace(is_unsafe, "?") + "\n").collect()
 }
 
 /// Adds thousands separators: 1234567 becomes 1,234,567.
-pub(super) fn grouped(number: u64) -> String {
+pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -31,7 +31,7 @@ pub(super) fn grouped(number: u64) -> String {
 }
 
 /// A number of bytes, in a suitable decimal unit.
-pub(super) fn size(bytes: f64) -> String {
+pub(crate) fn size(bytes: f64) -> String {
     let (value, unit) = match bytes {
         ..1e3 => (bytes, "B"),
         ..1e6 => (bytes / 1e3, "kB"),

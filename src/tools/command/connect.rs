@@ -18,61 +18,61 @@ const AUTH_USAGE: &str = "--auth: use digest:USER:PASSWORD, sasl:USER:PASSWORD, 
 /// How to reach a secured server. The properties have the same names as in zkCli.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "TLS and login (CLIENT_JVMFLAGS works as in zkCli)")]
-pub(super) struct ConnectArgs {
+pub(crate) struct ConnectArgs {
     /// Connect with TLS. Implied by --cacert, --cert and --key.
     #[arg(long)]
-    pub(super) tls: bool,
+    pub(crate) tls: bool,
 
     /// PEM file with the trusted CA certificates (default: those that the system trusts).
     #[arg(long, value_name = "FILE")]
-    pub(super) cacert: Option<PathBuf>,
+    pub(crate) cacert: Option<PathBuf>,
 
     /// PEM file with the client's certificate. It must also hold the private key, unless --key is given.
     #[arg(long, value_name = "FILE")]
-    pub(super) cert: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
 
     /// PEM file with the private key.
     #[arg(long, value_name = "FILE")]
-    pub(super) key: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
 
     /// Accept a trusted certificate that is for another host name.
     #[arg(long)]
-    pub(super) no_hostname_check: bool,
+    pub(crate) no_hostname_check: bool,
 
     /// Log in with digest:USER:PASSWORD, sasl:USER:PASSWORD, x509 or ip. The variable ZOO_AUTH keeps a password out of the
     /// process list.
     #[arg(long, value_name = "SCHEME[:CREDENTIALS]")]
-    pub(super) auth: Option<String>,
+    pub(crate) auth: Option<String>,
 
     /// Log in with the section Client of this JAAS file, which has a password or a Kerberos principal.
     #[arg(long, value_name = "FILE")]
-    pub(super) jaas: Option<String>,
+    pub(crate) jaas: Option<String>,
 
     /// Log in with the ticket from kinit, to the service zookeeper/HOST.
     #[arg(long, conflicts_with = "jaas")]
-    pub(super) kerberos: bool,
+    pub(crate) kerberos: bool,
 
     /// The same with another service, or with a whole principal such as zk/_HOST@REALM. With --jaas, it only names the service.
     #[arg(long, value_name = "NAME")]
-    pub(super) kerberos_service: Option<String>,
+    pub(crate) kerberos_service: Option<String>,
 
     /// A properties file in the format of zkCli's -client-configuration, with keys such as zookeeper.client.secure and
     /// zookeeper.ssl.trustStore.location.
     #[arg(long, value_name = "FILE")]
-    pub(super) client_configuration: Option<PathBuf>,
+    pub(crate) client_configuration: Option<PathBuf>,
 
     /// Set one zkCli property, for example zookeeper.ssl.keyStore.password=secret.
     #[arg(short = 'D', value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pub(super) properties: Vec<(String, String)>,
+    pub(crate) properties: Vec<(String, String)>,
 }
 
 /// What a command shows to the servers.
 #[derive(Clone, Default)]
-pub(super) struct Credentials {
+pub(crate) struct Credentials {
     /// `None` for plaintext.
-    pub(super) tls: Option<Connector>,
+    pub(crate) tls: Option<Connector>,
     /// The SASL login, and whether a server without SASL will do.
-    pub(super) sasl: Option<(Sasl, bool)>,
+    pub(crate) sasl: Option<(Sasl, bool)>,
     /// The scheme and the credentials from `--auth`.
     auth: Option<(String, String)>,
     has_certificate: bool,
@@ -87,18 +87,18 @@ impl std::fmt::Debug for Credentials {
 
 impl Credentials {
     /// A client for these servers.
-    pub(super) fn client(&self, servers: &str) -> Builder {
+    pub(crate) fn client(&self, servers: &str) -> Builder {
         let builder = Client::builder(servers).tls(self.tls.clone()).login(self.sasl.clone());
         self.digest().into_iter().fold(builder, |builder, credentials| builder.auth("digest", credentials))
     }
 
     /// `user:password` for the scheme `digest`.
-    pub(super) fn digest(&self) -> Option<&str> {
+    pub(crate) fn digest(&self) -> Option<&str> {
         self.auth.as_ref().filter(|(scheme, _)| scheme == "digest").map(|(_, credentials)| credentials.as_str())
     }
 
     /// The header `Authorization` for an admin port. With `is_needed`, the certificate or the address stands in for a login.
-    pub(super) fn authorization(&self, is_needed: bool) -> Result<Option<String>, String> {
+    pub(crate) fn authorization(&self, is_needed: bool) -> Result<Option<String>, String> {
         let (scheme, credentials) = match (&self.auth, &self.sasl) {
             (Some((scheme, credentials)), _) => (scheme.as_str(), credentials.clone()),
             // DIGEST-MD5 never sends the password, so the operator does not expect it in plaintext.
@@ -117,13 +117,13 @@ impl Credentials {
 
 impl ConnectArgs {
     /// Reads the files. The error describes the problem.
-    pub(super) fn credentials(&self) -> Result<Credentials, String> {
+    pub(crate) fn credentials(&self) -> Result<Credentials, String> {
         self.load(ClientSettings::connector)
     }
 
     /// The address of this machine's own server, and the credentials for it. The kind of its port decides on TLS, and the
     /// server's own stores are the defaults.
-    pub(super) fn for_own(&self, OwnPort { listen, stores }: &OwnPort) -> Result<(HostPort, Credentials), String> {
+    pub(crate) fn for_own(&self, OwnPort { listen, stores }: &OwnPort) -> Result<(HostPort, Credentials), String> {
         let host = match listen.host {
             None => "localhost".to_owned(),
             Some(host) if host.zone == 0 => host.ip.to_string(),

@@ -41,7 +41,7 @@ const UNLIMITED_TARGETS: [&str; 2] = ["server", "import"];
 
 /// The tracing layer that applies the rate limit.
 #[derive(Clone, Default)]
-pub(super) struct LogLimit(Arc<Shared>);
+pub(crate) struct LogLimit(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -74,7 +74,7 @@ struct Summary {
 
 impl LogLimit {
     /// Creates the limiter and starts the thread that logs its summaries.
-    pub(super) fn start() -> io::Result<Self> {
+    pub(crate) fn start() -> io::Result<Self> {
         let limit = Self::default();
         let own = limit.clone();
         thread::Builder::new().name("zoo-log-limit".to_owned()).spawn(move || {
@@ -88,7 +88,7 @@ impl LogLimit {
     }
 
     /// Ends the current rate-limit period, and logs how many lines were suppressed during it.
-    pub(super) fn log_summaries(&self) {
+    pub(crate) fn log_summaries(&self) {
         self.end_period().iter().for_each(Summary::log);
     }
 

@@ -12,7 +12,7 @@ use super::input::{Inbox, Input, exit_code};
 use super::options::Parsed;
 use super::print;
 use super::screen::Form;
-use crate::cli::copy::is_within;
+use crate::command::copy::is_within;
 
 pub(super) fn watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let [path] = parsed.exactly()?;

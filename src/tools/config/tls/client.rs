@@ -9,16 +9,16 @@ use std::path::Path;
 
 use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
 
-use super::key::{Key, key};
-use super::security::NAMES;
-use super::settings::{Setting, Settings};
 use super::stores::{self, Purpose, StoreType};
-use super::tls::{CLIENT, StoreSettings, protocols, suites};
-use super::{ConfigError, ErrorKind, Location, properties};
+use super::{CLIENT, StoreSettings, protocols, suites};
+use crate::config::key::{Key, key};
+use crate::config::security::NAMES;
+use crate::config::settings::{Setting, Settings};
+use crate::config::{ConfigError, ErrorKind, Location, properties};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
 /// only the certificate. Apache ZooKeeper has no such setting.
-pub(super) const PRIVATE_KEY: Key = key("zoo.ssl.privateKey.location");
+pub(in crate::config) const PRIVATE_KEY: Key = key("zoo.ssl.privateKey.location");
 
 const SECURE: Key = key("client.secure").or("false");
 
@@ -33,20 +33,20 @@ const SYSTEM_TRUST: [&str; 4] = [
 
 /// Where a client's settings come from.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ClientSource<'a> {
+pub(in crate::config) struct ClientSource<'a> {
     /// The JVM flags, as one string.
-    pub(super) java_flags: &'a str,
+    pub(in crate::config) java_flags: &'a str,
     /// The path of a settings file in Java's properties format.
-    pub(super) file: Option<&'a Path>,
+    pub(in crate::config) file: Option<&'a Path>,
     /// Key-value pairs from the command line.
-    pub(super) settings: &'a [(String, String)],
+    pub(in crate::config) settings: &'a [(String, String)],
 }
 
 /// Builds the client's TLS connector. Returns `None` unless `client.secure` is set to `true`.
 ///
 /// # Errors
 /// If a file cannot be read or used.
-pub(super) fn connector(settings: &mut Settings) -> Result<Option<Connector>, ConfigError> {
+pub(in crate::config) fn connector(settings: &mut Settings) -> Result<Option<Connector>, ConfigError> {
     let Some(by) = settings.enabled(SECURE) else { return Ok(None) };
     let names = if settings.flag(NAMES) { HostNames::Checked } else { HostNames::Ignored };
     let (keys, trusted) = (keys(settings)?, trusted(settings, &by)?);
@@ -55,7 +55,10 @@ pub(super) fn connector(settings: &mut Settings) -> Result<Option<Connector>, Co
 
 /// Builds the connector for this machine's own server, whose certificate names the machine and not its local address.
 /// The certificate in the server's `key_store` is trusted too, because its trust store may have only the clients' CA.
-pub(super) fn own_connector(settings: &mut Settings, key_store: &[(String, String)]) -> Result<Connector, ConfigError> {
+pub(in crate::config) fn own_connector(
+    settings: &mut Settings,
+    key_store: &[(String, String)],
+) -> Result<Connector, ConfigError> {
     let store =
         StoreSettings::read(&mut read(ClientSource { settings: key_store, ..Default::default() })?, CLIENT.key_store);
     let own = store.location.as_ref().and_then(|location| store.load(location, Purpose::Trust).ok());
@@ -80,7 +83,7 @@ fn refuse(store: &Setting, error: &TlsError) -> ConfigError {
     store.refuse(format!("{}: {error}", store.value), "fix the file, or use another one")
 }
 
-pub(super) fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
+pub(in crate::config) fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for flag in source.java_flags.split_whitespace() {
         if let Some((key, value)) = flag.strip_prefix("-D").and_then(|flag| flag.split_once('=')) {

@@ -31,7 +31,7 @@ const WAITING_BYTES_MAX: usize = 256 << 10;
 const FLUSH_MAX: Duration = Duration::from_millis(200);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
-pub(super) fn start(args: &LogArgs) -> Result<(), String> {
+pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
     check_targets(&args.log_level)?;
     let filter = EnvFilter::builder()
         .parse(&args.log_level)
@@ -71,12 +71,12 @@ static LIMIT: OnceLock<LogLimit> = OnceLock::new();
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Whether all output of the server is JSON, with one object per line.
-pub(super) fn is_json() -> bool {
+pub(crate) fn is_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
 }
 
 /// Formats a JSON line with the standard log fields and additional `fields`.
-pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -> String {
+pub(crate) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -> String {
     let time = iso_time(clock::wall());
     let first = [("timestamp", time.as_str()), ("level", level), ("message", message), ("target", "server")];
     let fields = fields.iter().map(|(name, value)| (*name, value.as_str()));
@@ -87,12 +87,12 @@ pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -
 
 /// Writes to standard error, after all earlier log lines. If the pipe is closed or the disk is full, the text is
 /// dropped; `eprintln!` would panic.
-pub(super) fn print_error(text: impl Display) {
+pub(crate) fn print_error(text: impl Display) {
     print_error_with(text, &[]);
 }
 
 /// Like [`print_error()`], but adds `fields` to the line if the output is JSON.
-pub(super) fn print_error_with(text: impl Display, fields: &[(&str, String)]) {
+pub(crate) fn print_error_with(text: impl Display, fields: &[(&str, String)]) {
     let line = if is_json() {
         let text = text.to_string();
         let message = text.trim();
@@ -105,7 +105,7 @@ pub(super) fn print_error_with(text: impl Display, fields: &[(&str, String)]) {
 
 /// Logs the number of lines that the rate limit has suppressed. Then waits, for a limited time, until all output is
 /// written.
-pub(super) fn flush() {
+pub(crate) fn flush() {
     if let Some(limit) = LIMIT.get() {
         limit.log_summaries();
     }
@@ -200,20 +200,20 @@ impl Write for Line {
 static LOST_OUTPUT: OnceLock<io::Error> = OnceLock::new();
 
 /// Writes to standard output, and adds no newline. An error is only noted, because a closed output must not stop the server.
-pub(super) fn print_text(text: &str) {
+pub(crate) fn print_text(text: &str) {
     let mut out = io::stdout().lock();
     note_output(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
 /// Notes the result of a write to standard output. A reader that has closed its pipe wants no more, so nothing is lost.
-pub(super) fn note_output(result: io::Result<()>) {
+pub(crate) fn note_output(result: io::Result<()>) {
     if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
         _ = LOST_OUTPUT.set(error);
     }
 }
 
 /// Why the command's output is incomplete, if it is.
-pub(super) fn lost_output() -> Option<&'static io::Error> {
+pub(crate) fn lost_output() -> Option<&'static io::Error> {
     LOST_OUTPUT.get()
 }
 

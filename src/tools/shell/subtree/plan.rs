@@ -12,9 +12,9 @@ use zoo_runtime::client::{Acl, AclList, Client, Error, ErrorCode, Id, Perms, Sta
 
 use super::file::{Subtree, Znode, is_masked, parent};
 use super::live::is_system;
-use crate::cli::copy::{counter_of, is_same_acl, is_within};
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::walk::{each, patiently};
+use crate::command::copy::{counter_of, is_same_acl, is_within};
+use crate::shell::failure::Failure;
+use crate::shell::walk::{each, patiently};
 
 /// A failed run lists at most this many conflicts.
 const SHOWN_MAX: usize = 20;

@@ -33,9 +33,9 @@ use super::stages::{self, ServerStages, Stages};
 use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
-use crate::cli::columns::grouped;
-use crate::cli::connect::{ConnectArgs, Credentials};
-use crate::cli::logging::print_text;
+use crate::command::columns::grouped;
+use crate::command::connect::{ConnectArgs, Credentials};
+use crate::command::logging::print_text;
 
 /// The number of file descriptors that this process needs in addition to those of its connections.
 const FILES_SPARE: u64 = 100;

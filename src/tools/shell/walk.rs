@@ -7,7 +7,7 @@ use std::time::Instant;
 use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, Stat};
 
 use super::failure::Failure;
-use crate::cli::progress::ProgressLine;
+use crate::command::progress::ProgressLine;
 
 /// The number of requests in flight. Each needs a thread, because the client blocks.
 const THREADS_MAX: usize = 16;

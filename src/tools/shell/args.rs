@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Command, FromArgMatches};
 use zoo_runtime::client::Builder;
 
-use crate::cli::connect::ConnectArgs;
+use crate::command::connect::ConnectArgs;
 
 /// zkCli's default server.
 const SERVER_DEFAULT: &str = "localhost:2181";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use zoo_runtime::client::{AclList, Builder, Client, CreateMode, Error, ErrorCode, HostPort};
 
-use crate::cli::connect::Credentials;
+use crate::command::connect::Credentials;
 
 /// How long a server may take to answer one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

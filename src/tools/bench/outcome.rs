@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::connection::Op;
 use super::record::Faults;
 use super::stages::{self, ServerStages};
-use crate::cli::columns::{grouped, size};
+use crate::command::columns::{grouped, size};
 
 /// Identifies the format of the JSON result file.
 pub(super) const FORMAT: &str = "zoo-bench-1";

@@ -10,7 +10,7 @@ use hdrhistogram::Histogram;
 
 use super::outcome::{SecondStats, time, us};
 use super::record::{Second, histogram};
-use crate::cli::columns::grouped;
+use crate::command::columns::grouped;
 
 /// Interval between progress lines when standard error is not a terminal.
 const LOG_PERIOD: Duration = Duration::from_secs(10);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use zoo_core::wire::path;
 use zoo_runtime::client::{Acl, AclList, Id};
 
-use crate::cli::shell::print;
+use crate::shell::print;
 
 const VERSION: u32 = 1;
 

@@ -9,13 +9,13 @@ use zoo_runtime::rt::process;
 use super::file::{Subtree, Znode};
 use super::plan::{Existing, Live, Plan, Planner, Update};
 use super::read_file;
-use crate::cli::copy::{self, BATCH_BYTES_MAX, BATCH_CHANGES_MAX, is_same_acl};
-use crate::cli::progress::ProgressLine;
-use crate::cli::shell::answer::Answer;
-use crate::cli::shell::context::Context;
-use crate::cli::shell::failure::Failure;
-use crate::cli::shell::options::Parsed;
-use crate::cli::shell::walk::{create_parents, each, in_parallel, is_lost, patiently};
+use crate::command::copy::{self, BATCH_BYTES_MAX, BATCH_CHANGES_MAX, is_same_acl};
+use crate::command::progress::ProgressLine;
+use crate::shell::answer::Answer;
+use crate::shell::context::Context;
+use crate::shell::failure::Failure;
+use crate::shell::options::Parsed;
+use crate::shell::walk::{create_parents, each, in_parallel, is_lost, patiently};
 
 /// The bytes of a `create` in a `multi`, without its path, data and ACL.
 const CREATE_BYTES: usize = 21;
@@ -23,7 +23,7 @@ const CREATE_BYTES: usize = 21;
 const REPEAT: &str = "A part may be written. Remove the cause, and run the command again. If you may not read all of \
                       the new znodes, add --only-missing then.";
 
-pub(in crate::cli::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+pub(in crate::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let ([name, top], client) = (parsed.exactly()?, context.client);
     let existing = match (parsed.has("overwrite"), parsed.has("only-missing")) {
         (true, true) => return Err("--overwrite cannot be combined with --only-missing".into()),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::connection::Op;
 use super::keys::Distribution;
-use crate::cli::connect::ConnectArgs;
+use crate::command::connect::ConnectArgs;
 
 const AFTER_HELP: &str = "\
 A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time

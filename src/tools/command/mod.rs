@@ -1,0 +1,11 @@
+//! What the commands share: the options to connect, logging, progress, tables, and the rules for copying znodes.
+
+pub(crate) mod columns;
+pub(crate) mod connect;
+pub(crate) mod copy;
+pub(crate) mod log_args;
+mod log_limit;
+pub(crate) mod logging;
+pub(crate) mod progress;
+pub(crate) mod restart;
+pub(crate) mod setting;
