@@ -340,12 +340,9 @@ pub(super) fn overwrite_marked(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(
     Copies::read_any(disk)?.0.write_both(disk, epochs, [1, 0])
 }
 
-/// Whether both epoch files claim a format version that only a later release knows.
-pub(super) fn are_of_later_release(disk: &mut dyn Disk) -> bool {
-    COPY_NAMES.into_iter().all(|name| {
-        let start = read_range(disk, name, 0, ACCEPTED).unwrap_or_default();
-        start.len() == ACCEPTED && start.starts_with(MAGIC_WORD) && get_u32(&start, 8) > VERSION
-    })
+/// Whether this is the intact epoch file of a later release.
+pub(super) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
+    block.starts_with(MAGIC_WORD) && get_u32(block, 8) > VERSION && get_u32(block, CRC) == block_crc(block)
 }
 
 /// Syncs the epoch files without changing them. Call this after [`read`] if the disk is too full to rewrite the files.

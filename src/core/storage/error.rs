@@ -42,6 +42,12 @@ pub enum StorageError {
         /// What was found and what was expected.
         what: String,
     },
+    /// The file is intact, but this release does not know its format. No file was changed.
+    #[error("{file} has the format of a later release")]
+    Later {
+        /// File name within the data directory.
+        file: String,
+    },
     /// A transaction in the log cannot be applied to the state that the earlier transactions produced.
     #[error("{file}: transaction {zxid} at offset {offset} cannot be applied: {what}")]
     Unusable {
@@ -70,6 +76,7 @@ impl StorageError {
             | Self::Damaged { file, .. }
             | Self::Missing { file, .. }
             | Self::Foreign { file, .. }
+            | Self::Later { file }
             | Self::Unusable { file, .. } => file,
         }
     }

@@ -11,6 +11,7 @@
 //! | [`image`] | encoding of snapshot records |
 //! | [`startup`] | decides which data a server starts with |
 //! | [`intent`] | the record of an unfinished import, discard, restore or `recover` |
+//! | [`later`] | recognizes the files of a later release |
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
 //! | [`salvage`] | after a failed recovery: sets the damaged files aside, or repairs them from another copy |
 //! | [`damaged`] | the names under which damaged files are kept |
@@ -37,6 +38,7 @@ pub mod epochs;
 pub mod error;
 pub mod image;
 pub mod intent;
+pub mod later;
 pub mod log;
 mod placement;
 pub mod recovery;

@@ -4,6 +4,7 @@
 use super::damaged::is_damaged;
 use super::disk::{Disk, DiskError, FileEntry};
 use super::error::StorageError;
+use super::later;
 use super::log::{LogIndex, segment_sequence};
 use super::placement::is_beside_snapshots;
 use super::snapshot::SnapshotReader;
@@ -51,6 +52,8 @@ pub struct PurgePlan {
 /// # Errors
 /// If a folder cannot be read, or the log does not reach back to the newest usable snapshot.
 pub fn plan_purge(snapshots: &mut dyn Disk, log: &mut dyn Disk, retained: usize) -> Result<PurgePlan, StorageError> {
+    later::refuse(snapshots)?;
+    later::refuse(log)?;
     let mut files = snapshots.list()?;
     files.retain(|file| snapshot_zxid(&file.name).is_some() || is_damaged(&file.name));
     files.retain(|file| is_beside_snapshots(&file.name));

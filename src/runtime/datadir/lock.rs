@@ -10,7 +10,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::startup::{Refusal, Role, Survey};
 use zoo_core::storage::timeline::Limits;
-use zoo_core::storage::{core, recovery, salvage};
+use zoo_core::storage::{core, later, recovery, salvage};
 
 use super::error::{Error, cannot_be};
 use super::layout::{FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
@@ -78,15 +78,21 @@ impl DataDir {
     /// Creates the folders if necessary, and locks them.
     ///
     /// # Errors
-    /// If another process uses them, or they cannot be created.
+    /// If another process uses them, they cannot be created, or a later release has written their files.
     pub fn lock(&self) -> Result<Locked<'_>, Error> {
         if let Some(missing) = self.layout.parents().into_iter().find(|it| !self.rules.creates_folders && !it.is_dir())
         {
             return Err(Error::NoFolder(missing.to_owned()));
         }
+        self.refuse_later()?;
         let mut locked = Locked { dir: self, locks: Vec::new() };
         locked.lock_folders()?;
         Ok(locked)
+    }
+
+    fn refuse_later(&self) -> Result<(), Error> {
+        let mut folders = self.layout.own().into_iter();
+        Ok(folders.try_for_each(|folder| later::refuse(&mut ReadOnlyFolder::uncached(folder)))?)
     }
 
     /// Locks a directory whose data a command wants to use. Creates nothing if there is none.

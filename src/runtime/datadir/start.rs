@@ -129,6 +129,7 @@ impl Locked<'_> {
         while let Ok(answer) = answer.recv_timeout(deadline.since(clock::now())) {
             match answer {
                 Ok(timelines) if !timelines.is_empty() => return Ok(true),
+                Err(ArchiveError::Later(_)) => return Ok(true),
                 Ok(_) | Err(ArchiveError::NoArchive(_)) => {
                     if has_archived {
                         tracing::warn!(

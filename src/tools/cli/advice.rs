@@ -24,6 +24,10 @@ use super::{EXIT_ADMIN_PORT, EXIT_DATA, EXIT_FAILED};
 use crate::config::Config;
 use crate::http::{self, Interface};
 
+/// The advice for [`StorageError::Later`].
+pub(super) const LATER: &str =
+    "use the release that wrote it; nothing was changed. To downgrade, see \"Go back\" in the upgrade guide";
+
 /// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     match error {
@@ -264,6 +268,7 @@ fn storage(error: &StorageError, config: &Config) -> String {
     match error {
         StorageError::Disk(DiskError::Full { .. }) => return "free up disk space".to_owned(),
         StorageError::Disk(_) => return "check the kernel log (dmesg) for disk errors".to_owned(),
+        StorageError::Later { .. } => return LATER.to_owned(),
         _ => {}
     }
     let (log, snapshots) = (config.folders.data_log_dir.display(), config.folders.data_dir.display());

@@ -7,11 +7,13 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
+use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::FileEntry;
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
+use super::advice::LATER;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::command::logging::print_text;
@@ -68,7 +70,10 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     let folder_of = |name: &str| if is_beside_snapshots(name) { &snapshots } else { &log };
     let plan = plan_purge(&mut ReadOnlyFolder::new(&snapshots), &mut ReadOnlyFolder::new(&log), args.keep as usize)
         .map_err(|error| {
-            let advice = "nothing was removed; run this as the server's user, and check with `zoo-server log verify`";
+            let advice = match error {
+                StorageError::Later { .. } => LATER,
+                _ => "nothing was removed; run this as the server's user, and check with `zoo-server log verify`",
+            };
             Failure::new(EXIT_DATA, &error, Some(&folder_of(error.file()).display()), Some(advice))
         })?;
 

@@ -41,6 +41,11 @@ const STAMPS_CRC: usize = 88;
 /// A stamp covers this many bytes at the end of a snapshot, where its checksums are.
 const STAMPED_LEN: usize = 64;
 
+/// Whether this is the intact file of a later release.
+pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
+    block.starts_with(MAGIC) && get_u32(block, 8) > VERSION && get_u32(block, CRC) == crc32fast::hash(&block[..CRC])
+}
+
 /// A summary of Apache's folder. The summary changes when Apache writes to the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FolderSummary {

@@ -2,6 +2,7 @@
 
 use thiserror::Error;
 
+use super::format::LATER;
 use super::store::StoreError;
 use crate::ids::Zxid;
 use crate::storage::error::StorageError;
@@ -26,6 +27,9 @@ pub enum ArchiveError {
         /// A description of the problem.
         what: String,
     },
+    /// An object is intact, but this release does not know its format. That is no damage, so nothing skips or replaces it.
+    #[error("{0} has the format of a later release")]
+    Later(String),
     /// Another object shows that this one must exist.
     #[error("{object} is missing")]
     Missing {
@@ -63,8 +67,12 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// The error for an object that a decoder has rejected.
     pub(super) fn damaged(object: &str, what: impl ToString) -> Self {
-        Self::Damaged { object: object.to_owned(), what: what.to_string() }
+        match what.to_string() {
+            what if what == LATER => Self::Later(object.to_owned()),
+            what => Self::Damaged { object: object.to_owned(), what },
+        }
     }
 
     /// Whether an object is damaged or missing, so that trying again does not help.
@@ -79,6 +87,7 @@ impl ArchiveError {
             Self::Source(_) => "the server's own files cannot be read",
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
+            Self::Later(_) => "a later release has written the archive",
             Self::Vanished(_) => "the archive has lost its history",
             Self::Lost(_) => "the archive no longer restores the newest state",
             Self::OutOfReach(_) | Self::UnclearTime(_) | Self::Ambiguous(..) => "the archive does not cover the target",
@@ -101,6 +110,7 @@ impl ArchiveError {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
                  restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
             }
+            Self::Later(_) => "use the release that wrote it; after a downgrade, give the servers a new store",
             Self::Lost(_) | Self::Vanished(_) => {
                 "the servers archive their present data again; check that the store is mounted, and that nothing else \
                  removes its objects. `zoo-server backup list` shows what can be restored"

@@ -38,6 +38,8 @@ use crate::wire::txn::TxnHeader;
 
 pub(super) const MARKER_NAME: &str = "archive.json";
 pub(super) const MARKER: &[u8] = b"{\"archive\": \"zoo-server\", \"format\": 1}\n";
+/// What a decoder says about an intact object of an unknown version or kind.
+pub(super) const LATER: &str = "it has the format of a later release";
 
 const MAGIC_WORD: &[u8; 8] = b"zooarchv";
 const FORMAT_VERSION: u32 = 1;
@@ -53,6 +55,12 @@ pub(super) const HEADER_LEN: usize = 100;
 const RECORD_HEADER_LEN: usize = 12;
 /// Snappy cannot compress better than this. The limit keeps a small hostile object from allocating gigabytes.
 const RATIO_MAX: usize = 22;
+
+/// Whether this begins like [`MARKER`], but names a higher format version.
+pub(super) fn is_later_marker(marker: &[u8]) -> bool {
+    let rest = marker.strip_prefix(&MARKER[..MARKER.len() - b"1}\n".len()]).unwrap_or_default();
+    matches!(rest, [b'2'..=b'9', ..] | [b'1', b'0'..=b'9', ..])
+}
 
 pub(super) fn start_name(timeline: u32) -> String {
     format!("timeline.{timeline}")
@@ -158,8 +166,7 @@ fn header(object: &[u8]) -> Result<Header, &'static str> {
     }
     let kinds = [Kind::Start, Kind::Records, Kind::Gap, Kind::Manifest, Kind::Part];
     let kind = kinds.into_iter().find(|kind| *kind as u32 == get_u32(header, KIND));
-    let kind =
-        kind.filter(|_| get_u32(header, VERSION) == FORMAT_VERSION).ok_or("it has the format of a later release")?;
+    let kind = kind.filter(|_| get_u32(header, VERSION) == FORMAT_VERSION).ok_or(LATER)?;
     let fields = std::array::from_fn(|index| get_u64(header, FIELDS + 8 * index));
     Ok(Header { kind, timeline: get_u64(header, TIMELINE), fields, crc })
 }

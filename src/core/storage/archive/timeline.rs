@@ -60,10 +60,10 @@ impl Root {
 }
 
 pub(super) fn check_marker(store: &dyn Store) -> Result<(), ArchiveError> {
-    if read(store, MARKER_NAME, MARKER.len() + 1)? == MARKER {
-        Ok(())
-    } else {
-        Err(ArchiveError::damaged(MARKER_NAME, "it has another content, or the format of a later release"))
+    match read(store, MARKER_NAME, MARKER.len() + 1)? {
+        marker if marker == MARKER => Ok(()),
+        marker if format::is_later_marker(&marker) => Err(ArchiveError::Later(MARKER_NAME.to_owned())),
+        _ => Err(ArchiveError::damaged(MARKER_NAME, "it has another content")),
     }
 }
 

@@ -104,6 +104,14 @@ pub const FORMAT_VERSION: u32 = 1;
 /// The problem of an intact file that a later release has written.
 pub(in crate::storage) const UNSUPPORTED_VERSION: &str = "unsupported format version";
 
+/// Whether this is the intact segment header of a later release.
+pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
+    use segment_field::{CRC, VERSION};
+    block.starts_with(SEGMENT_MAGIC)
+        && get_u32(block, VERSION) > FORMAT_VERSION
+        && get_u32(block, CRC) == crc32fast::hash(&block[..CRC])
+}
+
 /// Field offsets in a segment header.
 pub mod segment_field {
     /// The magic bytes that identify the file as a segment.

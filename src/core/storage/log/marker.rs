@@ -57,6 +57,13 @@ const BIRTH_CRC: usize = CREATED + 8;
 const LEN: usize = BIRTH_CRC + 4;
 const _: () = assert!(LEN == 84 && LEN <= super::format::SECTOR_LEN);
 
+/// Whether this is the intact marker of a later release.
+pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
+    block.starts_with(MAGIC_WORD)
+        && get_u32(block, VERSION) > FORMAT_VERSION
+        && get_u32(block, CRC) == crc32fast::hash(&block[..CRC])
+}
+
 /// A marker states that the log is durable up to a certain position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {

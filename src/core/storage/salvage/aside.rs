@@ -64,10 +64,10 @@ pub fn note_lost_log(disk: &mut dyn Disk) -> Result<(), StorageError> {
 pub(super) fn is_damage(disk: &mut dyn Disk, error: &StorageError) -> Result<bool, StorageError> {
     let may_be_damage = match error {
         StorageError::Disk(error) => matches!(error, DiskError::Failed { operation: "read", .. }),
-        StorageError::Damaged { what, .. } => what != UNSUPPORTED_VERSION && !epochs::are_of_later_release(disk),
+        StorageError::Damaged { what, .. } => what != UNSUPPORTED_VERSION,
         StorageError::Foreign { file, .. } => !epochs::is_epoch_file(file),
         StorageError::Missing { .. } => true,
-        StorageError::Unusable { .. } => false,
+        StorageError::Later { .. } | StorageError::Unusable { .. } => false,
     };
     Ok(may_be_damage && (is_pending(disk) || Remains::read(disk, "")?.is_one_server != Some(false)))
 }

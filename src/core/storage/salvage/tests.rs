@@ -175,19 +175,17 @@ fn the_operator_decides_if_the_cause_is_no_damage_or_nobody_else_has_the_data() 
     let mixed = own.into_iter().filter(|it| is_beside_snapshots(&it.0));
     let mixed = SimDisk::with_files(mixed.chain(foreign.into_iter().filter(|it| !is_beside_snapshots(&it.0))));
     mixed.lose(&segment_name(1));
-    let (later_log, later_epochs) = (member(1, 4000), member(1, 4000));
+    let later_log = member(1, 4000);
     later_log.damage(&segment_name(4), |bytes| {
         put_u32(bytes, segment_field::VERSION, 2);
         let crc = crc32fast::hash(&bytes[..segment_field::CRC]);
         put_u32(bytes, segment_field::CRC, crc);
     });
-    COPY_NAMES.iter().for_each(|name| later_epochs.damage(name, |bytes| put_u32(bytes, 8, 99)));
     for (case, disk) in [
         ("diverged", with_epochs(Epochs { trust: Trust::Diverged, ..joined() })),
         ("never a member", with_epochs(Epochs::default())),
         ("another server's log", mixed),
         ("a later release's log", later_log),
-        ("a later release's epochs", later_epochs),
     ] {
         assert_eq!(remedy_for(&disk), Remedy::AskOperator, "{case}");
     }

@@ -80,6 +80,14 @@ pub const FRAME_LEN_MAX: usize = 1 << 30;
 
 const _: () = assert!(field::PAYLOAD == 56 && field::PAYLOAD + INFO_LEN <= BLOCK_LEN);
 
+/// Whether this is the intact header frame of a later release.
+pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
+    block.starts_with(MAGIC_WORD)
+        && get_u32(block, field::KIND) == FrameKind::Header as u32
+        && get_u32(block, field::PAYLOAD) > FORMAT_VERSION
+        && get_u32(block, field::CRC) == crc32fast::hash(&block[field::LOG_ID..])
+}
+
 /// Returns the file name of the snapshot that holds the tree at `zxid`.
 pub fn snapshot_name(zxid: Zxid) -> String {
     format!("snapshot.{:016x}", zxid.0)

@@ -4,12 +4,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use zoo_core::storage::{DurableTree, DurableTreeOptions, OperationError};
+use zoo_core::storage::{DurableTree, DurableTreeOptions, OperationError, later};
 use zoo_core::wire::stat::Stat;
 
 use super::RECORD_LEN_MAX;
 use super::error::{Error, ErrorKind, StartError};
 use crate::datadir;
+use crate::rt::read_only::ReadOnlyFolder;
 use crate::rt::ring::{self, Ring};
 use crate::rt::{clock, process};
 
@@ -55,10 +56,11 @@ impl Storage {
     ///
     /// # Errors
     /// [`ErrorKind::Start`] if the directory is unusable or in use.
-    /// [`ErrorKind::Storage`] if acknowledged data is missing or corrupted.
+    /// [`ErrorKind::Storage`] if acknowledged data is missing or corrupted, or a later release has written it.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
         let directory = directory.as_ref();
         let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
+        later::refuse(&mut ReadOnlyFolder::uncached(directory)).map_err(|error| failed(ErrorKind::Storage(error)))?;
         let ring = Ring::open(directory, &ring::Options::default());
         let ring = ring.map_err(|error| failed(StartError::new(datadir::Error::Open(error).into()).into()))?;
         let mut options = DurableTreeOptions::new(process::random());
