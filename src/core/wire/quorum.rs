@@ -97,8 +97,8 @@ packet_types! {
     ACKEPOCH = 18;
     /// Leader to observer: a committed configuration to activate.
     INFORMANDACTIVATE = 19;
-    /// Leader to follower: asks whether it could lead. The answer has the same type, with the zxid 1 for yes and 0 for
-    /// no. This type and the next two need [`Capabilities::TRANSFER`].
+    /// Leader to follower: asks whether it could lead. The answer has the same type. Its zxid is 0 for no, or else 1
+    /// plus the follower's number of connections. This type and the next two need [`Capabilities::TRANSFER`].
     CANVASS = 100;
     /// Leader to learner: the term is over. The zxid is the id of the next leader.
     SUCCESSOR = 101;
