@@ -32,7 +32,7 @@ def test_control(package, root):
 
     assert field("Version") == run(zoo_binary(), "--version").split()[1].replace("-", "~")
     assert field("Architecture") == run("dpkg", "--print-architecture").strip()
-    assert re.fullmatch(r"adduser, libc6 \(>= [\d.]+\), libgcc-s1 \(>= [\d.]+\)", field("Depends")), field("Depends")
+    assert re.fullmatch(r"passwd, libc6 \(>= [\d.]+\), libgcc-s1 \(>= [\d.]+\)", field("Depends")), field("Depends")
     assert field("Recommends") == "libgssapi-krb5-2"
     assert (root / "DEBIAN/conffiles").read_text().split() == ["/etc/default/zoo-server", "/etc/zoo-server/zoo.cfg"]
     for line in run("dpkg-deb", "--contents", package).splitlines():
