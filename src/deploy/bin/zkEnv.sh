@@ -18,6 +18,9 @@ require_config() {
     [[ -f $ZOOCFG && -r $ZOOCFG ]] || fail "cannot read $ZOOCFG; name its directory with --config DIR or ZOOCFGDIR"
 }
 
+# In a release's archive, the server is next to the scripts.
+[[ ! -x $ZOOBINDIR/zoo-server ]] || PATH=$ZOOBINDIR:$PATH
+
 if [[ $1 == --config ]]; then
     [[ -d $2 ]] || fail "--config needs the directory that contains zoo.cfg"
     ZOOCFGDIR=$2
@@ -25,7 +28,7 @@ if [[ $1 == --config ]]; then
 elif [[ -z $ZOOCFGDIR && -d $ZOOBINDIR/../conf ]]; then
     ZOOCFGDIR=${ZOOBINDIR%/*}/conf
 elif [[ -z $ZOOCFGDIR && -r /etc/default/zoo-server ]]; then
-    # Use the same configuration as the Debian package's service.
+    # Use the same configuration as the package's service.
     ZOOCFGDIR=$(sed -n -E "s/^ZOOCFGDIR=[\"']?([^\"']*).*/\1/p" /etc/default/zoo-server | tail -n 1)
 fi
 ZOOCFGDIR=${ZOOCFGDIR:-/etc/zoo-server}

@@ -7,6 +7,7 @@ ARG BUILD_IMAGE=rust:1.95-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 # To skip this stage, add `--build-context build=DIRECTORY`, with a directory that contains zoo-server.
+# src/deploy/release does so, and adds the licenses of the linked crates there, as zoo-server.*.
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
@@ -20,10 +21,11 @@ COPY src/deploy/bin/ bin/
 COPY src/deploy/container/docker-entrypoint.sh container/
 COPY src/deploy/container/entrypoint/ container/entrypoint/
 COPY src/deploy/container/tools/ container/tools/
-COPY --from=build /zoo-server /tree/bin/zoo-server
-RUN find . -type f -exec sed -i 's/\r$//' {} + \
+COPY --from=build /zoo-server* ./
+RUN install -D zoo-server /tree/bin/zoo-server && rm zoo-server \
+    && find . -type f -exec sed -i 's/\r$//' {} + \
     && chmod -R u=rwx,go=rx,a-s /tree \
-    && chmod 644 LICENSE bin/zkEnv.sh container/entrypoint/*
+    && find . -maxdepth 1 -type f -exec chmod 644 bin/zkEnv.sh container/entrypoint/* {} +
 
 FROM ${RUNTIME_IMAGE}
 

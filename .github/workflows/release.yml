@@ -1,0 +1,27 @@
+# Builds the artifacts of a release, and attaches them to this run. It publishes nothing.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    # This image has Rust, Python and Helm.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: src/deploy/release --install-tools
+      - uses: actions/upload-artifact@v4
+        with:
+          name: zoo-server
+          path: target/dist
+          if-no-files-found: error
+          compression-level: 0

@@ -1,0 +1,1 @@
+"""The parts of the command src/deploy/release."""
