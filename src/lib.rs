@@ -25,8 +25,8 @@
 //! zoo_server = { path = "../zoo_server" }
 //! ```
 //!
-//! With glibc 2.43 or later, glommio compiles only if `C_INCLUDE_PATH` names the checkout's `.cargo/include`. Builds inside
-//! the checkout set this variable themselves.
+//! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`; see [`guide::installing`]. Builds
+//! inside the checkout do not need this variable.
 //!
 //! | To | Use |
 //! |---|---|

@@ -38,6 +38,10 @@ pub mod deployment {}
 pub mod ensembles {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("installing.md")]
+pub mod installing {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("migrating.md")]
 pub mod migrating {}
 
