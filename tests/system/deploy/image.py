@@ -6,6 +6,7 @@ The image gets the binary in ZOO_SERVER, unless `compiles` is set. mmdebstrap ma
 Debian mirror. They and the build's layers are kept in the test environment, so only the first build takes minutes.
 """
 
+import contextlib
 import fcntl
 import tempfile
 from pathlib import Path
@@ -15,6 +16,7 @@ from tests.system.deploy.sandbox import bootstrap_debian, install_debian, run
 from tests.system.lib.servers import zoo_binary
 
 NAME = "localhost/zoo-server:test"
+BASE = "localhost/debian:1"
 STORE = Path(TEST_ENV, "images").resolve()
 
 
@@ -68,16 +70,29 @@ def remove_old_images():
     buildah("rmi", "--prune")
 
 
+@contextlib.contextmanager
+def locked_store():
+    install_debian("buildah", "binutils")
+    STORE.mkdir(parents=True, exist_ok=True)
+    with open(STORE / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+def export_base(file):
+    """Writes the base image to `file`, and returns its name for another store."""
+    with locked_store():
+        buildah("push", debian_image(BASE), f"oci-archive:{file}:{BASE}")
+    return f"oci-archive:{file}"
+
+
 def build(compiles=False, source=ROOT):
     """Returns the path of an archive with the image NAME. `source` is the clone to build from. Needs root."""
-    install_debian("buildah", "binutils")
     archive = Path(source, "target", "test-images", "compiled.tar" if compiles else "zoo-server.tar")
     archive.parent.mkdir(parents=True, exist_ok=True)
-    STORE.mkdir(parents=True, exist_ok=True)
-    with open(STORE / "lock", "w") as lock, tempfile.TemporaryDirectory(dir=STORE) as folder:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked_store(), tempfile.TemporaryDirectory(dir=STORE) as folder:
         options = (compiler if compiles else given_binary)(Path(folder))
-        options.append(f"--build-arg=RUNTIME_IMAGE={debian_image('localhost/debian:1')}")
+        options.append(f"--build-arg=RUNTIME_IMAGE={debian_image(BASE)}")
         buildah("build", "--isolation=chroot", "--format=docker", "--layers", "--pull-never", *options,
                 "-t", NAME, "-f", f"{source}/src/deploy/container/Dockerfile", source)
         # Another test may be reading the old archive.

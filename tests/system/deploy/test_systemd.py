@@ -3,7 +3,6 @@
 Each test boots a new machine. The first run makes their Debian system from this machine's mirror, which takes minutes.
 """
 
-import os
 import re
 import shutil
 from pathlib import Path
@@ -12,13 +11,13 @@ import pytest
 
 from tests.system import ROOT
 from tests.system.deploy import package
+from tests.system.deploy.machine import booted, make_system
 from tests.system.deploy.marks import SANDBOXED
-from tests.system.deploy.sandbox import Sandbox, bootstrap_debian, install_debian, read, run
+from tests.system.deploy.sandbox import install_debian, read, run
 from tests.system.lib.servers import zoo_binary
 
 pytestmark = SANDBOXED
 
-SYSTEM = Path(ROOT, "target", "test-tools", "systemd")
 PACKAGES = Path(ROOT, "target", "test-images", "debian")
 OLD, NEW = "/packages/zoo-server_0.0.1_*.deb", "/packages/zoo-server_0.0.2_*.deb"
 # The package zookeeper depends on a Java with graphics, which only its browser needs.
@@ -29,93 +28,20 @@ EXPOSURE_MAX = 2.0
 
 @pytest.fixture(scope="module")
 def packages():
-    install_debian("debhelper", "build-essential", "lintian", "systemd-container", "procps", "zsh", "fish")
+    install_debian("debhelper", "build-essential", "lintian", "zsh", "fish")
     shutil.rmtree(PACKAGES, ignore_errors=True)
     for version in ("0.0.1", "0.0.2"):
         package.build(PACKAGES, "--version", version)
     return PACKAGES
 
 
-def make_system():
-    if not SYSTEM.exists():
-        new = SYSTEM.with_suffix(".new")
-        shutil.rmtree(new, ignore_errors=True)
-        new.parent.mkdir(parents=True, exist_ok=True)
-        bootstrap_debian(
-            new, "--dpkgopt=force-unsafe-io",
-            "--include=systemd,systemd-sysv,dbus,procps,adduser,default-jre-headless,libzookeeper-java",
-            '--customize-hook=chroot "$1" env -C /root apt-get download zookeeper zookeeperd',
-        )
-        new.rename(SYSTEM)
-
-
-class Machine:
-    """A Debian system that has booted. Its changes are private."""
-
-    def __init__(self, box):
-        self.box = box
-        for name in ("upper", "work", "root"):
-            os.mkdir(box.path(name))
-        layers = f"lowerdir={SYSTEM},upperdir={box.path('upper')},workdir={box.path('work')}"
-        box.run("mount", "-t", "overlay", "-o", layers, "overlay", box.path("root"))
-        box.run("cp", "/etc/hosts", box.path("root", "etc"))
-        self.boot()
-
-    def boot(self):
-        self.nspawn = self.box.spawn(
-            "systemd-nspawn", "--quiet", "--boot", "--directory", self.box.path("root"), f"--bind-ro={PACKAGES}:/packages",
-            "--register=no", "--keep-unit", "--console=pipe", "--link-journal=no", "--resolv-conf=off",
-            "--system-call-filter=io_uring_setup io_uring_enter io_uring_register", log="nspawn.log",
-        )
-
-        def has_booted():
-            assert self.nspawn.poll() is None, read(self.box.path("nspawn.log"))
-            self.pid = self.box.attempt("pgrep", "--exact", "--oldest", "systemd").stdout.strip()
-            return self.pid and self.attempt("systemctl is-system-running").stdout.strip() in ("running", "degraded")
-        self.box.wait_for("systemd", has_booted)
-
-    def reboot(self):
-        self.attempt("systemctl poweroff")
-        self.nspawn.wait(120)
-        self.boot()
-
-    def _enter(self, script):
-        return "nsenter", "--all", "--target", self.pid, "env", "-i", "-C/", "PATH=/usr/sbin:/usr/bin", "bash", "-ec", script
-
-    def attempt(self, script):
-        return self.box.attempt(*self._enter(script))
-
-    def run(self, script):
-        return self.box.run(*self._enter(script)).strip()
-
-    def show(self, name):
-        return self.run(f"systemctl show --value --property {name} zoo-server")
-
-    def wait_until(self, name, value):
-        self.box.wait_for(f"{name}={value}", lambda: self.show(name) == value)
-
-    def shell(self, command):
-        return self.run(f"zoo-server shell -q -waitforconnection -timeout 120000 {command}")
-
-    def is_apache_serving(self):
-        answer = self.attempt("exec 3<>/dev/tcp/127.0.0.1/2181; printf srvr >&3; timeout 5 cat <&3").stdout
-        return "Mode: standalone" in answer and "zoo-server" not in answer
-
-    def override(self, *lines):
-        """Does what `systemctl edit zoo-server` does."""
-        self.run(f"""mkdir -p /etc/systemd/system/zoo-server.service.d
-            printf '%s\\n' '[Service]' {" ".join(lines)} >/etc/systemd/system/zoo-server.service.d/override.conf
-            systemctl daemon-reload""")
-
-
 @pytest.fixture
 def m(packages):
     """A new machine."""
-    make_system()
-    with Sandbox() as box:
-        machine = Machine(box)
+    system = make_system("systemd", "--include=adduser,default-jre-headless,libzookeeper-java",
+                         '--customize-hook=chroot "$1" env -C /root apt-get download zookeeper zookeeperd')
+    with booted(system, packages) as machine:
         yield machine
-        print(machine.attempt("journalctl --no-pager --lines 60 --unit zoo-server --unit zookeeper").stdout)
 
 
 def test_life_cycle(m):

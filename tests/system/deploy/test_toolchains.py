@@ -1,6 +1,6 @@
-"""Builds the server for systems other than this machine. Needs root and Debian.
+"""Compiles the dependencies for a system that is newer than this machine. Needs root and Debian.
 
-The headers and the compiler are only unpacked, into target/toolchains.
+The headers are only unpacked, into target/toolchains.
 """
 
 import os
@@ -11,15 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.system import ROOT
+from tests.system.deploy import dist
 from tests.system.deploy.marks import INSTALLS
-from tests.system.deploy.sandbox import install_debian, run
-from tests.system.lib.client import Client
-from tests.system.lib.servers import Server
+from tests.system.deploy.sandbox import Failed, run
 
 pytestmark = [*INSTALLS, pytest.mark.cargo]
 
 FOLDER = Path(ROOT, "target", "toolchains")
-AARCH64 = "aarch64-unknown-linux-gnu"
 
 
 def unpack(root, packages, *apt_options):
@@ -40,7 +38,7 @@ def unpack(root, packages, *apt_options):
 
 
 def test_newest_headers():
-    """The C code of the dependencies compiles with the headers of Debian unstable."""
+    """The C code compiles with the headers of Debian unstable: in the repository, and elsewhere with the guide's variable."""
     mirror = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()[0]
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "sid.list").write_text(f"deb {mirror} sid main\n")
@@ -49,44 +47,15 @@ def test_newest_headers():
     # The kernel's headers are links into usr/lib, so the copy must follow them.
     if not (include := root / "include").exists():
         run("cp", "--recursive", "--dereference", root / "usr/include", include)
-    check = f"mount --bind {shlex.quote(str(include))} /usr/include && cargo check -p glommio -p ring"
-    environment = os.environ | {"CARGO_TARGET_DIR": str(root / "target")}
-    run("unshare", "--mount", "sh", "-c", check, cwd=ROOT, env=environment)
 
+    def check(variable, cwd):
+        cargo = f"{variable} cargo check --locked --manifest-path {shlex.quote(ROOT)}/Cargo.toml -p glommio -p ring"
+        run("unshare", "--mount", "sh", "-c", f"mount --bind {shlex.quote(str(include))} /usr/include && {cargo}",
+            cwd=cwd, env=os.environ | {"CARGO_TARGET_DIR": str(root / "target")})
 
-def aarch64_compiler():
-    """The variables that select a compiler with the standard library for aarch64: the installed one, or Debian's."""
-    if Path(run("rustc", "--print", "target-libdir", "--target", AARCH64).strip()).exists():
-        return {}
-    # `unpack` downloads the newest compiler, and the names of its libraries must be as new.
-    run("apt-get", "update")
-    libraries = run("apt-cache", "depends", "libstd-rust-web-dev").split("Depends: ")[1].split()[0]
-    llvm = next(word for word in run("apt-cache", "depends", libraries).split() if word.startswith("libllvm"))
-    install_debian(llvm)
-    packages = ("rustc-web", libraries, "libstd-rust-web-dev", "libstd-rust-web-dev:arm64")
-    root = unpack(FOLDER / "rustc", packages, "APT::Architectures::=amd64", "APT::Architectures::=arm64")
-    return {"RUSTC": f"{root}/usr/bin/rustc", "RUSTFLAGS": f"--sysroot={root}/usr",
-            "LD_LIBRARY_PATH": f"{root}/usr/lib/x86_64-linux-gnu:{root}/usr/lib"}
-
-
-class Emulated(Server):
-    def command(self):
-        binary = f"{FOLDER}/target/{AARCH64}/debug/zoo-server"
-        return ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu", binary, "run", self.config_file]
-
-
-def test_aarch64():
-    """The server compiles for aarch64, and keeps its data through a crash under emulation."""
-    install_debian("gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user")
-    environment = os.environ | aarch64_compiler() | {
-        "CARGO_TARGET_DIR": f"{FOLDER}/target", "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0",
-        "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": "aarch64-linux-gnu-gcc"}
-    run("cargo", "build", "--locked", "--target", AARCH64, cwd=ROOT, env=environment)
-    with Emulated("zoo") as server:
-        client = Client(server)
-        for number in range(200):
-            assert client.create(f"/{number}", b"%d" % number) == (0, f"/{number}")
-        server.kill()
-        server.start()
-        client = Client(server)
-        assert [client.get(f"/{number}")[1] for number in range(200)] == [b"%d" % number for number in range(200)]
+    check("", ROOT)
+    # cargo reads the folder .cargo only from the working directory and its parents.
+    check(dist.guide_commands("Install with cargo").splitlines()[-1].partition(" cargo ")[0], "/")
+    # If this compiles, the guide's variable and the folder .cargo are no longer needed.
+    with pytest.raises(Failed, match="open_how"):
+        check("", "/")
