@@ -65,7 +65,7 @@ def rpm(inputs, arch, output):
     summary, *description = output_of("dpkg-deb", "--field", source, "Description").splitlines()
     (top / "description").write_text("\n".join(line.strip().removeprefix(".") for line in description))
     macros = {"_topdir": top, "_rpmdir": output, "_build_name_fmt": "%%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm",
-              "zoo_version": output_of("dpkg-deb", "--field", source, "Version"), "zoo_summary": summary.capitalize(),
+              "zoo_version": output_of("dpkg-deb", "--field", source, "Version"), "zoo_summary": summary[0].upper() + summary[1:],
               "zoo_root": ROOT, "zoo_repository": REPOSITORY, "zoo_contact": CONTACT}
     run("rpmbuild", "-bb", "--quiet", "--target", f"{arch}-linux", DEPLOY / "rpm/zoo-server.spec",
         *(f"--define={name} {value}" for name, value in macros.items() if value))
@@ -95,7 +95,7 @@ def image(inputs, arch, output):
     shutil.copytree(inputs.notices, context, dirs_exist_ok=True)
     run("install", inputs.binaries[arch], context / "zoo-server")
     labels = {"version": VERSION, "revision": COMMIT, "source": REPOSITORY, "authors": CONTACT}
-    run("buildah", "build", "--isolation=chroot", "--format=oci", "--pull-never", "--force-rm", "--disable-compression=false",
+    run("buildah", "build", "--isolation=chroot", "--format=oci", "--pull-never", "--disable-compression=false",
         f"--timestamp={EPOCH}", f"--build-context=build={context}", f"--build-arg=RUNTIME_IMAGE={inputs.base_image}",
         *(f"--label=org.opencontainers.image.{name}={value}" for name, value in labels.items() if value),
         f"--tag=oci-archive:{output}/zoo-server-{VERSION}-image-{arch}.oci.tar:{IMAGE}:{VERSION}", "--file", DOCKERFILE, ROOT)
