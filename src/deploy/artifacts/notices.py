@@ -1,11 +1,13 @@
 """The licenses of the code in the binary, from cargo-about, and the CycloneDX list of it, from cargo-cyclonedx."""
 
+import hashlib
 import json
+import os
 import shutil
 from pathlib import Path
 
 from artifacts import tools
-from artifacts.project import ARCHES, VERSION, WORK, Failure, emptied, output_of, run, target
+from artifacts.project import ARCHES, ROOT, VERSION, WORK, Failure, emptied, output_of, run, target
 
 # C code that crates contain, and that their manifests do not name: (project, license, file with its text).
 BUNDLED = {
@@ -33,15 +35,25 @@ def require_all(linked, found, tool):
         raise Failure(f"{tool} has left out {' '.join(min(missing))}, which is linked; check the license in its manifest")
 
 
+def about():
+    """The report of cargo-about. It takes minutes, so it is kept until its input changes."""
+    config = Path(__file__).with_name("about.toml")
+    inputs = (ROOT / "Cargo.lock", config, ROOT / "Cargo.toml", *sorted(ROOT.glob("src/*/Cargo.toml")))
+    key = repr([tools.CRATES["cargo-about"], ROOT, os.environ.get("CARGO_HOME"), *map(Path.read_bytes, inputs)])
+    report = WORK / f"about-{hashlib.sha256(key.encode()).hexdigest()[:16]}.json"
+    # The report names the crates' folders. Offline, it depends only on their files.
+    run("cargo", "fetch", "--locked")
+    if not report.exists():
+        new = report.with_suffix(".new")
+        run(*tools.cargo_tool("cargo-about"), "generate", "--frozen", "--fail", "--format=json", "--config", config, "--output-file", new)
+        new.rename(report)
+    return json.loads(report.read_text())
+
+
 def license_sections(linked):
     """Yields pairs of a heading and a text."""
-    report = WORK / "about.json"
-    # Offline, the result depends only on the crates' own files.
-    run("cargo", "fetch", "--locked")
-    run(*tools.cargo_tool("cargo-about"), "generate", "--frozen", "--fail", "--format=json", "--output-file", report,
-        "--config", Path(__file__).with_name("about.toml"))
     folders = {}
-    for each in json.loads(report.read_text())["licenses"]:
+    for each in about()["licenses"]:
         users = {(use["crate"]["name"], use["crate"]["version"]): Path(use["crate"]["manifest_path"]).parent for use in each["used_by"]}
         folders |= users
         if names := sorted(users.keys() & linked):

@@ -65,7 +65,7 @@ def zig():
 def cargo_tool(name):
     """Returns the command line of a tool in `CRATES`. cargo does nothing if this version is installed."""
     version, *options = CRATES[name]
-    # The tools run for seconds, so optimizing them would only cost time.
+    # Optimizing the tools would take longer than their one run.
     run("cargo", "install", "--locked", "--debug", "--root", WORK / "tools", *options, f"{name}@{version}",
         env={"CARGO_TARGET_DIR": str(WORK / "tools-build"), "CARGO_PROFILE_DEV_DEBUG": "0",
              "PATH": f"{WORK}/tools/bin:{os.environ['PATH']}"})
