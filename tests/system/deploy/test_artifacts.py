@@ -157,7 +157,7 @@ def test_rpm_needs_only_glibc_2_28(release, old_root):
     provided = set(run("/usr/lib/rpm/elfdeps", "--provides", *old_root.root.glob("lib64/*-2.28.so")).splitlines())
     assert "libc.so.6(GLIBC_2.28)(64bit)" in needed
     assert {each for each in needed - provided if not each.startswith(("rpmlib(", "config("))} == {
-        "/bin/sh", "/usr/bin/env", "/usr/sbin/groupadd", "/usr/sbin/useradd", "coreutils", "grep", "rtld(GNU_HASH)"}
+        "/bin/sh", "/usr/bin/env", "/usr/sbin/groupadd", "/usr/sbin/useradd", "coreutils", "grep"}
 
 
 def test_wheel(m):

@@ -49,7 +49,7 @@ def test_deb(release, root, tmp_path):
 def test_rpm(release, root, tmp_path):
     file = only(release, "*.aarch64.rpm")
     assert run("rpm", "--query", "--queryformat", "%{ARCH}", "--package", file) == "aarch64"
-    run("sh", "-ec", 'rpm2cpio "$0" | cpio --extract --make-directories --directory rpm', file, cwd=tmp_path)
+    run("sh", "-ec", 'mkdir rpm; rpm2cpio "$0" | cpio --extract --make-directories --directory rpm', file, cwd=tmp_path)
     check(root, tmp_path / "rpm")
 
 
