@@ -11,12 +11,13 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::FileEntry;
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
+use zoo_runtime::datadir::archived;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use super::advice::LATER;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
-use crate::command::logging::print_text;
+use crate::command::logging::{print_error, print_text};
 use crate::command::setting::parse_setting;
 use crate::config::{self, FOLDER, Source};
 
@@ -80,6 +81,12 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     let advice = "the snapshot does not count as kept; check with `zoo-server snapshot verify`";
     let unusable = |problem| Failure::new(EXIT_FAILED, problem, Some(&snapshots.display()), Some(advice));
     let mut failures: Vec<_> = plan.unusable.iter().map(unusable).collect();
+    if !plan.files.is_empty() && !archived::timelines(&snapshots).is_empty() {
+        print_error(
+            "zoo-server: warning: this server has an archive, and purge does not ask what it lacks. If the store is \
+             away, the archive gets a gap. Let the server purge instead: set autopurge.purgeInterval=1",
+        );
+    }
     for FileEntry { name, len } in &plan.files {
         let path = folder_of(name).join(name);
         if args.dry_run {

@@ -1,5 +1,6 @@
 //! Tells the operator about the keys that have no effect.
 
+use super::ensemble::{MemberLine, is_member_key};
 use super::error::{ConfigError, ErrorKind};
 use super::keys::{self, Effect};
 use super::notices::{Notice, NoticeKind};
@@ -36,6 +37,19 @@ pub(super) fn notice(settings: &mut Settings, is_standalone: bool) {
         notices.push(Notice { kind, key, place, text });
     }
     settings.notices.extend(notices);
+}
+
+/// Adds a notice for each setting that looks like a line of the member list, but is not among its `lines`.
+pub(super) fn notice_members(settings: &mut Settings, lines: &[MemberLine]) {
+    let is_stray =
+        |name: &str| is_member_key(name) && keys::find(name).is_some() && lines.iter().all(|it| it.key != name);
+    let stray: Vec<_> = settings.iter().filter(|(name, _)| is_stray(name)).map(|(_, it)| it.clone()).collect();
+    for setting in stray {
+        settings.adjusted(
+            &setting,
+            "ignored, as in Apache's server; list members in zoo.cfg, without the prefix zookeeper.",
+        );
+    }
 }
 
 /// If `error` is about a missing key that the operator seems to have misspelled, points it to the misspelled line.

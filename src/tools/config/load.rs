@@ -118,6 +118,7 @@ fn collect(
         }
         settings.add(key, value, Location::CommandLine);
     }
+    ignored::notice_members(&mut settings, &member_lines);
     Ok((settings, member_lines, flags))
 }
 
@@ -219,9 +220,21 @@ fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Pa
     let mut plain = listen::read(settings, [listen::ADDRESS, listen::PORT])?;
     options.secure_listen = listen::read(settings, [listen::SECURE_ADDRESS, listen::SECURE_PORT])?.map(Listen::address);
     session::read(settings, &mut options)?;
-    let Participation { quorum, own_address } = quorum::read(settings, &lines, file, my_id, &mut options)?;
+    let Participation { quorum, own_address, own_secure_address } =
+        quorum::read(settings, &lines, file, my_id, &mut options)?;
     if let Some((own, line)) = own_address {
         plain = Some(listen::client_address(&own, plain.filter(|_| !lines.is_in_data_dir()), &line)?);
+    }
+    match own_secure_address {
+        // A reconfiguration may have moved the port since zoo.cfg was written.
+        Some((own, line)) if options.secure_listen.is_some() => {
+            options.secure_listen = Some(listen::client_address(&own, None, &line)?.address());
+        }
+        Some((_, MemberLine { key, place, .. })) => {
+            let text = "its TLS address is ignored; to open that port, set secureClientPort too".to_owned();
+            settings.notices.push(Notice { kind: NoticeKind::Adjusted, key, place: Some(place), text });
+        }
+        None => {}
     }
     options.listen = plain.map(Listen::address);
     if options.listen.or(options.secure_listen).is_none() {

@@ -98,8 +98,7 @@ impl MemberLines {
         data_dir: &Path,
         zoo_cfg: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let has_overrides =
-            lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment(_)));
+        let has_overrides = lines.iter().any(|line| line.place == Location::CommandLine);
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());

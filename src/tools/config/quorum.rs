@@ -75,6 +75,8 @@ pub(super) struct Participation {
     pub(super) quorum: Option<QuorumConfig>,
     /// The client address in this server's `server.N` line, together with the line itself.
     pub(super) own_address: Option<(HostPort, MemberLine)>,
+    /// Likewise for the TLS address, if the line is from the committed configuration.
+    pub(super) own_secure_address: Option<(HostPort, MemberLine)>,
 }
 
 /// Call this after `session`, which reads the tick.
@@ -99,9 +101,11 @@ pub(super) fn read(
     let has_client_port = settings.text(listen::PORT).is_some();
     let own_address = own.as_ref().filter(|own| !own.defers_to_client_port || !has_client_port);
     let own_address = own_address.and_then(|own| Some((own.member.client.clone()?, own.line.clone())));
+    let committed = own.as_ref().filter(|own| !own.defers_to_client_port);
+    let own_secure_address = committed.and_then(|own| Some((own.member.secure_client.clone()?, own.line.clone())));
     if is_alone(&ensemble, own.as_ref(), rules, lines)? {
         notice_standalone(settings, lines);
-        return Ok(Participation { quorum: None, own_address });
+        return Ok(Participation { quorum: None, own_address, own_secure_address });
     }
     let own = check_member(&member.replica.zab, lines, my_id, own)?;
     if let Some(oracle) = oracle {
@@ -126,7 +130,7 @@ pub(super) fn read(
     let (config_files, in_zoo_cfg, in_data_dir) =
         (members.files(settings, file), members.in_zoo_cfg.clone(), members.in_data_dir.clone());
     let quorum = QuorumConfig { ensemble, last_seen, own, rules, config_files, in_zoo_cfg, in_data_dir };
-    Ok(Participation { quorum: Some(quorum), own_address })
+    Ok(Participation { quorum: Some(quorum), own_address, own_secure_address })
 }
 
 fn read_role(settings: &mut Settings) -> Result<PeerType, ConfigError> {

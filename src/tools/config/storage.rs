@@ -116,7 +116,8 @@ fn segment_bytes(settings: &mut Settings) -> u64 {
     let kib = wanted.clamp(KIB_MIN, KIB_MAX);
     if kib != wanted {
         let setting = settings.get(key);
-        settings.adjusted(&setting, format!("segment size must be {KIB_MIN} to {KIB_MAX} KiB, using {kib}"));
+        let used = if kib == KIB_MAX { "the largest, 1 GiB" } else { "the smallest, which holds the longest record" };
+        settings.adjusted(&setting, format!("no segment has this size, using {used}"));
     }
     kib.unsigned_abs() * 1024
 }

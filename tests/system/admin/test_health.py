@@ -189,6 +189,24 @@ def test_status_finds_the_other_members(patient_ensemble):
     ensemble.resume(other.identity)
 
 
+@pytest.mark.full
+def test_can_stop_judges_by_the_list_of_the_leader(patient_ensemble):
+    """Members 4 and 5 have joined with a longer list, which the others do not have yet. So their votes do not count."""
+    ensemble = patient_ensemble(["zoo"] * 5)
+    members = list(ensemble.members.values())
+    for member in members:
+        member.keys["admin.console.members"] = ",".join(f"{one.identity}=http://{admin_address(one)}" for one in members)
+    ensemble.edit([1, 2, 3], [1, 2, 3])
+    one, other = {1, 2, 3} - {ensemble.start([1, 2, 3])}
+    ensemble.spawn([4, 5])
+    ensemble.wait("all serve", lambda: all(ensemble.modes().values()))
+    addresses = [admin_address(member) for member in members]
+    questions = (addresses, addresses[::-1], addresses[3:])
+    assert [can_stop(one, *named) for named in questions] == [0, 0, 0]
+    ensemble.stop(other)
+    assert [can_stop(one, *named) for named in questions] == [1, 1, 1]
+
+
 def test_special_modes(patient_ensemble):
     """With leaderServes=no and in read-only mode, a member is ready only if the probe allows that state."""
     ensemble = patient_ensemble(["zoo"] * 3, **{"leaderServes": "no", "readonlymode.enabled": "true"})

@@ -10,6 +10,8 @@ from tests.system import ROOT
 from tests.system.backup.helpers import archiving, away, backup, figure, is_warned, objects, restore, spans, timelines, wait_archived, write
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
+from tests.system.lib.commands import zoo_server
+from tests.system.lib.damage import data_files
 from tests.system.lib.disks import fill
 from tests.system.lib.wait import wait_for
 
@@ -155,3 +157,11 @@ def test_an_archive_of_b9780fb1_is_restored_and_continued(new_server, tmp_path):
         assert client.create("/app/item-", flags=2) == (OK, "/app/item-0000000030")
     wait_archived(server, client.last_zxid)
     assert len(timelines(tmp_path)) == 2
+
+
+def test_purge_warns_that_it_ignores_the_archive(start_server, tmp_path):
+    server = start_server(archiving(tmp_path) | {"snapCount": 10, "autopurge.purgeInterval": 0})
+    wait_for("four snapshots", lambda: write(server, 12) and len(data_files(server.data_folder, "snapshot.")) >= 4)
+    wait_for("the server knows its archive", Path(server.data_folder, "zoo-1.archived").exists)
+    done = zoo_server("purge", server.config_file, "-n", "3")
+    assert done.returncode == 0 and "removed" in done.stdout and "the archive gets a gap" in done.stderr, done

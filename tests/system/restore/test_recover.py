@@ -10,6 +10,7 @@ import pytest
 from tests.system.backup.helpers import wait_archived
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
 from tests.system.lib.client import OK, Client, Refused
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import OPEN, Op, create_body, multi_body
 from tests.system.lib.wait import holds_for
 from tests.system.restore.archives import archiving, fails, succeeds
@@ -135,3 +136,15 @@ def test_one_survivor_and_a_backup_that_reaches_further(new_ensemble, tmp_path):
     ensemble.spawn([1])
     check_serve(ensemble, [1], names)
     wait_archived(ensemble[1], ensemble.zxid(1))
+
+
+def test_a_list_that_takes_the_own_client_port_changes_nothing(new_server):
+    lines = [f"server.{identity}=127.0.0.1:288{identity}:388{identity};218{identity}" for identity in (1, 2, 3)]
+    server = new_server({"clientPort": None, "clientPortAddress": None, "initLimit": 5, "syncLimit": 2}, extra_lines=lines)
+    Path(server.data_folder).mkdir()
+    Path(server.data_folder, "myid").write_text("1")
+    server.write_config()
+    before = Path(server.config_file).read_text()
+    done = zoo_server("recover", server.config_file, "--join", "0x200000000", "--members", "2,1=127.0.0.1:2881:3881", "--yes")
+    assert done.returncode == 2 and "server 1 would lose its client port" in done.stderr, done
+    assert Path(server.config_file).read_text() == before

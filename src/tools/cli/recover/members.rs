@@ -21,7 +21,8 @@ impl NewMembers {
     /// Without `text`, the list stays. The member that `is_chosen` must vote, because only it can lead.
     pub(super) fn parse(text: Option<&str>, quorum: &QuorumConfig, is_chosen: bool) -> Result<Self, Failure> {
         let invalid = |problem: String| {
-            let advice = "list this member and the others, as in --members 1,2,4=zk4:2888:3888; nothing was changed";
+            let advice =
+                "list this member and the others, as in --members 1,2,'4=zk4:2888:3888;2181'; nothing was changed";
             Failure::new(EXIT_CONFIG, format!("--members: {problem}"), None, Some(advice))
         };
         let list = text.map_or_else(|| Ok(quorum.ensemble.clone()), |text| list_of(text, quorum)).map_err(invalid)?;
@@ -31,6 +32,8 @@ impl NewMembers {
             Err(invalid(format!("this member, server {id}, is not listed")))
         } else if is_chosen && !list.is_participant(my_id) {
             Err(invalid(format!("the chosen server {id} must vote; write {id}=HOST:PORT:PORT:participant")))
+        } else if quorum.own.client.is_some() && list.members[&my_id].client.is_none() {
+            Err(invalid(format!("server {id} would lose its client port; end its address with ;PORT")))
         } else if list.participants().count() < if quorum.rules.standalone_enabled && has_observers { 2 } else { 1 } {
             Err(invalid("too few servers would vote".to_owned()))
         } else {
@@ -57,7 +60,7 @@ impl NewMembers {
         let saved = config::replace_members(config, store.expect("a configured member can save its list"), &list);
         let checked = saved.and_then(|()| {
             let source = Source::File(args.config.file.clone());
-            let next = configure::load(&source, &args.config.settings).map_err(|error| error.problem)?;
+            let next = configure::load(&source, &args.config.settings).map_err(|error| error.to_string())?;
             let is_used = next.quorum.map_or(list.members.len() == 1, |quorum| quorum.ensemble.agrees_with(&list));
             if is_used {
                 Ok(())

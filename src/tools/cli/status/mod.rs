@@ -88,6 +88,10 @@ fn judge(args: &StatusArgs, hosts: &[HostPort], credentials: Credentials) -> Res
     if !args.alone {
         let named = survey.answers.clone();
         survey.complete();
+        if args.can_stop.is_some() && survey.answers.len() > named.len() {
+            // The leader may be among the members that were found, and have another list.
+            survey.complete();
+        }
         // If nothing works, the named servers' own reasons say more than a list of members that could not be asked.
         if args.can_stop.is_none() && Verdict::of(&survey.servers(), None).level == Level::Unavailable {
             survey.answers = named;

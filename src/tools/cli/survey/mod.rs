@@ -189,9 +189,17 @@ impl Survey {
             answer.id = answer.id.or(view.id);
             // A server outside the quorum may have an old configuration, and an admin port knows more addresses.
             let rank = answer.report.as_ref().ok().map(|(port, health)| (health.role.is_some(), *port == Port::Admin));
-            views.push(((view.membership.version, rank), view));
+            let leads = answer.health().is_some_and(|health| health.role == Some(ServingState::Leading));
+            views.push(((view.membership.version, rank), leads, view));
         }
-        views.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, view)| (view.membership, view.ports))
+        let leaders = views.iter().filter(|(_, leads, _)| *leads).map(|(.., view)| view.membership.clone());
+        let of_leader = leaders.max_by_key(|list| list.version);
+        let (.., view) = views.into_iter().max_by_key(|(rank, ..)| *rank)?;
+        // While the operator edits the lists in zoo.cfg, they differ in one version. The leader's decides on the quorum.
+        let voters = |list: &Membership| list.participants().map(|member| member.id).collect::<Vec<_>>();
+        let differs =
+            |list: &Membership| list.version == view.membership.version && voters(list) != voters(&view.membership);
+        Some((of_leader.filter(differs).unwrap_or(view.membership), view.ports))
     }
 
     /// Adds what a client port does not tell.

@@ -307,6 +307,24 @@ fn single_server_line_runs_standalone() {
     assert!(Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;2345").load().is_err());
 }
 
+#[test]
+fn the_own_line_moves_the_tls_port_but_does_not_open_it() {
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
+    let tls = format!("secureClientPort=2281\nssl.keyStore.location={stores}/server.pem\nssl.clientAuth=none");
+    let load = |lines: &str| {
+        let text = format!("dataDir=DIR\nserver.1=localhost:2888:3888;2181;127.0.0.1:2282\n{lines}");
+        Zoo::new(&text).file("myid", "1").load().unwrap()
+    };
+    assert_eq!(shown(load(&tls).server.secure_listen), "127.0.0.1:2282");
+    assert!(notices(&load("")).contains("server.1: its TLS address is ignored"));
+}
+
+#[test]
+fn members_with_the_prefix_of_flags_get_a_notice() {
+    let config = Zoo::new("dataDir=DIR\nclientPort=2181\nzookeeper.server.1=localhost:2888:3888").load().unwrap();
+    assert!(notices(&config).contains("zookeeper.server.1: ignored, as in Apache's server"), "{}", notices(&config));
+}
+
 const THREE: &str = "server.1=a:2888:3888\nserver.2=b:2888:3888\nserver.3=c:2888:3888:observer\n";
 
 #[test]
