@@ -61,6 +61,10 @@ pub mod security {}
 #[doc = include_str!("storage.md")]
 pub mod storage {}
 
+#[doc = include_str!("links.txt")]
+#[doc = include_str!("upgrading.md")]
+pub mod upgrading {}
+
 // Runs the README's Rust example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

@@ -126,18 +126,20 @@ def test_a_mixed_ensemble_survives_crashes_and_a_lost_disk(new_earlier_ensemble,
     load.finish()
 
 
-def test_the_way_back_across_a_format_change(start_server, earlier):
+def test_the_way_back_across_a_format_change(new_ensemble, earlier):
     """The later release exports, and the earlier one imports. It never reads zoo-1."""
-    server = start_server(KEYS)
-    write(server, 200)
-    before = persistent_znodes(server)
-    server.stop()
-    assert zoo_server("export", server.config_file).returncode == 0
-    shutil.move(Path(server.data_folder, "zoo-1"), server.folder)
-    subprocess.run([earlier, "import", "--use", "version-2", server.config_file], check=True)
-    server.binary = earlier
-    server.start()
-    assert persistent_znodes(server) == before
+    ensemble = new_ensemble(config=KEYS)
+    leader = ensemble[ensemble.start()]
+    write(leader, 200)
+    before = persistent_znodes(leader)
+    ensemble.shut_down(*ensemble.ids)
+    for member in ensemble.members.values():
+        assert zoo_server("export", member.config_file).returncode == 0
+        shutil.move(Path(member.data_folder, "zoo-1"), member.folder)
+        subprocess.run([earlier, "import", "--use", "version-2", member.config_file], check=True)
+        member.binary = earlier
+    ensemble.start()
+    assert all(persistent_znodes(member) == before for member in ensemble.members.values())
 
 
 def names_for_monitoring(ensemble):
