@@ -20,6 +20,7 @@ from tests.system import IS_EPOLL, ROOT, TEST_ENV
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests/system").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
+from tests.system import shares
 from tests.system.lib import curator, kdc, servers
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
@@ -132,6 +133,7 @@ def require(name):
 def pytest_addoption(parser):
     parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/system/ensemble/test_walk.py")
     parser.addoption("--share", metavar="N/M", help="runs only the Nth of M shares of the selected tests")
+    parser.addoption("--save-durations", metavar="FILE", type=Path, help="saves the durations for tests/system/shares.py")
 
 
 def pytest_configure(config):
@@ -151,21 +153,16 @@ def pytest_sessionstart(session):
                                 "run `cargo build --release --features fault-injection`, or set ZOO_SERVER")
 
 
-def unit_of(item):
-    """The tests of one unit are in the same share. In these folders, the tests of a file share costly fixtures."""
-    return item.nodeid.partition("::")[0] if item.path.parent.name in ("deploy", "sim") else item.nodeid
-
-
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
-    """Deals out the tests in turn, because the long ones are often neighbors."""
     if share := config.getoption("share"):
         number, count = map(int, share.split("/"))
         if not 1 <= number <= count:
             raise pytest.UsageError(f"there is no share {share}")
-        own = set(sorted(set(map(unit_of, items)))[number - 1::count])
-        config.hook.pytest_deselected(items=[item for item in items if unit_of(item) not in own])
-        items[:] = [item for item in items if unit_of(item) in own]
+        units = {item: shares.unit_of(item.nodeid) for item in items}
+        dealt = shares.deal(units.values(), count, shares.read(shares.TABLE))
+        config.hook.pytest_deselected(items=[item for item in items if dealt[units[item]] != number - 1])
+        items[:] = [item for item in items if dealt[units[item]] == number - 1]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -207,9 +204,11 @@ def pytest_terminal_summary(terminalreporter):
     for reason, names in sorted(skipped.items()):
         listed = ", ".join(names if terminalreporter.verbosity > 0 or len(names) <= 3 else [*names[:3], "..."])
         terminalreporter.write_line(f"SKIPPED {len(names)} ({reason}): {listed}", yellow=True)
+    reports = [report for reports in terminalreporter.stats.values() for report in reports if isinstance(report, pytest.TestReport)]
+    if file := terminalreporter.config.getoption("save_durations"):
+        file.write_text("".join(f"{report.duration:.2f} {shares.unit_of(report.nodeid)}\n" for report in reports))
     # tests/run counts these lines.
-    calls = [report for reports in terminalreporter.stats.values() for report in reports if getattr(report, "when", "") == "call"]
-    for report in calls:
+    for report in (report for report in reports if report.when == "call"):
         for key, reason in report.user_properties:
             if key == "repeat":
                 terminalreporter.write_line(f"REPEATED {report.head_line}: {reason}", yellow=True)
