@@ -61,7 +61,7 @@ class Member:
         return process.pid if process and process.exit_code() is None else None
 
     def start(self) -> None:
-        """Starts the server unless it runs, and waits until all running members serve clients.
+        """Starts or resumes the server if it needs that, and waits until all running members serve clients.
 
         Without a quorum, it waits only until they answer four-letter commands.
         """
