@@ -31,6 +31,7 @@ ARCH = platform.machine()
 OTHER_ARCH = {"x86_64": "aarch64", "aarch64": "x86_64"}[ARCH]
 REPOSITORY = "https://example.org/zoo"
 CHECKERS = ["twine==7.0.0", "check-wheel-contents==0.6.3", "mypy==2.5.0"]
+GEVENT = "gevent==26.9.0"
 
 
 def run(*command, code=0, cwd=None, **variables):
@@ -330,6 +331,24 @@ def test_the_examples_in_the_readme(venv, tmp_path, tmpdir_of_servers):
     # Every worker runs every test, at the same time.
     done = run(venv / "pytest", "-n4", "--dist=each", f"--basetemp={tmp_path}/base", cwd=tmp_path)
     assert f" {4 * len(tests)} passed in " in done.stdout
+
+
+UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import zoo_server
+with zoo_server.Server() as server:
+    server.pause()
+    server.restart()
+    server.kill()
+"""
+
+
+@wheel_test
+def test_gevent(venv, tmp_path, tmpdir_of_servers):
+    """kazoo supports gevent, which replaces `subprocess`."""
+    run(venv / "pip", "install", "--no-compile", "--only-binary=:all:", GEVENT)
+    run(venv / "python", "-c", UNDER_GEVENT, cwd=tmp_path)
 
 
 FAILING_TESTS = """

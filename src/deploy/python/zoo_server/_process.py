@@ -45,10 +45,11 @@ class Process:
         self._pid_file = folder / "pid"
         self._parent = os.getpid()
         self.is_paused = False
-        with open(folder / "log", "ab") as log:
+        # gevent's Popen runs the fork handlers, and ours closes the original pipe.
+        with open(folder / "log", "ab") as log, open(os.dup(janitor_pipe.fileno()), "wb") as pipe:
             # An empty environment hides JVMFLAGS and the like. A new session keeps Ctrl-C away, as in a debugger.
             self._child = subprocess.Popen(["/bin/sh", "-c", _LAUNCH, "sh", self._pid_file, BINARY, "run", folder / "zoo.cfg"],
-                                           env={}, stdin=janitor_pipe, stdout=log, stderr=log, start_new_session=True)
+                                           env={}, stdin=pipe, stdout=log, stderr=log, start_new_session=True)
         self.pid = self._child.pid
 
     def exit_code(self) -> int | None:
@@ -77,8 +78,15 @@ class Process:
         """Returns whether all threads have stopped, or the process has ended, in time."""
         self.is_paused = True
         self._child.send_signal(signal.SIGSTOP)
-        states = os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT
-        return wait_until(lambda: self.exit_code() is not None or os.waitid(os.P_PID, self.pid, states), seconds)
+        return wait_until(lambda: self.exit_code() is not None or self._is_frozen(), seconds)
+
+    def _is_frozen(self) -> bool:
+        # Not `waitid`, because gevent takes its events.
+        try:
+            threads = Path(f"/proc/{self.pid}/task").iterdir()
+            return all(b"\nState:\tT" in (thread / "status").read_bytes() for thread in threads)
+        except (FileNotFoundError, ProcessLookupError):
+            return False  # a thread has just ended
 
     def resume(self) -> None:
         self._child.send_signal(signal.SIGCONT)
