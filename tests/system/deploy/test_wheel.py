@@ -107,9 +107,6 @@ def test_a_server_keeps_its_port_and_data(zoo, monkeypatch):
         assert connect(server).create("/a", b"one").err == OK
         server.kill()
         assert server.pid is None
-        with socket.socket() as thief, pytest.raises(OSError) as refusal:
-            thief.bind(("127.0.0.1", server.port))
-        assert refusal.value.errno == errno.EADDRINUSE
         # The server must outlive the thread that starts it.
         thread = threading.Thread(target=server.start)
         thread.start()
@@ -122,6 +119,13 @@ def test_a_server_keeps_its_port_and_data(zoo, monkeypatch):
     assert server.log().count("shutting down") == 1
     with pytest.raises(zoo.ServerError, match="is closed"):
         server.start()
+
+
+def test_the_port_is_held_while_no_server_runs(zoo):
+    # After a start, closed connections would hold the port too.
+    with contextlib.closing(zoo.Server()) as server, socket.socket() as thief, pytest.raises(OSError) as refusal:
+        thief.bind(("127.0.0.1", server.port))
+    assert refusal.value.errno == errno.EADDRINUSE
 
 
 def test_an_ensemble_loses_and_regains_its_quorum(zoo):
