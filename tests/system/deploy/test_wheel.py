@@ -31,6 +31,7 @@ ARCH = platform.machine()
 OTHER_ARCH = {"x86_64": "aarch64", "aarch64": "x86_64"}[ARCH]
 REPOSITORY = "https://example.org/zoo"
 CHECKERS = ["twine==7.0.0", "check-wheel-contents==0.6.3", "mypy==2.5.0"]
+GEVENT = "gevent==26.9.0"
 
 
 def run(*command, code=0, cwd=None, **variables):
@@ -106,9 +107,6 @@ def test_a_server_keeps_its_port_and_data(zoo, monkeypatch):
         assert connect(server).create("/a", b"one").err == OK
         server.kill()
         assert server.pid is None
-        with socket.socket() as thief, pytest.raises(OSError) as refusal:
-            thief.bind(("127.0.0.1", server.port))
-        assert refusal.value.errno == errno.EADDRINUSE
         # The server must outlive the thread that starts it.
         thread = threading.Thread(target=server.start)
         thread.start()
@@ -121,6 +119,13 @@ def test_a_server_keeps_its_port_and_data(zoo, monkeypatch):
     assert server.log().count("shutting down") == 1
     with pytest.raises(zoo.ServerError, match="is closed"):
         server.start()
+
+
+def test_the_port_is_held_while_no_server_runs(zoo):
+    # After a start, closed connections would hold the port too.
+    with contextlib.closing(zoo.Server()) as server, socket.socket() as thief, pytest.raises(OSError) as refusal:
+        thief.bind(("127.0.0.1", server.port))
+    assert refusal.value.errno == errno.EADDRINUSE
 
 
 def test_an_ensemble_loses_and_regains_its_quorum(zoo):
@@ -330,6 +335,24 @@ def test_the_examples_in_the_readme(venv, tmp_path, tmpdir_of_servers):
     # Every worker runs every test, at the same time.
     done = run(venv / "pytest", "-n4", "--dist=each", f"--basetemp={tmp_path}/base", cwd=tmp_path)
     assert f" {4 * len(tests)} passed in " in done.stdout
+
+
+UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import zoo_server
+with zoo_server.Server() as server:
+    server.pause()
+    server.restart()
+    server.kill()
+"""
+
+
+@wheel_test
+def test_gevent(venv, tmp_path, tmpdir_of_servers):
+    """kazoo supports gevent, which replaces `subprocess`."""
+    run(venv / "pip", "install", "--no-compile", "--only-binary=:all:", GEVENT)
+    run(venv / "python", "-c", UNDER_GEVENT, cwd=tmp_path)
 
 
 FAILING_TESTS = """
