@@ -124,7 +124,7 @@ class Host:
 
     def hold(self, recipe, address, path, timeout_ms, **options):
         """Except for a raw holder, `address` may list servers, which it tries in turn. With `is_busy=True`, it keeps
-        writing while it has the lock."""
+        writing while it has the lock. `tls` has kazoo's options for TLS."""
         return self._add(recipe=recipe, address=address, path=path, timeout_ms=timeout_ms, **options)
 
     def share(self, holder, address):
@@ -187,11 +187,11 @@ class Reporter:
 
 
 class KazooHolder:
-    def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False):
+    def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False, tls=None):
         from kazoo.client import KazooClient
         self.say, self.recipe, self.path, self.is_busy = say, recipe, path, is_busy
         self.leads, self.dropped = False, threading.Event()
-        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False)
+        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False, **tls or {})
         self.client.add_listener(self.changed)
 
     def run(self):
