@@ -30,8 +30,9 @@ READ_SECONDS = 0.05
 GAUGE_SECONDS = 0.02
 BUSY_SECONDS = 0.5          # between the writes of a busy holder
 EPHEMERAL_SEQUENTIAL = 3
-# The pause between two attempts of a client. It is short, so that it does not distort the measurement.
-PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.2, "max_delay": 0.1}
+# The pause between two attempts of a client. It is short, so that it does not distort the measurement. kazoo keeps
+# each jitter, so without any backoff the pause would dwindle to nothing.
+PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1.02, "max_jitter": 0.2, "max_delay": 0.1}
 
 
 def take(client, recipe, path, lead):

@@ -47,6 +47,8 @@ def check_servers(stage):
     wait_archived(stage, stage.ensemble.zxid(SPARED[0]))
     backup("verify", stage.archive)
     assert not [(identity, name) for identity in MEMBERS for name in ALARMS if stage.figure(identity, name)]
+    # A restart resets the figures.
+    assert not [member.name for member in stage.ensemble.members.values() if "digest differs" in member.log()]
 
 
 def check_restore(stage, copy):
