@@ -30,8 +30,9 @@ READ_SECONDS = 0.05
 GAUGE_SECONDS = 0.02
 BUSY_SECONDS = 0.5          # between the writes of a busy holder
 EPHEMERAL_SEQUENTIAL = 3
-# The pause between two attempts of a client. It is short, so that it does not distort the measurement.
-PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.2, "max_delay": 0.1}
+# The pause between two attempts of a client. It is short, so that it does not distort the measurement. kazoo keeps
+# each jitter, so without any backoff the pause would dwindle to nothing.
+PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1.02, "max_jitter": 0.2, "max_delay": 0.1}
 
 
 def take(client, recipe, path, lead):
@@ -124,7 +125,7 @@ class Host:
 
     def hold(self, recipe, address, path, timeout_ms, **options):
         """Except for a raw holder, `address` may list servers, which it tries in turn. With `is_busy=True`, it keeps
-        writing while it has the lock."""
+        writing while it has the lock. `tls` has kazoo's options for TLS."""
         return self._add(recipe=recipe, address=address, path=path, timeout_ms=timeout_ms, **options)
 
     def share(self, holder, address):
@@ -187,11 +188,11 @@ class Reporter:
 
 
 class KazooHolder:
-    def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False):
+    def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False, tls=None):
         from kazoo.client import KazooClient
         self.say, self.recipe, self.path, self.is_busy = say, recipe, path, is_busy
         self.leads, self.dropped = False, threading.Event()
-        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False)
+        self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False, **tls or {})
         self.client.add_listener(self.changed)
 
     def run(self):
