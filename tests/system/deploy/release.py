@@ -94,6 +94,13 @@ class Release:
     def helm(self, *args):
         return self.box.run("helm", "-n", self.namespace, *args, timeout=2 * WAIT_SECONDS_MAX)
 
+    def maintenance(self, *args):
+        return self.box.run("bash", f"{CHART}/maintenance.sh", "-n", self.namespace, *args, timeout=2 * WAIT_SECONDS_MAX)
+
+    def init_log(self, ordinal):
+        """The log of this pod's init container. It is empty until that has started."""
+        return self.box.attempt("kubectl", "-n", self.namespace, "logs", f"{self.name}-{ordinal}", "-c", "init").stdout
+
     def values(self):
         """The file with the values that this node needs."""
         repository, _, tag = image.NAME.rpartition(":")

@@ -1,5 +1,6 @@
-"""Checks the Helm chart without a cluster. test_kubernetes.py runs it on one."""
+"""Checks the Helm chart without a cluster. The files test_kubernetes*.py run it on one."""
 
+import json
 import re
 import subprocess
 
@@ -19,13 +20,13 @@ EVERYTHING = (
     "config.secureClientPort=2281,extraArgs={--log-format,json},tolerations[0].operator=Exists",
     "extraVolumes[0].name=keys,extraVolumeMounts[0].name=keys,topologySpreadConstraints[0].maxSkew=1",
     "backup.store=s3://b/zk,backup.s3.existingSecret=keys,backup.s3.endpoint=http://s3:9000,serviceAccountName=zk",
-    "extraEnv[0].name=A,extraEnv[0].value=b,persistence.logSize=1Gi,persistence.subPath=data,maintenance=true",
+    "extraEnv[0].name=A,extraEnv[0].value=b,persistence.logSize=1Gi,persistence.subPath=data",
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
 REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
            "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup",
            "clientTls.mode=preferred", "config.clientPortAddress=0.0.0.0,clientTls.mode=required", "image.digest=latest",
-           "maintenance=true,persistence.enabled=false")
+           "maintenance=true", "backup.store=/backup/zk", "backup.store=/backup2,extraVolumeMounts[0].mountPath=/backup")
 
 
 @pytest.fixture(scope="module")
@@ -124,13 +125,25 @@ def test_archiving(render):
     def rendered(*settings):
         return "".join(render(name, *(f"--set={setting}" for setting in settings)) for name in ("configmap", "statefulset"))
     s3 = "backup.s3.existingSecret=keys", "backup.s3.region=north", "backup.s3.endpoint=https://s3.example"
-    assert not re.search(r"zoo\.backup|AWS_", rendered(*s3))
+    assert "zoo.backup" not in rendered(*s3)
     text = rendered("backup.store=s3://bucket/zk", "backup.keep=3d", *s3)
     assert re.findall(r"zoo\.backup\.(.*)", text) == ["hold=2g", "keep=3d", "store=s3://bucket/zk"]
-    assert re.findall(r"name: (AWS_\w+), (.*)}", text) == [
-        *((name, f'valueFrom: {{secretKeyRef: {{name: "keys", key: {name}}}}}') for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
-        ("AWS_REGION", 'value: "north"'), ("AWS_ENDPOINT_URL", 'value: "https://s3.example"'), ("AWS_ALLOW_HTTP", 'value: "false"')]
-    assert "zoo.backup.store=/backup\n" in (text := rendered("backup.store=/backup", *s3)) and "AWS_" not in text
+    assert "zoo.backup.store=/backup\n" in rendered("backup.store=/backup", "extraVolumeMounts[0].mountPath=/backup/")
+
+
+def test_the_init_container_reaches_the_store(render):
+    """It does so without backup.store too, so that a release can restore another's archive."""
+    s3 = "--set=backup.s3.existingSecret=keys,backup.s3.region=north,backup.s3.endpoint=https://s3.example"
+    extra = "--set=extraEnv[0].name=A,extraEnv[0].value=b,extraEnv[1].name=POD_NAME,extraEnv[1].value=c"
+    init, _, server = render("statefulset", s3, extra).partition("  containers:")
+    variables = [json.loads(line) for line in re.findall(r'- ({"name".*)', init)]
+    assert variables[-6:] == [
+        *({"name": key, "valueFrom": {"secretKeyRef": {"name": "keys", "key": key}}} for key in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
+        {"name": "AWS_REGION", "value": "north"}, {"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"},
+        {"name": "AWS_ALLOW_HTTP", "value": "false"}, {"name": "A", "value": "b"}]
+    names = [variable["name"] for variable in variables]
+    assert len(names) == len(set(names))
+    assert re.findall(r"- name: ([A-Z_]+)\n", server) == [*names[-6:], "POD_NAME"]
 
 
 def test_image_digest(render):
@@ -140,22 +153,10 @@ def test_image_digest(render):
         assert set(re.findall(r"image: (.*)", text)) == {f'"zoo-server@{digest}"'}
 
 
-def test_extra_variables_join_those_of_the_archive(render):
-    text = render("statefulset", "--set=backup.store=s3://b,backup.s3.region=north,extraEnv[0].name=A,extraEnv[0].value=b")
-    assert re.search(r'env:\n( +)- {name: AWS_REGION, value: "north"}\n\1- name: A\n\1  value: b\n', text)
-
-
 def test_claims(render):
     templates = lambda setting: render("statefulset", f"--set={setting}").partition("volumeClaimTemplates")[2]
     settings = ("persistence.size=1Gi", "persistence.logSize=1Gi", "persistence.enabled=false")
     assert [re.findall(r"name: (\S+)", templates(setting)) for setting in settings] == [["data"], ["data", "data-log"], []]
-
-
-def test_maintenance(render):
-    """No server runs, no hook waits for one, and the pods can read another release's archive."""
-    pods, hooks = (render(name, "--set=maintenance=true,backup.s3.region=north") for name in ("statefulset", "hooks"))
-    assert "zoo-server, run" not in pods and "Probe" not in pods and "AWS_REGION" in pods
-    assert "post-upgrade" not in hooks
 
 
 def test_only_one_job_may_use_the_api(helm, render):

@@ -26,11 +26,8 @@ config:
   4lw.commands.whitelist: srvr,mntr,ruok
 # Further arguments of `zoo-server run`, as in [--log-format, json].
 extraArgs: []
-# Further variables of the server's container, as in [{name: JVMFLAGS, value: -Djute.maxbuffer=4194304}].
+# Further variables of the server's container and the init container, as in [{name: JVMFLAGS, value: -Djute.maxbuffer=4194304}].
 extraEnv: []
-
-# Stops all servers. Their pods stay, so that `kubectl exec` can run `backup restore`, `recover` or `export` there.
-maintenance: false
 
 # A Job replaces the pods that a rolling update would never reach, as after a failed install. Its Role lets it read the
 # StatefulSet, and read and delete the servers' pods. Without it, you delete those pods yourself.

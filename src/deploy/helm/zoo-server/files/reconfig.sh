@@ -2,6 +2,12 @@
 # (PHASE=pre), where it adds no voter, and again after the upgrade has created pods (PHASE=post).
 wanted=$(seq "$REPLICA_COUNT")
 
+if [ -n "${MAINTENANCE:-}" ]; then
+    echo "the ConfigMap $STATEFUL_SET-maintenance keeps new pods from serving; run \`maintenance.sh start $STATEFUL_SET\` first." \
+        "To change values during the maintenance, add --no-hooks, and do not lower replicaCount" >&2
+    exit 1
+fi
+
 # A member opens the client port that its line names. So the lines must lose it before the pods restart.
 closes_port() { [ -z "$CLIENT_ADDRESS" ] && [ "${INSTALLED_CLIENT_TLS:-}" = accepted ]; }
 

@@ -15,7 +15,7 @@ api() {
 # field NAME JSON: the first value with this name.
 field() { [[ $2 =~ \"$1\":\"?([^\",}]*) ]] && echo "${BASH_REMATCH[1]}"; }
 is_ready() { [[ $1 =~ \"type\":\"Ready\",[^}]*\"status\":\"True\" ]]; }
-runs_server() { [[ $1 == *'"name":"server","state":{"running"'* && $1 != *'"zoo-server/maintenance":"true"'* ]]; }
+runs_server() { [[ $1 == *'"name":"server","state":{"running"'* ]]; }
 
 # delete POD REASON: the uid protects a successor with the same name.
 delete() {
@@ -43,8 +43,6 @@ while true; do
         if runs_server "$pod" && is_ready "$pod"; then serves=yes; fi
         if [ "$(field controller-revision-hash "$pod")" = "$revision" ]; then
             continue
-        elif [ "$MAINTENANCE" = true ]; then
-            delete "$pod" "maintenance stops all servers"
         elif runs_server "$pod"; then
             running+=("$pod")
         else

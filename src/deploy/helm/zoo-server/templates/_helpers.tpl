@@ -133,12 +133,9 @@ terminationMessagePolicy: FallbackToLogsOnError
     secretKeyRef: {name: {{ include "zoo-server.secretName" . }}, key: password, optional: true}
 {{- end }}
 
-{{/* The variables with which the server reaches S3. `helm upgrade --reuse-values` may leave out `backup`. */}}
+{{/* The variables with which the pods reach S3. A release without an archive of its own may restore another's. */}}
 {{- define "zoo-server.backupEnv" -}}
-{{- $backup := .Values.backup | default dict }}
-{{- $s3 := $backup.s3 | default dict }}
-{{- /* A release without an archive of its own may restore another's. */}}
-{{- if or .Values.maintenance (hasPrefix "s3://" ($backup.store | default "")) }}
+{{- $s3 := (.Values.backup | default dict).s3 | default dict }}
 {{- with $s3.existingSecret }}
 {{- range $key := list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
 - {name: {{ $key }}, valueFrom: {secretKeyRef: {name: {{ $s3.existingSecret | quote }}, key: {{ $key }}}}}
@@ -152,6 +149,27 @@ terminationMessagePolicy: FallbackToLogsOnError
 - {name: AWS_ALLOW_HTTP, value: {{ hasPrefix "http://" . | quote }}}
 {{- end }}
 {{- end }}
+
+{{/* What the server needs, and so also the commands of a maintenance. */}}
+{{- define "zoo-server.serverMounts" -}}
+- {name: data, mountPath: /data{{ with .Values.persistence.subPath }}, subPath: {{ . }}{{ end }}}
+{{- if .Values.persistence.logSize }}
+- {name: data-log, mountPath: /datalog}
+{{- end }}
+{{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
+- {name: quorum-tls, mountPath: /quorum-tls, readOnly: true}
+{{- end }}
+{{- include "zoo-server.clientMounts" . }}
+{{- end }}
+
+{{/* The variables of files/init.sh. */}}
+{{- define "zoo-server.initEnv" -}}
+{{ include "zoo-server.scriptEnv" . }}
+- {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+- {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+- {name: SUB_PATH, value: {{ .Values.persistence.subPath | default "" | quote }}}
+- {name: BACKUP_STORE, value: {{ (.Values.backup | default dict).store | default "" | quote }}}
+- {name: LOST_VOLUME_SECONDS, value: {{ div (mul 3 .Values.config.initLimit .Values.config.tickTime | add 999) 1000 | quote }}}
 {{- end }}
 
 {{/* The files whose change restarts the pods. They must not depend on replicaCount. */}}

@@ -1,5 +1,4 @@
-{{- $hooks := dict "pre" "pre-upgrade,pre-rollback" }}
-{{- if not .Values.maintenance }}{{ $_ := set $hooks "post" "post-install,post-upgrade,post-rollback" }}{{ end }}
+{{- $hooks := dict "pre" "pre-upgrade,pre-rollback" "post" "post-install,post-upgrade,post-rollback" }}
 {{- range $phase, $events := $hooks }}
 {{- with $ }}
 ---
@@ -46,6 +45,9 @@ spec:
             - name: INSTALLED_CLIENT_TLS
               valueFrom:
                 configMapKeyRef: {name: {{ include "zoo-server.fullname" . }}, key: clientTlsMode, optional: true}
+            - name: MAINTENANCE
+              valueFrom:
+                configMapKeyRef: {name: {{ include "zoo-server.fullname" . }}-maintenance, key: reason, optional: true}
             - {name: TIMEOUT_SECONDS, value: {{ .Values.reconfigTimeoutSeconds | quote }}}
           resources:
             requests: {cpu: 10m, memory: 32Mi}

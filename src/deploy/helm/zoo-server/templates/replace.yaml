@@ -71,7 +71,6 @@ spec:
             - {name: STATEFUL_SET, value: {{ include "zoo-server.fullname" . | quote }}}
             - {name: UPGRADE, value: {{ include "zoo-server.upgradeId" . | quote }}}
             - {name: REPLICA_COUNT, value: {{ .Values.replicaCount | quote }}}
-            - {name: MAINTENANCE, value: {{ .Values.maintenance | default false | quote }}}
             - {name: PERSISTENCE, value: {{ dig "enabled" true .Values.persistence | quote }}}
           resources:
             requests: {cpu: 10m, memory: 32Mi}

@@ -1,9 +1,15 @@
 {{- $persists := dig "enabled" true .Values.persistence }}
 {{- $sizes := dict "data" .Values.persistence.size }}
 {{- with .Values.persistence.logSize }}{{ $_ := set $sizes "data-log" . }}{{ end }}
-{{- if and .Values.maintenance (not $persists) }}
-{{- fail "maintenance: this replaces all pods, and without persistence.enabled their data would be lost" }}
+{{- $store := (.Values.backup | default dict).store | default "" }}
+{{- $isMounted := false }}
+{{- range .Values.extraVolumeMounts }}
+{{- if hasPrefix (print (clean (.mountPath | default "")) "/") (print (clean $store) "/") }}{{ $isMounted = true }}{{ end }}
 {{- end }}
+{{- if and (hasPrefix "/" $store) (not $isMounted) }}
+{{- fail (printf "backup.store: %s is on no volume, so it would look like a new archive; add one to extraVolumes and extraVolumeMounts" $store) }}
+{{- end }}
+{{- $env := concat (include "zoo-server.backupEnv" . | fromYamlArray) (.Values.extraEnv | default list) }}
 {{- $logClaim := printf "data-log-%s-0" (include "zoo-server.fullname" .) }}
 {{- if and (not .Values.persistence.logSize) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $logClaim) }}
 {{- fail (printf "persistence.logSize: set it to the size of the claim %s, or the servers would lack the writes in its log" $logClaim) }}
@@ -22,16 +28,13 @@ spec:
   serviceName: {{ include "zoo-server.fullname" . }}-headless
   # The first pod cannot become ready without the others.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ if .Values.maintenance }}0{{ else }}{{ .Values.minReadySeconds }}{{ end }}
+  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "zoo-server.serverSelector" . | nindent 6 }}
   template:
     metadata:
       labels:
         {{- include "zoo-server.serverSelector" . | nindent 8 }}
-        {{- if .Values.maintenance }}
-        zoo-server/maintenance: "true"
-        {{- end }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ include "zoo-server.files" . | sha256sum }}
@@ -69,26 +72,29 @@ spec:
           {{- include "zoo-server.container" . | nindent 10 }}
           command: [bash, /chart/init.sh]
           env:
-            {{- include "zoo-server.scriptEnv" . | nindent 12 }}
-            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-            - {name: SUB_PATH, value: {{ .Values.persistence.subPath | default "" | quote }}}
-            - {name: MAINTENANCE, value: {{ .Values.maintenance | default false | quote }}}
-            - name: LOST_VOLUME_SECONDS
-              value: {{ div (mul 3 .Values.config.initLimit .Values.config.tickTime | add 999) 1000 | quote }}
+            {{- $own := dict }}
+            {{- range include "zoo-server.initEnv" . | fromYamlArray }}
+            {{- $_ := set $own .name true }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- /* Helm's server-side apply refuses a name that occurs twice. */}}
+            {{- range $env }}
+            {{- if not (hasKey $own .name) }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: chart, mountPath: /chart}
             - {name: conf, mountPath: /conf}
+            - {name: maintenance, mountPath: /maintenance}
             - {name: data, mountPath: /volume}
-            {{- include "zoo-server.clientMounts" . | trim | nindent 12 }}
+            {{- include "zoo-server.serverMounts" . | nindent 12 }}
       containers:
         - name: server
           {{- include "zoo-server.container" . | nindent 10 }}
-          {{- $env := include "zoo-server.backupEnv" . }}
-          {{- with .Values.extraEnv }}{{ $env = print $env "\n" (toYaml .) }}{{ end }}
-          {{- with trim $env }}
-          env: {{- . | nindent 12 }}
+          {{- with $env }}
+          env: {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:
             {{- range include "zoo-server.clientPorts" . | fromYamlArray }}
@@ -98,9 +104,6 @@ spec:
             - {name: election, containerPort: 3888}
             - {name: metrics, containerPort: 7000}
             - {name: admin, containerPort: 8080}
-          {{- if .Values.maintenance }}
-          command: [bash, -c, 'echo "no server runs, because the value maintenance is set"; trap "exit 0" TERM; sleep infinity & wait']
-          {{- else }}
           command: [zoo-server, run, /conf/zoo.cfg]
           {{- with .Values.extraArgs }}
           args: {{- toYaml . | nindent 12 }}
@@ -115,22 +118,16 @@ spec:
             httpGet: {path: "/health/ready?allow=leader_only,memory_full", port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
-          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             # Because /conf is read-only, the server saves the membership in /data, where it outlives the pod.
             - {name: conf, mountPath: /conf, readOnly: true}
-            - {name: data, mountPath: /data{{ with .Values.persistence.subPath }}, subPath: {{ . }}{{ end }}}
-            {{- if .Values.persistence.logSize }}
-            - {name: data-log, mountPath: /datalog}
-            {{- end }}
-            {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
-            - {name: quorum-tls, mountPath: /quorum-tls, readOnly: true}
-            {{- end }}
-            {{- include "zoo-server.clientMounts" . | trim | nindent 12 }}
+            {{- include "zoo-server.serverMounts" . | nindent 12 }}
       volumes:
         - {name: chart, configMap: {name: {{ include "zoo-server.fullname" . }}}}
         - {name: conf, emptyDir: {}}
+        # maintenance.sh creates this ConfigMap.
+        - {name: maintenance, configMap: {name: {{ include "zoo-server.fullname" . }}-maintenance, optional: true}}
         {{- if ne (include "zoo-server.tlsMode" .) "disabled" }}
         {{- include "zoo-server.secretVolume" (dict "root" . "name" "quorum-tls" "secret" (include "zoo-server.tlsSecretName" .)) | nindent 8 }}
         {{- end }}

@@ -1,0 +1,112 @@
+#!/usr/bin/env bash
+# Runs on the operator's machine, and needs only kubectl. The deployment guide has the procedures.
+#
+# The ConfigMap NAME-maintenance holds each new pod in its init container. It is no part of the release, so no upgrade
+# and no rollback can begin a maintenance, or repeat a restore.
+set -euo pipefail
+
+USAGE="Usage: maintenance.sh [-n NAMESPACE] COMMAND
+
+  stop NAME                        Stop all servers of the StatefulSet NAME. Their pods stay.
+  run POD ARGUMENT...              Run zoo-server with these arguments in a stopped pod.
+  restore NAME STORE [OPTION...]   Restore every stopped pod. The options are those of \`zoo-server backup restore\`.
+  start NAME                       Start the servers, and wait until all are ready.
+
+You can repeat each command."
+WAIT_SECONDS=300
+TRIAL=/data/restore-trial
+namespace=
+
+fail() { echo "maintenance.sh: $*" >&2; exit 1; }
+kube() { kubectl ${namespace:+--namespace "$namespace"} "$@"; }
+in_pod() { kube exec "$1" -c init -- "${@:2}"; }
+is_stopped() { in_pod "$1" test -e /conf/stopped 2>/dev/null; }
+is_stopped_or_has_no_node() {
+    is_stopped "$1" || [[ $(kube get pod "$1" --ignore-not-found -o 'jsonpath={.status.conditions[*].reason}') == *Unschedulable* ]]
+}
+
+# pods_of NAME: prints the names of the pods, also of those that do not exist at the moment.
+pods_of() {
+    local count ordinal
+    count=$(kube get statefulset "$1" -o 'jsonpath={.spec.replicas}') || exit
+    [ "$count" -gt 0 ] || fail "the StatefulSet $1 has no pods; run helm upgrade first"
+    for ((ordinal = 0; ordinal < count; ordinal++)); do echo "$1-$ordinal"; done
+}
+
+# await CONDITION POD
+await() {
+    local deadline=$((SECONDS + WAIT_SECONDS))
+    "$@" && return
+    kube get configmap "${2%-*}-maintenance" >/dev/null || fail "$2 is not stopped; run \`maintenance.sh stop ${2%-*}\` first"
+    echo "waiting for $2" >&2
+    until "$@"; do
+        [ $SECONDS -lt $deadline ] || fail "$2 has not entered the maintenance; see \`kubectl describe pod $2\`, and repeat \`stop\`"
+        sleep 1
+    done
+}
+
+stop() {
+    local pods pod claims
+    pods=$(pods_of "$1")
+    claims=$(kube get statefulset "$1" -o 'jsonpath={.spec.volumeClaimTemplates}')
+    [ -n "$claims" ] || fail "this replaces all pods, and without persistence.enabled their data would be lost"
+    kube get configmap "$1-maintenance" >/dev/null 2>&1 || kube create configmap "$1-maintenance" --from-literal=reason=maintenance.sh
+    kube delete pod --ignore-not-found --timeout=${WAIT_SECONDS}s $pods ||
+        fail "a server may still run. If its node is gone, keep it off, run \`kubectl delete node\`, and repeat this command"
+    for pod in $pods; do await is_stopped_or_has_no_node "$pod"; done
+    echo "No server runs. To start them, run \`maintenance.sh start $1\`."
+}
+
+run() {
+    await is_stopped "$1"
+    in_pod "$1" zoo-server "${@:2}"
+}
+
+# restore_pod POD STORE [OPTION...]: also checks that each pod gets the same state. The first call sets `timeline`.
+restore_pod() {
+    local output
+    output=$(in_pod "$1" zoo-server backup restore "$2" /conf/zoo.cfg "${@:3}") || return
+    [[ $output =~ begins\ at\ (0x[0-9a-f]+) ]] || { echo "found no zxid in: $output" >&2; return 1; }
+    echo "  ${output%%$'\n'*}"
+    [ "${timeline:=${BASH_REMATCH[1]}}" = "${BASH_REMATCH[1]}" ] && return
+    echo "this is another state than before; if the archive still grows, choose one with --to-time" >&2
+    return 1
+}
+
+restore() {
+    local pods pod status timeline=
+    pods=$(pods_of "$1")
+    for pod in $pods; do
+        await is_stopped "$pod"
+        echo "$pod: trying the restore in $TRIAL"
+        in_pod "$pod" sh -ec "rm -rf $TRIAL; mkdir $TRIAL; cp /data/myid $TRIAL"
+        status=0
+        restore_pod "$pod" "${@:2}" -D dataDir=$TRIAL -D dataLogDir=$TRIAL || status=$?
+        in_pod "$pod" rm -r $TRIAL
+        [ $status = 0 ] || fail "$pod cannot restore this; this command has changed no pod's data"
+    done
+    for pod in $pods; do
+        echo "$pod: setting the old data aside, and restoring"
+        in_pod "$pod" zoo-server discard /conf/zoo.cfg | sed -n 's/^moved/  &/p' && restore_pod "$pod" "${@:2}" ||
+            fail "the restore is incomplete from $pod on; repeat this command before you start the servers"
+    done
+    echo "All pods are restored, and the new timeline begins at $timeline. Now run \`maintenance.sh start $1\`."
+}
+
+start() {
+    local pods pod
+    pods=$(pods_of "$1")
+    kube delete configmap "$1-maintenance" --ignore-not-found
+    # A pod that changes gets its volumes updated at once. Otherwise that takes a minute or more.
+    for pod in $pods; do kube annotate pod "$pod" --overwrite "zoo-server/started=$(date +%s)" >/dev/null || true; done
+    kube rollout status "statefulset/$1" --timeout=${WAIT_SECONDS}s ||
+        fail "not all servers are ready; \`kubectl logs POD -c init\` and \`kubectl logs POD\` say why"
+}
+
+if [ "${1:-}" = -n ] && [ $# -ge 2 ]; then namespace=$2; shift 2; fi
+case "${1:-} $#" in
+    "stop 2" | "start 2") "$@" ;;
+    "run "* | "restore "*) if [ $# -ge 3 ]; then "$@"; else echo "$USAGE" >&2; exit 2; fi ;;
+    "--help 1" | "-h 1") echo "$USAGE" ;;
+    *) echo "$USAGE" >&2; exit 2 ;;
+esac

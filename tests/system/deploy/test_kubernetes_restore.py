@@ -1,0 +1,203 @@
+"""Runs the guides' procedures that restore or recover a release, and their mistakes, on a real Kubernetes node.
+
+The commands come from the guides. Each test has a namespace of its own, and checks the writes as test_kubernetes.py does.
+The logs go to target/test-logs/kubernetes-restore.
+"""
+
+import json
+import os
+from datetime import datetime, timezone
+
+import pytest
+
+from tests.system.deploy.marks import SANDBOXED
+from tests.system.deploy.node import CHART
+from tests.system.deploy.procedures import STORE, follow, mount_archive, resume, wait_for_archive, write_more
+from tests.system.deploy.release import Release, cluster, health
+from tests.system.deploy.sandbox import Failed
+
+pytestmark = [*SANDBOXED, pytest.mark.micromamba]
+
+NAME = "zk-zoo-server"
+PODS = [f"{NAME}-{ordinal}" for ordinal in range(3)]
+
+
+@pytest.fixture(scope="module")
+def node():
+    with cluster("kubernetes-restore", volumes=40) as node:
+        yield node
+
+
+def install_with_archive(release):
+    """Returns the folder that has the archive."""
+    folder = release.node.new_folder(f"{release.namespace}/backup", 1000)
+    release.upgrade(3, f"--values={mount_archive(release, folder)}", f"--set=backup.store={STORE},backup.interval=1s")
+    release.settle(3)
+    return folder
+
+
+def choose_time(release):
+    """Returns a time in the archive, the writes before it, and the names of some writes after it."""
+    before = list(release.acknowledged)
+    write_more(release)
+    at = datetime.now(timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    write_more(release)
+    count = len(release.acknowledged)
+    write_more(release)
+    wait_for_archive(release)
+    return at, before, {name for _, name in release.acknowledged[count:]}
+
+
+def expect_waiting(release, reason, times=1):
+    """Waits until pod 0 has logged this reason so often. No server may run then."""
+    release.wait_for(f"pod 0 to log: {reason}", lambda: release.init_log(0).count(reason) >= times)
+    assert not release.endpoints and not any(map(health, release.pods.values()))
+
+
+def in_init(release, pod, *command):
+    return release.kubectl("exec", pod, "-c", "init", "--", *command)
+
+
+def lose_nodes(release, *ordinals):
+    """Ties the volumes of these pods to a node that does not exist, so that the pods stay pending."""
+    lost_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["lost"]}]}
+    patch = json.dumps({"spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [lost_node]}}}})
+    for ordinal in ordinals:
+        volume = release.kubectl("get", "pvc", f"data-{NAME}-{ordinal}", "-o=jsonpath={.spec.volumeName}")
+        release.kubectl("patch", "pv", volume, "-p", patch)
+    release.kubectl("delete", "pod", *(f"{NAME}-{ordinal}" for ordinal in ordinals))
+
+
+def test_restore(node):
+    """All pods and volumes are deleted while the store is unreadable. Later the release goes back in time."""
+    with Release(node, "restore") as release:
+        folder = install_with_archive(release)
+        kept, release.keeps_quorum = list(release.acknowledged), False
+        wait_for_archive(release)
+        release.is_paused = True
+        os.chmod(folder, 0)
+        release.delete_with_volumes(0, 1, 2)
+        expect_waiting(release, f"cannot tell whether {STORE} has an archive", times=2)
+        os.chmod(folder, 0o755)
+        expect_waiting(release, f"but {STORE} has an archive")
+        follow(release, "deployment.md", "Restore a release")
+        resume(release, kept)
+
+        at, kept, undone = choose_time(release)
+        release.is_paused = True
+        follow(release, "deployment.md", "Restore a release", at)
+        resume(release, kept, undone)
+
+        # Nothing repeats the restore, or stops the servers again.
+        release.begin()
+        before = release.uids()
+        release.helm("upgrade", "zk", CHART, "--reuse-values")
+        release.helm("rollback", "zk", "1")
+        release.settle(3)
+        assert release.uids() == before
+        release.kubectl("delete", "pod", f"{NAME}-1")
+        release.settle(3)
+        release.delete_with_volumes(0)
+        release.settle(3)
+
+
+def test_failed_restore(node):
+    """The release has no backup.store, so only the chart keeps an empty tree from serving."""
+    with Release(node, "mistakes") as release:
+        release.keeps_quorum = False
+        release.upgrade(3, f"--values={mount_archive(release, node.new_folder('mistakes/backup', 1000))}")
+        release.settle(3)
+        release.kubectl("exec", PODS[0], "--", "zoo-server", "backup", "create", "/conf/zoo.cfg", "--to", STORE)
+        with pytest.raises(Failed, match="is not stopped"):
+            release.maintenance("restore", NAME, STORE)
+        write_more(release)
+        release.maintenance("stop", NAME)
+        expect_waiting(release, "maintenance.sh start")
+        with pytest.raises(Failed, match="pre-upgrade"):
+            release.helm("upgrade", "zk", CHART, "--reuse-values")
+        for wrong in (["/backup/misspelled"], [STORE, "--to-time", "2001-01-01T00:00:00Z"]):
+            with pytest.raises(Failed, match="has changed no pod's data"):
+                release.maintenance("restore", NAME, *wrong)
+        # Only the last pod fails.
+        in_init(release, PODS[2], "sh", "-c", "mv /data/myid /conf; echo x >/data/myid")
+        with pytest.raises(Failed, match=f"{PODS[2]} cannot restore this"):
+            release.maintenance("restore", NAME, STORE)
+        in_init(release, PODS[2], "mv", "/conf/myid", "/data")
+        release.maintenance("start", NAME)
+        release.settle(3)
+
+        # One discarded member rejoins by itself.
+        release.kubectl("exec", PODS[0], "--", "touch", "/data/discard")
+        release.kubectl("delete", "pod", PODS[0])
+        release.settle(3)
+
+        # Three do not, until the operator accepts an empty tree.
+        release.is_paused = True
+        release.maintenance("stop", NAME)
+        for pod in PODS:
+            release.maintenance("run", pod, "discard", "/conf/zoo.cfg")
+        release.kubectl("delete", "configmap", f"{NAME}-maintenance")
+        release.kubectl("delete", "pod", *PODS)
+        expect_waiting(release, "data is discarded or was not restored", times=2)
+        for pod in PODS:
+            in_init(release, pod, "touch", "/data/initialize")
+        resume(release, [], {name for _, name in release.acknowledged})
+
+
+def test_install_from_archive(node):
+    """The copy starts beside the original, and neither disturbs the other."""
+    with Release(node, "original") as original, Release(node, "copy") as copy:
+        folder = install_with_archive(original)
+        at, kept, undone = choose_time(original)
+        copy.is_paused, copy.keeps_quorum = True, False
+        values = mount_archive(copy, folder)
+        # A maintenance that ends without a restore leaves no empty ensemble.
+        copy.kubectl("create", "configmap", f"{NAME}-maintenance", "--from-literal=reason=test")
+        copy.upgrade(1, f"--values={values}", "--no-hooks")
+        expect_waiting(copy, "maintenance.sh start")
+        copy.kubectl("delete", "configmap", f"{NAME}-maintenance")
+        copy.kubectl("delete", "pod", PODS[0])
+        expect_waiting(copy, "data is discarded or was not restored")
+        copy.uninstall()
+
+        follow(copy, "deployment.md", "Install from an archive", at, [values])
+        resume(copy, kept, undone)
+        with copy.client(copy.pods[0]) as client:
+            assert b".original." not in client.get("/zookeeper/config").data
+        original.settle(3)
+
+
+def test_lost_quorum(node):
+    with Release(node, "quorum") as release:
+        release.begin(3, keeps_quorum=False)
+        # The survivor has these writes, and may lack later ones.
+        kept = list(release.acknowledged)
+        release.settle(3)
+        release.is_paused = True
+        lose_nodes(release, 0, 1)
+        release.wait_for("the quorum to be lost", lambda: list(release.pods) == [2] and not release.endpoints)
+        follow(release, "deployment.md", "Continue after a lost quorum")
+        resume(release, kept)
+        assert ".replaced" in release.kubectl("exec", f"{NAME}-2", "--", "ls", "/data/zoo-1"), "`recover` has not run"
+
+
+def test_two_survivors_without_rbac(node):
+    """The survivors serve while the two lost pods are still pending."""
+    with Release(node, "survivors") as release:
+        release.keeps_quorum = False
+        release.upgrade(4, "--set=rbac.create=false")
+        release.settle(4)
+        kept = list(release.acknowledged)
+        release.settle(4)
+        release.is_paused = True
+        lose_nodes(release, 0, 3)
+        release.maintenance("stop", NAME)
+        recover = lambda pod, *options: release.maintenance("run", pod, "recover", "/conf/zoo.cfg", *options)
+        advice = recover(PODS[1], "--members", "2,3", "--accept", recover(PODS[1]).split()[5], "--yes")
+        release.maintenance("run", PODS[2], *advice.splitlines()[-1].split()[1:])
+        release.kubectl("delete", "configmap", f"{NAME}-maintenance")
+        release.acknowledged[:], release.is_paused = kept, False
+        write_more(release)
+        release.delete_with_volumes(0, 3)
+        release.helm("upgrade", "zk", CHART, "--reuse-values")
+        release.settle(4)
