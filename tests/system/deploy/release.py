@@ -155,13 +155,21 @@ class Release:
     def leader(self):
         return self.wait_for("a leader", lambda: [ordinal for ordinal, at in self.pods.items() if leads(health(at))])[0]
 
-    def uids(self):
+    def uids(self, *ordinals):
+        """Those of these pods, or of all."""
         pods = self.node.get(f"/api/v1/namespaces/{self.namespace}/pods?labelSelector=app.kubernetes.io/component%3Dserver")
-        return {pod["metadata"]["uid"] for pod in pods["items"]}
+        names = [f"{self.name}-{ordinal}" for ordinal in ordinals]
+        return {pod["metadata"]["uid"] for pod in pods["items"] if not names or pod["metadata"]["name"] in names}
+
+    def delete_pods(self, *ordinals):
+        # kubectl can wait for ever if a pod comes back with the same name.
+        old = self.uids(*ordinals)
+        self.kubectl("delete", "pod", "--wait=false", "--ignore-not-found", *(f"{self.name}-{ordinal}" for ordinal in ordinals))
+        self.wait_for("the old pods to end", lambda: not old & self.uids())
 
     def delete_with_volumes(self, *ordinals):
         self.kubectl("delete", "pvc", "--wait=false", *(f"data-{self.name}-{ordinal}" for ordinal in ordinals))
-        self.kubectl("delete", "pod", "--ignore-not-found", *(f"{self.name}-{ordinal}" for ordinal in ordinals))
+        self.delete_pods(*ordinals)
 
     def settle(self, voters, pods=None):
         """Waits until the pods are available and the client writes. Then checks each pod's data and membership,

@@ -82,7 +82,7 @@ def test_kubectl_scale(release):
 
 def test_total_restart(release):
     release.begin(3, keeps_quorum=False)
-    release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=server")
+    release.delete_pods(0, 1, 2)
     release.settle(3)
 
 

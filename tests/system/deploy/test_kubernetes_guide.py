@@ -112,5 +112,5 @@ def test_without_persistence(node):
         release.kubectl("exec", f"{NAME}-0", "--", "zoo-server", "shell", "create", "-t", "60000", "/needs-the-property")
         with pytest.raises(Failed, match="their data would be lost"):
             release.maintenance("stop", NAME)
-        release.kubectl("delete", "pod", f"{NAME}-0")
+        release.delete_pods(0)
         release.settle(3)

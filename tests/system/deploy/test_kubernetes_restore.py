@@ -65,7 +65,7 @@ def lose_nodes(release, *ordinals):
     for ordinal in ordinals:
         volume = release.kubectl("get", "pvc", f"data-{NAME}-{ordinal}", "-o=jsonpath={.spec.volumeName}")
         release.kubectl("patch", "pv", volume, "-p", patch)
-    release.kubectl("delete", "pod", *(f"{NAME}-{ordinal}" for ordinal in ordinals))
+    release.delete_pods(*ordinals)
 
 
 def test_restore(node):
@@ -95,7 +95,7 @@ def test_restore(node):
         release.helm("rollback", "zk", "1")
         release.settle(3)
         assert release.uids() == before
-        release.kubectl("delete", "pod", f"{NAME}-1")
+        release.delete_pods(1)
         release.settle(3)
         release.delete_with_volumes(0)
         release.settle(3)
@@ -128,7 +128,7 @@ def test_failed_restore(node):
 
         # One discarded member rejoins by itself.
         release.kubectl("exec", PODS[0], "--", "touch", "/data/discard")
-        release.kubectl("delete", "pod", PODS[0])
+        release.delete_pods(0)
         release.settle(3)
 
         # Three do not, until the operator accepts an empty tree.
@@ -137,7 +137,7 @@ def test_failed_restore(node):
         for pod in PODS:
             release.maintenance("run", pod, "discard", "/conf/zoo.cfg")
         release.kubectl("delete", "configmap", f"{NAME}-maintenance")
-        release.kubectl("delete", "pod", *PODS)
+        release.delete_pods(0, 1, 2)
         expect_waiting(release, "data is discarded or was not restored", times=2)
         for pod in PODS:
             in_init(release, pod, "touch", "/data/initialize")
@@ -156,7 +156,7 @@ def test_install_from_archive(node):
         copy.upgrade(1, f"--values={values}", "--no-hooks")
         expect_waiting(copy, "maintenance.sh start")
         copy.kubectl("delete", "configmap", f"{NAME}-maintenance")
-        copy.kubectl("delete", "pod", PODS[0])
+        copy.delete_pods(0)
         expect_waiting(copy, "data is discarded or was not restored")
         copy.uninstall()
 

@@ -20,10 +20,9 @@ namespace=
 fail() { echo "maintenance.sh: $*" >&2; exit 1; }
 kube() { kubectl ${namespace:+--namespace "$namespace"} "$@"; }
 in_pod() { kube exec "$1" -c init -- "${@:2}"; }
-is_stopped() { in_pod "$1" test -e /conf/stopped 2>/dev/null; }
-is_stopped_or_has_no_node() {
-    is_stopped "$1" || [[ $(kube get pod "$1" --ignore-not-found -o 'jsonpath={.status.conditions[*].reason}') == *Unschedulable* ]]
-}
+pod_field() { kube get pod "$1" --ignore-not-found -o "jsonpath={$2}"; }
+is_stopped() { [ -z "$(pod_field "$1" .metadata.deletionTimestamp)" ] && in_pod "$1" test -e /conf/stopped 2>/dev/null; }
+is_stopped_or_has_no_node() { is_stopped "$1" || [[ $(pod_field "$1" '.status.conditions[*].reason') == *Unschedulable* ]]; }
 
 # pods_of NAME: prints the names of the pods, also of those that do not exist at the moment.
 pods_of() {
@@ -40,7 +39,8 @@ await() {
     kube get configmap "${2%-*}-maintenance" >/dev/null || fail "$2 is not stopped; run \`maintenance.sh stop ${2%-*}\` first"
     echo "waiting for $2" >&2
     until "$@"; do
-        [ $SECONDS -lt $deadline ] || fail "$2 has not entered the maintenance; see \`kubectl describe pod $2\`, and repeat \`stop\`"
+        [ $SECONDS -lt $deadline ] || fail "$2 has not stopped; see \`kubectl describe pod $2\`. If its node is gone, keep it off," \
+            "and run \`kubectl delete node\`. Then repeat \`maintenance.sh stop\`"
         sleep 1
     done
 }
@@ -51,8 +51,8 @@ stop() {
     claims=$(kube get statefulset "$1" -o 'jsonpath={.spec.volumeClaimTemplates}')
     [ -n "$claims" ] || fail "this replaces all pods, and without persistence.enabled their data would be lost"
     kube get configmap "$1-maintenance" >/dev/null 2>&1 || kube create configmap "$1-maintenance" --from-literal=reason=maintenance.sh
-    kube delete pod --ignore-not-found --timeout=${WAIT_SECONDS}s $pods ||
-        fail "a server may still run. If its node is gone, keep it off, run \`kubectl delete node\`, and repeat this command"
+    # kubectl can wait for ever if a pod comes back with the same name.
+    kube delete pod --ignore-not-found --wait=false $pods
     for pod in $pods; do await is_stopped_or_has_no_node "$pod"; done
     echo "No server runs. To start them, run \`maintenance.sh start $1\`."
 }

@@ -4,6 +4,8 @@
 id=$((${POD_NAME##*-} + 1))
 # A pod accepts connections on this port while it has no membership and runs no server.
 BOOTSTRAP_PORT=2889
+# The same folder as /conf. That is read-only here too, or `recover` would save the membership there, and not on the volume.
+CONF=/writable-conf
 # Marks a volume that has been in maintenance. If it has no data afterwards, a restore may have failed.
 MAINTAINED=/data/was-in-maintenance
 # Process 1 ignores a signal without a handler, so a waiting pod would be slow to delete.
@@ -32,10 +34,10 @@ write_config() {
     local peers peer digest
     peers=$(peers)
     digest=$(printf 'super:%s' "$SUPER_PASSWORD" | sha1sum | cut -c 1-40 | tr a-f A-F | basenc -d --base16 | base64)
-    (umask 027; { cat /chart/zoo.cfg; echo "DigestAuthenticationProvider.superDigest=super:$digest"; } >/conf/zoo.cfg)
+    (umask 027; { cat /chart/zoo.cfg; echo "DigestAuthenticationProvider.superDigest=super:$digest"; } >$CONF/zoo.cfg)
     # This list only says whom to ask for the membership. It omits this server, so it cannot make this server a voter.
-    for peer in ${peers:-2}; do member "$peer"; done >/conf/seeds
-    echo "# not a member: $(member "$id")" >>/conf/seeds
+    for peer in ${peers:-2}; do member "$peer"; done >$CONF/seeds
+    echo "# not a member: $(member "$id")" >>$CONF/seeds
 }
 
 # maintenance.sh runs its commands in this container meanwhile.
@@ -43,18 +45,18 @@ wait_for_end_of_maintenance() {
     [ -e /maintenance/reason ] || return 0
     write_config
     save $MAINTAINED </dev/null
-    touch /conf/stopped
+    touch $CONF/stopped
     while [ -e /maintenance/reason ]; do
         pause "no server runs, because the ConfigMap $STATEFUL_SET-maintenance exists; \`maintenance.sh start $STATEFUL_SET\` ends that"
     done
-    rm /conf/stopped
+    rm $CONF/stopped
 }
 
 # Prints why an empty tree could hide an archive. The server's own check lets a first start pass if the store is away.
 archive_objection() {
     local timelines status=0
     if [ -z "$BACKUP_STORE" ] || has_data; then return; fi
-    timelines=$(timeout 20 zoo-server backup list --json "$BACKUP_STORE" 2>/conf/store-error) || status=$?
+    timelines=$(timeout 20 zoo-server backup list --json "$BACKUP_STORE" 2>$CONF/store-error) || status=$?
     if [ -n "$timelines" ]; then
         echo "no pod has a membership, but $BACKUP_STORE has an archive; restore it with maintenance.sh." \
             "To begin with an empty tree instead, set another backup.store"
@@ -62,7 +64,7 @@ archive_objection() {
     elif [ $status != 0 ] && [ $status != 3 ]; then
         echo "cannot tell whether $BACKUP_STORE has an archive, so no empty ensemble is created; repair the store," \
             "or correct the values under backup with helm upgrade"
-        if [ $status = 124 ]; then echo "the store does not answer"; else cat /conf/store-error; fi
+        if [ $status = 124 ]; then echo "the store does not answer"; else cat $CONF/store-error; fi
     fi
 }
 
@@ -77,7 +79,7 @@ create_ensemble() {
 outlast_old_answers() {
     local config
     if config=$(as_super config "$1") && ! grep -q "^server\.$id=" <<<"$config"; then return; fi
-    echo "this member may have lost its volume, waiting $LOST_VOLUME_SECONDS s before it rejoins"
+    echo "this member may have lost its data, waiting $LOST_VOLUME_SECONDS s before it rejoins"
     sleep "$LOST_VOLUME_SECONDS"
 }
 
@@ -105,9 +107,9 @@ To accept an empty tree instead, run this for each pod: kubectl exec $POD_NAME -
 
 find_ensemble() {
     local peers peer missing objection
-    : >/conf/bootstrap
-    nc -dlk "$POD_IP" $BOOTSTRAP_PORT >>/conf/bootstrap &
-    until [ -s /conf/bootstrap ]; do
+    : >$CONF/bootstrap
+    nc -dlk "$POD_IP" $BOOTSTRAP_PORT >>$CONF/bootstrap &
+    until [ -s $CONF/bootstrap ]; do
         # This can be slow, so it comes before the pods are asked.
         objection=$([ "$id" != 1 ] || archive_objection)
         peers=$(peers)
@@ -115,7 +117,7 @@ find_ensemble() {
         for peer in $peers; do
             if send "$peer" 8080; then
                 kill $!
-                [ -s /conf/bootstrap ] || outlast_old_answers "$peer"
+                [ -s $CONF/bootstrap ] || outlast_old_answers "$peer"
                 return
             fi
             send "$peer" $BOOTSTRAP_PORT || missing+=" $(host "$peer")"
@@ -146,7 +148,7 @@ fi
 # A volume that was copied from another release must not contact the members of that release.
 has_membership || find /data -maxdepth 1 -regextype egrep -regex '.*/zoo\.cfg\.dynamic\.([0-9a-f]+|next)' -printf 'removed %p\n' -delete
 has_waited=
-rm -f /conf/stopped
+rm -f $CONF/stopped
 wait_for_end_of_maintenance
 wait_for_data
 if ! has_membership; then

@@ -152,6 +152,8 @@ terminationMessagePolicy: FallbackToLogsOnError
 
 {{/* What the server needs, and so also the commands of a maintenance. */}}
 {{- define "zoo-server.serverMounts" -}}
+# Because /conf is read-only, the membership is saved in /data, where it outlives the pod.
+- {name: conf, mountPath: /conf, readOnly: true}
 - {name: data, mountPath: /data{{ with .Values.persistence.subPath }}, subPath: {{ . }}{{ end }}}
 {{- if .Values.persistence.logSize }}
 - {name: data-log, mountPath: /datalog}

@@ -86,7 +86,7 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: chart, mountPath: /chart}
-            - {name: conf, mountPath: /conf}
+            - {name: conf, mountPath: /writable-conf}
             - {name: maintenance, mountPath: /maintenance}
             - {name: data, mountPath: /volume}
             {{- include "zoo-server.serverMounts" . | nindent 12 }}
@@ -120,8 +120,6 @@ spec:
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
-            # Because /conf is read-only, the server saves the membership in /data, where it outlives the pod.
-            - {name: conf, mountPath: /conf, readOnly: true}
             {{- include "zoo-server.serverMounts" . | nindent 12 }}
       volumes:
         - {name: chart, configMap: {name: {{ include "zoo-server.fullname" . }}}}
