@@ -128,8 +128,17 @@ impl Memory {
 /// The memory that the allocator has obtained from the kernel, if the C library reports it.
 fn heap_bytes() -> Option<u64> {
     #[cfg(target_env = "gnu")]
-    // SAFETY: the call takes no pointers and does its own locking.
-    return Some(unsafe { libc::mallinfo2() }).map(|heap| (heap.arena + heap.hblkhd) as u64);
+    {
+        // glibc has `mallinfo2` only since 2.33, and a release must also run on 2.28. The older `mallinfo` wraps at 4 GiB.
+        type Function = unsafe extern "C" fn() -> libc::mallinfo2;
+        // SAFETY: the name ends with NUL, and malloc.h declares it with this signature. A null pointer becomes `None`.
+        // The call takes no pointers and does its own locking.
+        let heap = unsafe {
+            let symbol = libc::dlsym(libc::RTLD_DEFAULT, c"mallinfo2".as_ptr());
+            std::mem::transmute::<*mut libc::c_void, Option<Function>>(symbol)?()
+        };
+        Some((heap.arena + heap.hblkhd) as u64)
+    }
     #[cfg(not(target_env = "gnu"))]
     None
 }
