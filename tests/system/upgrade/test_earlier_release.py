@@ -144,7 +144,10 @@ def test_the_way_back_across_a_format_change(new_ensemble, earlier):
 
 def names_for_monitoring(ensemble):
     ensemble.start()
-    write(ensemble[1])
+    # Some names contain the name of a top-level znode, so both releases get the same one.
+    with Client(ensemble[1]) as client:
+        client.create("/app")
+        assert client.set("/app", b"x").stat and all(Client(member).sync() == 0 for member in ensemble.members.values())
     names = set()
     for member in ensemble.members.values():
         names |= {*member.mntr(), *re.findall(r"^# TYPE (.*)", fetch(member, "/metrics").body.decode(), re.MULTILINE)}
