@@ -152,7 +152,8 @@ def names_for_monitoring(ensemble):
     for member in ensemble.members.values():
         names |= {*member.mntr(), *re.findall(r"^# TYPE (.*)", fetch(member, "/metrics").body.decode(), re.MULTILINE)}
     ensemble.shut_down(*ensemble.ids)
-    return names
+    # The leader has names for each follower, and another member may lead next time.
+    return {re.sub(r"_[123]_(?=ack|learner)", "_ID_", name) for name in names}
 
 
 def test_metrics_keep_their_names_and_types(new_earlier_ensemble, tmp_path):
