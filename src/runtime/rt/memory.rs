@@ -166,7 +166,7 @@ fn pages_to_bytes(pages: Option<u64>) -> Option<u64> {
 }
 
 /// The resident set size in bytes.
-pub(super) fn resident() -> Option<u64> {
+pub(crate) fn resident() -> Option<u64> {
     sizes().map(|[_, resident, ..]| resident)
 }
 

@@ -40,8 +40,7 @@ pub fn cpu_time() -> Duration {
 }
 
 /// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
-/// load. The call takes about a millisecond and may block other threads' allocations, so call this function only when
-/// idle.
+/// load. The call takes about a millisecond and may block other threads' allocations, so call this function rarely.
 pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointers and does its own locking.

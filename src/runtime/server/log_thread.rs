@@ -19,9 +19,10 @@ use zoo_core::tree::Tree;
 use crate::admin::scrub::ScrubStatus;
 use crate::datadir::{HasLogFile, progress_log};
 use crate::rt::inbox::{Receiver, Sender};
-use crate::rt::{clock, process};
+use crate::rt::{clock, memory, process};
 
 use super::archiver::Exchange;
+use super::heap_growth::HeapGrowth;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
@@ -135,6 +136,7 @@ fn take(
             tick(core);
             reporter.meet_archiver(core);
             reporter.has_log_file.on_tick();
+            reporter.heap.on_tick(clock::now(), memory::resident, process::release_free_memory);
             reporter.space.on_tick(reporter.activity, clock::now());
         }
         LogCommand::Core(command) => core.handle(command),
@@ -188,6 +190,7 @@ pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
+    pub(super) heap: HeapGrowth,
     pub(super) has_log_file: HasLogFile,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,
