@@ -90,7 +90,11 @@ impl DataDir {
         Ok(locked)
     }
 
-    fn refuse_later(&self) -> Result<(), Error> {
+    /// Changes nothing, and needs no lock.
+    ///
+    /// # Errors
+    /// If a later release has written one of the files.
+    pub fn refuse_later(&self) -> Result<(), Error> {
         let mut folders = self.layout.own().into_iter();
         Ok(folders.try_for_each(|folder| later::refuse(&mut ReadOnlyFolder::uncached(folder)))?)
     }

@@ -9,11 +9,13 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::apache;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
+use zoo_core::storage::later;
 use zoo_core::storage::log::format::segment_name;
 use zoo_core::storage::snapshot::snapshot_name;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::live_folder::LiveFolder;
 
+use super::advice::LATER;
 use crate::command::logging::print_error;
 use crate::config::{self, APACHE_FOLDER};
 
@@ -104,7 +106,9 @@ impl Target {
 
     /// The folder as it is now, although a server may be running.
     pub(super) fn open(&self) -> Result<LiveFolder, String> {
-        LiveFolder::open(&self.folder).map_err(|error| error.to_string())
+        let mut folder = LiveFolder::open(&self.folder).map_err(|error| error.to_string())?;
+        later::refuse(&mut folder).map_err(|error| format!("{}: {error}; {LATER}", self.folder.display()))?;
+        Ok(folder)
     }
 
     /// The log files to inspect, oldest first.

@@ -67,16 +67,20 @@ def check_refusals(server, commands, kinds):
             assert done.returncode == 3 and f"{path.name} {REFUSAL}" in done.stderr, done
             assert "use the release that wrote it" in done.stderr, done
             assert state(server.data_folder) == before, f"`{command}` with a later {path.name}"
+        for kind in ("log", "snapshot"):
+            done = zoo_server(kind, "verify", server.data_folder)
+            assert done.returncode != 0 and f"{path.name} {REFUSAL}" in done.stderr and "damage" not in done.stdout, done
         overwrite(path, 0, header)
 
 
-def test_a_standalone_server_refuses_later_files(start_server):
+def test_a_standalone_server_refuses_later_files(start_server, tmp_path):
     server = start_server({"snapCount": 10})
     add_snapshots(server)
     server.stop()
     assert zoo_server("export", server.config_file).returncode == 0
     Path(server.data_folder, "initialize").touch()
-    commands = ["run CFG", "export CFG", "import --use version-2 CFG", "purge CFG -n 3", f"repair CFG --from {server.data_folder}"]
+    commands = ["run CFG", "export CFG", "import --use version-2 CFG", "purge CFG -n 3", f"repair CFG --from {server.data_folder}",
+                f"backup create CFG --to {tmp_path}"]
     check_refusals(server, commands, {"snapshot", "log", "origin"} | {path.stem for path in Path(server.data_folder).glob("zoo-1/epochs.*")})
     server.start()
     server.check_healthy()

@@ -68,6 +68,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         let advice = "name it with --to, or set zoo.backup.store";
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
+    options.data_dir().refuse_later().map_err(|error| data_failed(&error, &config))?;
     if !is_running(&options) {
         options.data_dir().check_is_current().map_err(|error| data_failed(&error, &config))?;
     }
