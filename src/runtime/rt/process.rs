@@ -49,6 +49,25 @@ pub fn release_free_memory() {
     }
 }
 
+/// Makes each of glibc's malloc arenas return its free end once that exceeds 1 MiB, unless the operator has set a threshold.
+///
+/// By default, the threshold rises with the largest block that was ever freed, up to 64 MiB. Each thread then keeps its
+/// highest use, and [`release_free_memory`] does not reach the ends of those arenas.
+pub fn limit_free_memory() {
+    let tunables = env::var("GLIBC_TUNABLES").unwrap_or_default();
+    let variables = ["MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_"];
+    if tunables.contains("_threshold") || variables.iter().any(|name| env::var_os(name).is_some()) {
+        return;
+    }
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the calls take no pointers and may be made at any time.
+    unsafe {
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+        // That also stops this threshold from rising to its maximum. With 4 MiB, large writes took 40 % more CPU time.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 32 << 20);
+    }
+}
+
 /// Limits the number of glibc's malloc arenas, so that they use at most a quarter of `address_space` (`ulimit -v`).
 /// glibc reserves an arena of 64 MiB for each thread that allocates. Without this limit, a few helper threads could use
 /// up a small address space.

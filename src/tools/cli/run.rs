@@ -8,7 +8,7 @@ use std::thread;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{DataDir, Finished};
 use zoo_runtime::rt::signal::{self, Signal};
-use zoo_runtime::rt::{executor, limits};
+use zoo_runtime::rt::{executor, limits, process};
 use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
@@ -100,6 +100,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         // A configuration from a pipe cannot be read again.
         let can_repeat = !matches!(args.source(), Ok(Source::File(path)) if !path.is_file());
         restart::with_one_arena_if_tight(&config.folders.data_dir, address_space, can_repeat);
+        process::limit_free_memory();
     }
     log_notices(&config);
     if args.check {

@@ -1,8 +1,11 @@
 """The rule for "does not grow in the second half".
 
 Elections, snapshots and faults make every figure swing, but a leak also lifts its low values. So the *level* of a period is
-the lower quartile of its samples. The level of the last quarter of a run may exceed that of the third quarter only by the
-tolerance. In an hour, the rule finds a steady leak of four tolerances per hour.
+the lower quartile of its samples. For memory it is the upper quartile, because a snapshot from the leader empties the
+history, which takes two minutes to fill again. Those dips would hide a leak, or feign one.
+
+The level of the last quarter of a run may exceed that of the third quarter only by the tolerance.
+In an hour, the rule finds a steady leak of four tolerances per hour.
 """
 
 import statistics
@@ -18,14 +21,15 @@ TOLERANCES = {
 }
 
 
-def levels(samples, seconds):
+def levels(quantity, samples, seconds):
     """The levels of the third and the last quarter. `samples` has (second, value), with None while a member is down."""
     def level(start, end):
-        return statistics.quantiles([value for at, value in samples if start <= at < end and value is not None], n=4)[0]
+        lower, _, upper = statistics.quantiles([value for at, value in samples if start <= at < end and value is not None], n=4)
+        return upper if quantity == "memory" else lower
     return level(seconds / 2, seconds * 3 / 4), level(seconds * 3 / 4, seconds)
 
 
 def grows(quantity, samples, seconds):
-    before, after = levels(samples, seconds)
+    before, after = levels(quantity, samples, seconds)
     absolute, share = TOLERANCES[quantity]
     return after - before > absolute + share * before

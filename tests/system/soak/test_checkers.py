@@ -128,6 +128,13 @@ def test_growth(quantity, level, swing, leak):
     assert growth.grows(quantity, samples(leak), 3600)
 
 
+def test_an_emptied_history_neither_feigns_nor_hides_a_leak():
+    def samples(leak, start):
+        return [(at, 100 - 60 * (start < at < start + 400) + leak * at / 3600) for at in range(0, 3600, 2)]
+    assert not growth.grows("memory", samples(0, 2000), 3600)
+    assert growth.grows("memory", samples(25, 2900), 3600)
+
+
 def test_plans_stay_within_the_promises():
     seed = random.randrange(1 << 32)
     decks = list(itertools.islice(plan.decks(seed), 100))

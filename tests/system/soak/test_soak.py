@@ -70,7 +70,7 @@ def check_growth(gauges, seconds, figure):
     growing = []
     for quantity, names in judged.items():
         series = {name: gauges.series[quantity][name] for name in names}
-        levels = ("{}: {:.1f} -> {:.1f}".format(name, *growth.levels(samples, seconds)) for name, samples in series.items())
+        levels = ("{}: {:.1f} -> {:.1f}".format(name, *growth.levels(quantity, samples, seconds)) for name, samples in series.items())
         figure(f"{quantity}{' in MiB' * (quantity != 'descriptors')}, third -> last quarter: {', '.join(levels)}")
         growing += [f"{quantity} of {name}" for name, samples in series.items() if growth.grows(quantity, samples, seconds)]
     if seconds < growth.JUDGED_SECONDS_MIN:
