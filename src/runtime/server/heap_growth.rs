@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_growth_causes_a_release() {
-        assert_eq!(releases(PERIOD, 6400, &[6400, 6450, 6500, 6400, 6500]), []);
+        assert_eq!(releases(PERIOD, 6400, &[6400, 6450, 6500, 6400, 6500]), [0_u64; 0]);
         assert_eq!(releases(PERIOD, 6400, &[6400, 6450, 6501, 6450, 6501]), [6501, 6501]);
     }
 
