@@ -108,10 +108,10 @@ def test_failed_restore(node):
             with pytest.raises(Failed, match="has changed no pod's data"):
                 release.maintenance("restore", NAME, *wrong)
         # Only the last pod fails.
-        in_init(release, PODS[2], "sh", "-c", "mv /data/myid /conf; echo x >/data/myid")
+        in_init(release, PODS[2], "sh", "-c", "mv /data/myid /writable-conf && echo x >/data/myid")
         with pytest.raises(Failed, match=f"{PODS[2]} cannot restore this"):
             release.maintenance("restore", NAME, STORE)
-        in_init(release, PODS[2], "mv", "/conf/myid", "/data")
+        in_init(release, PODS[2], "mv", "/writable-conf/myid", "/data")
         release.maintenance("start", NAME)
         release.settle(3)
 
