@@ -102,12 +102,14 @@ impl World {
         self.send_to_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
     }
 
-    /// Tells the peers of a process that has ended that their election connections are closed.
+    /// Tells the peers of a process that has ended that their election connections are closed, and their redials refused.
     pub fn lose_elector(&mut self, server: usize) {
         for peer in 0..self.servers.len() {
             let was_connected = self.network.electors.contains(&(server.min(peer), server.max(peer)));
             if was_connected && self.plan.reports_peers && !self.network.is_blocked(server, peer) {
-                self.send_to_replica(peer, Event::PeerLost(server_id(server)));
+                for _ in 0..2 {
+                    self.send_to_replica(peer, Event::PeerLost(server_id(server)));
+                }
             }
         }
     }

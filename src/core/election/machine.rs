@@ -50,7 +50,7 @@ use crate::wire::trust::Trust;
 const SENDS_MAX: usize = 1024;
 
 /// The longest wait before this server resends its vote, after it hears of a leader that it cannot join yet. The
-/// replies show whether that leader has gained a quorum in the meantime.
+/// replies show whether that leader has gained a quorum in the meantime. For an observer, it applies after any reply.
 const RESEND_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
@@ -630,6 +630,10 @@ impl Election {
     /// Counts a voter's notification while this server is looking (the loop of `lookForLeader`).
     fn count(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let vote = Vote::of(notification);
+        if !self.is_voter() {
+            // Only voters are told the outcome. So others keep asking while any voter answers.
+            self.resend_at = self.resend_at.min(now + RESEND_DELAY_MAX);
+        }
         // Count the vote only if its candidate is a voter in the committed or the proposed configuration.
         if !self.voters.contains(&notification.leader) {
             if notification.state == ServerState::Looking && notification.leader == NOBODY {

@@ -556,6 +556,18 @@ fn a_vote_is_resent_with_exponential_backoff() {
     assert_eq!(election.timer(), Some(at(now + 200)));
 }
 
+#[test]
+fn an_observer_keeps_asking_while_the_voters_are_looking() {
+    let mut election = looking(4);
+    for _ in 0..12 {
+        let now = election.timer().unwrap();
+        election.tick(now);
+        assert_eq!(sent(&mut election).len(), 3);
+        election.handle(now, ServerId(1), &notification_of(Looking, 1, 5, 0));
+        assert!(election.timer().unwrap() <= now + RESEND_DELAY_MAX);
+    }
+}
+
 /// A server must resend its vote soon after a peer reports that there is a leader. During a long election, the interval
 /// between resends grows to a minute. With that interval, the server would keep waiting although a leader already
 /// exists. A mixed-ensemble test found this delay in an observer.

@@ -21,10 +21,12 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         // The election tracks which peers are reachable, so that it does not wait for votes of unreachable peers.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => {
+            // One loss proves nothing: a peer closes its connection to replace it, most often when a partition heals.
+            let has_redial_failed = cx.election.is_unreachable(peer);
             cx.election.disconnected(cx.now(), peer);
             cx.carryover.note_lost(peer);
-            if let Role::Following(following) = role {
-                return following.handle_peer_lost(peer);
+            if has_redial_failed && let Role::Following(following) = role {
+                return following.handle_peer_gone(peer);
             }
         }
         event => match (role, event) {

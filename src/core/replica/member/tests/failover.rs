@@ -306,9 +306,22 @@ fn a_successor_that_has_stopped_is_given_up_at_once() {
     world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
     world.time_until(None, |world| world.serving_states()[0] == Looking);
     world.up.remove(&2);
-    world.events.extend([1, 3].map(|id| (id, Event::PeerLost(ServerId(2)))));
+    // The connections close, and the redials are refused.
+    world.events.extend([1, 3, 1, 3].map(|id| (id, Event::PeerLost(ServerId(2)))));
     let took = world.time_until(None, |world| world.serving_states()[0] == Following);
     assert!(took <= 400, "{took} ms");
+}
+
+#[test]
+fn a_successor_that_replaces_its_election_connection_is_not_given_up() {
+    let mut world = World::started();
+    let (now, before) = (world.now(), world.elections());
+    world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+    world.time_until(None, |world| world.serving_states()[0] == Looking);
+    world.events.push_front((1, Event::PeerConnected(ServerId(2))));
+    world.events.push_front((1, Event::PeerLost(ServerId(2))));
+    world.run(500);
+    assert_eq!((world.serving_states(), world.elections()), (vec![Following, Leading, Following], before));
 }
 
 #[test]

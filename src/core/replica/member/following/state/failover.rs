@@ -86,7 +86,7 @@ impl Following {
     }
 
     /// Gives up a candidate whose process has ended before it answered. Redialing it would cost the writes a second.
-    pub(crate) fn handle_peer_lost(&self, peer: ServerId) -> Step {
+    pub(crate) fn handle_peer_gone(&self, peer: ServerId) -> Step {
         let is_awaited = self.zab.phase() <= LearnerPhase::AwaitLeaderInfo && !self.uplink.leads_to_master();
         if is_awaited && peer == self.zab.leader() {
             Err(StepDown::because("the elected server is gone"))
