@@ -74,6 +74,14 @@ def test_restore(node):
 
         at, kept, undone = choose_time(release)
         release.is_paused = True
+        # The trials pass, but the last pod cannot set its data aside.
+        release.maintenance("stop", NAME)
+        in_init(release, PODS[2], "chmod", "0", "/data/zoo-1")
+        with pytest.raises(Failed, match=f"incomplete from {PODS[2]} on"):
+            release.maintenance("restore", NAME, STORE, "--to-time", at)
+        in_init(release, PODS[2], "chmod", "u+rwx", "/data/zoo-1")
+        with pytest.raises(Failed, match="a restore is incomplete"):
+            release.maintenance("start", NAME)
         follow(release, "deployment.md", "Restore a release", at)
         resume(release, kept, undone)
 
@@ -97,6 +105,12 @@ def test_failed_restore(node):
         release.upgrade(3, f"--values={mount_archive(release, node.new_folder('mistakes/backup', 1000))}")
         release.settle(3)
         release.kubectl("exec", PODS[0], "--", "zoo-server", "backup", "create", "/conf/zoo.cfg", "--to", STORE)
+        # Like any other StatefulSet, this copy has no volume for the ConfigMap other-maintenance.
+        other = node.get(f"/apis/apps/v1/namespaces/mistakes/statefulsets/{NAME}")
+        node.create(other | {"metadata": {"name": "other", "namespace": "mistakes"}, "spec": other["spec"] | {"replicas": 0}})
+        with pytest.raises(Failed, match="is not from the chart"):
+            release.maintenance("stop", "other")
+        release.kubectl("delete", "statefulset", "other")
         with pytest.raises(Failed, match="is not stopped"):
             release.maintenance("restore", NAME, STORE)
         write_more(release)
@@ -112,6 +126,8 @@ def test_failed_restore(node):
         with pytest.raises(Failed, match=f"{PODS[2]} cannot restore this"):
             release.maintenance("restore", NAME, STORE)
         in_init(release, PODS[2], "mv", "/writable-conf/myid", "/data")
+        with pytest.raises(Failed, match="has transactions up to"):
+            release.maintenance("restore", NAME, STORE)
         release.maintenance("start", NAME)
         release.settle(3)
 
