@@ -85,9 +85,9 @@ check_archive_is_whole() {
     [[ $output != *"the first one left out"* && $output =~ last\ transaction\ is\ (0x[0-9a-f]+) ]] || return 0
     archived=${BASH_REMATCH[1]}
     for pod; do
-        # This fails for a pod without usable data.
         last=$(in_pod "$pod" zoo-server recover /conf/zoo.cfg 2>/dev/null | awk 'NR == 1 { print $6 }') || true
-        [[ $last =~ ^0x[0-9a-f]+$ ]] && ((last > archived)) || continue
+        [[ $last =~ ^0x[0-9a-f]+$ ]] || { echo "$pod: found no readable data to compare with the archive's end" >&2; continue; }
+        ((last > archived)) || continue
         fail "the archive ends at $archived, but $pod has transactions up to $last; this command has changed no pod's data." \
             "To archive them, run \`maintenance.sh run $pod backup create /conf/zoo.cfg\`. To give them up, restore with --to-zxid $archived"
     done
