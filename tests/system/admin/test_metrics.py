@@ -149,8 +149,9 @@ def test_ensemble(oracle, new_ensemble):
     theirs.wait("all serve", lambda: None not in theirs.modes().values())
     their_leader = theirs.wait_leader()
     leader = oracle.compare("leader", theirs[their_leader], ours[our_leader])
-    # This leader has no certificate and waits for nobody. test_certificates.py and test_waiting.py cover these families.
-    empty = {"zoo_certificate_expiry_timestamp_seconds", "zoo_wait_info", "zoo_waits_for"}
+    # This leader has no credentials that expire, nears no limit and waits for nobody. Apache has none of these families.
+    empty = {f"zoo_{what}_expiry_timestamp_seconds" for what in ("certificate", "revocation_list", "ticket")}
+    empty |= {"zoo_nearly_full_ratio", "zoo_wait_info", "zoo_waits_for"}
     assert set(leader.family_of.values()) == set(leader.types) - empty, "the comparison must see the labels of every family"
     assert len(apache_names(leader)) == 160
     oracle.compare("follower", theirs[3 - their_leader], ours[3 - our_leader])
