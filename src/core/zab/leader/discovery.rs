@@ -199,6 +199,8 @@ impl Leader {
         }
         // The result is ignored: no learner has sent ACKEPOCH yet, so no learner is waiting to be synchronized.
         self.try_finish_election(now);
+        // A learner may have left during the save.
+        self.step_down_if_declined();
     }
 
     fn send_leader_info(&mut self, now: Instant, id: LinkId) {

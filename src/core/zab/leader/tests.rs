@@ -371,6 +371,18 @@ fn a_candidate_gives_up_at_once_if_too_few_learners_are_left_to_accept_it() {
 }
 
 #[test]
+fn a_candidate_gives_up_if_its_learners_left_while_it_saved_the_epoch() {
+    for (leaving, gives_up) in [(&[A][..], false), (&[A, B], true)] {
+        let mut leader = decided();
+        leader.link_opened(NOW, B);
+        feed(&mut leader, B, follower_info(3, 4));
+        leaving.iter().for_each(|link| leader.link_closed(*link));
+        leader.epochs_saved(NOW, EPOCH, Epoch(4));
+        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
+    }
+}
+
+#[test]
 fn an_empty_candidate_accepts_no_epoch_once_it_has_seen_a_history() {
     let mut leader = Leader::new(Options { trust: Trust::Empty, ..options() }, NOW, Epoch(0), Epoch(0), Zxid::ZERO);
     leader.link_opened(NOW, A);

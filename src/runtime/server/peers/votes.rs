@@ -341,6 +341,8 @@ impl VoteTransport {
             }
             let backoff = match outcome.borrow_mut().take() {
                 Some(Ok(DialOutcome::Connected)) => continue,
+                // The peer has connected in the meantime, so it is reachable.
+                Some(Err(_)) if self.contacts().contains(&to) => continue,
                 Some(Ok(DialOutcome::Announced)) => pause.max(DIAL_BACK_PAUSE),
                 Some(Err(error)) => {
                     self.report_unreachable(to, &error);
