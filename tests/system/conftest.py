@@ -78,8 +78,6 @@ NEEDS = {
     "moto": Need(python("import importlib.util as it; assert it.find_spec('moto')"), "run tests/system/lib/setup"),
     "kazoo_suite": Need(files(f"{TEST_ENV}/kazoo-suite"), "run tests/system/clients/setup", after=("kazoo",)),
     "libssl": Need(files("/usr/include/openssl/ssl.h"), "install libssl-dev"),
-    "go_client": Need(files("/usr/bin/go", "/usr/share/gocode/src/github.com/samuel/go-zookeeper"),
-                      "install golang-go and golang-github-samuel-go-zookeeper-dev"),
     "cc": Need(programs("cc"), "install build-essential"),
     "cargo": Need(programs("cargo"), "install Rust"),
     "micromamba": Need(programs("micromamba"), "install micromamba"),

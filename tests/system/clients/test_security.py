@@ -16,6 +16,7 @@ import pytest
 
 from tests.system import ROOT
 from tests.system.clients.credentials import CLIENT_SUBJECT, JAAS, digest_md5, sasl_keys
+from tests.system.deploy.sandbox import install_debian
 from tests.system.lib import frames
 from tests.system.lib.client import NO_AUTH, OK, Client, Gone
 from tests.system.lib.commands import zoo_server
@@ -367,9 +368,10 @@ def test_tls_load_java(put_load, tmp_path):
 
 
 @pytest.mark.full
-@pytest.mark.go_client
+@pytest.mark.apt
 def test_tls_load_go(put_load, tmp_path):
     """A Go client, with Go's own TLS implementation."""
+    install_debian("golang-go", "golang-github-samuel-go-zookeeper-dev")
     environment = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": f"{ROOT}/target/tls_load_go.cache", "GOFLAGS": ""}
     subprocess.check_call(["go", "build", "-o", tmp_path / "load", f"{SOURCES}/load.go"], env=os.environ | environment)
     put_load([tmp_path / "load"], store("ca.pem"), store("client.pem"))
