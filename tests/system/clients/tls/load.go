@@ -32,8 +32,9 @@ func main() {
 	own, err := tls.LoadX509KeyPair(os.Args[3], os.Args[3])
 	check("certificate", err)
 	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}, ServerName: "localhost"}
-	dial := func(network, address string, timeout time.Duration) (net.Conn, error) {
-		return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, config)
+	// The library allows one second, which is too short for the first handshake of a Java server.
+	dial := func(network, address string, _ time.Duration) (net.Conn, error) {
+		return tls.DialWithDialer(&net.Dialer{Timeout: time.Minute}, network, address, config)
 	}
 	client, _, err := zk.Connect([]string{os.Args[1]}, time.Minute, zk.WithDialer(dial), zk.WithLogInfo(false))
 	check("connect", err)
