@@ -12,10 +12,10 @@ CLASS_PATH = ":".join([*JARS, NETTY_CLASS_PATH])
 NO_LOOKUPS = ["-Dzookeeper.sasl.client=false", "-Djdk.net.hosts.file=/etc/hosts"]
 
 
-def compiled(source, folder, flags=()):
+def compiled(source, folder, flags=(), class_path=CLASS_PATH):
     """Compiles a Java program that uses Curator into `folder`. Returns the command that runs it with these JVM flags."""
-    subprocess.run(["javac", "-proc:none", "-implicit:none", "-nowarn", "-cp", CLASS_PATH, "-d", folder, source], check=True)
-    return ["java", *JVM_FLAGS, *NO_LOOKUPS, *flags, "-cp", f"{folder}:{CLASS_PATH}", source.stem]
+    subprocess.run(["javac", "-proc:none", "-implicit:none", "-nowarn", "-cp", class_path, "-d", folder, source], check=True)
+    return ["java", *JVM_FLAGS, *NO_LOOKUPS, *flags, "-cp", f"{folder}:{class_path}", source.stem]
 
 
 def build(folder, flags=()):
