@@ -115,11 +115,11 @@ def test_data_elsewhere(m):
         m.run("systemctl stop zoo-server")
         assert "/place" in m.run(f"zoo-server log dump {folder}")
     # The first start must create the files, and the second finds them.
-    for _ in range(2):
+    for action in ("creating", "locking"):
         m.override()
         assert not start("/home/zk")
-        m.box.wait_for("the advice", lambda: "ReadWritePaths" in m.run(
-            f"journalctl _SYSTEMD_INVOCATION_ID={m.show('InvocationID')}"))
+        # The journal may not know the invocation of a process that ends at once.
+        m.box.wait_for("the advice", lambda: re.search(rf"{action} it failed.*\n.*ReadWritePaths", m.run("journalctl -t zoo-server")))
         m.override("ReadWritePaths=/home/zk")
         assert start("/home/zk")
 
