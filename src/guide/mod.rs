@@ -66,6 +66,10 @@ pub mod security {}
 pub mod storage {}
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("testing.md")]
+pub mod testing {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("upgrading.md")]
 pub mod upgrading {}
 
