@@ -79,7 +79,7 @@ def test_a_daemon_outlives_a_command_that_ends_by_itself(hold, tmp_path):
 
 def test_a_silent_server_ends_the_command_with_both_signals(server, hold):
     holder, _ = hold(["sh", "-c", "trap 'echo warned' TERM; echo runs; while :; do tail -f /dev/null & wait; done"], timeout_ms=6000)
-    os.kill(server.process.pid, signal.SIGSTOP)
+    server.pause()
     try:
         assert holder.stdout.read() == "warned\n"
     finally:

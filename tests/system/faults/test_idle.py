@@ -83,7 +83,7 @@ def test_a_server_that_stood_still(start_server):
     server = start_server({"tickTime": 500, "nio.sessionlessCnxnTimeout": 1000})
     clients = [Client(server, timeout_ms=2000) for _ in range(50)]
     pinged = 0
-    os.kill(server.pid, signal.SIGSTOP)
+    server.pause()
     try:
         begin = time.monotonic()
         while time.monotonic() - begin < PAUSE_SECONDS:

@@ -23,7 +23,7 @@ FOUND = "the scrub found a damaged file"
 @contextlib.contextmanager
 def paused(server):
     """The server must not see the modification time before the test has put it back."""
-    os.kill(server.pid, signal.SIGSTOP)
+    server.pause()
     try:
         yield
     finally:

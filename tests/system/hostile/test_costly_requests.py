@@ -356,7 +356,7 @@ def test_watchers_that_write_in_the_same_batch(arena):
         watcher.ask(Op.ADD_WATCH, string(path) + i32(0))
     # A paused server finds all requests at once when it resumes.
     with arena.without_victims():
-        os.kill(arena.server.pid, signal.SIGSTOP)
+        arena.server.pause()
         try:
             client.push(Op.SET_DATA, set_data_body(path, b"", -1))
             for number, watcher in enumerate(watchers):

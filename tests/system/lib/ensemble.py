@@ -576,7 +576,7 @@ class Ensemble:
     def pause(self, *ids):
         for identity in ids:
             self.note(f"SIGSTOP {self.members[identity].name}")
-            os.kill(self.members[identity].pid, signal.SIGSTOP)
+            self.members[identity].pause()
             self.members[identity].paused = True
 
     def resume(self, *ids):

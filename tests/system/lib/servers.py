@@ -274,6 +274,12 @@ class Server:
             self.signals.add(sign)
             os.kill(self.pid, sign)
 
+    def pause(self):
+        """Sends SIGSTOP, and waits for its effect. The other threads run on until the main thread has taken the signal."""
+        os.kill(self.pid, signal.SIGSTOP)
+        stat = Path(f"/proc/{self.pid}/stat")
+        wait_for(f"{self.name} is paused", lambda: stat.read_text().rpartition(") ")[2][0] in "TZ", every=0.001)
+
     def kill(self):
         """Sends SIGKILL, so nothing is flushed. The data stays, and `start` can be called again."""
         self._end(signal.SIGKILL)
