@@ -101,8 +101,8 @@ def test_archive_as_in_the_guide(m):
     m.run(f"cat >/root/start <<'END'\n{guide_commands('Unpack the archive')}END\nsystemd-run -u guide -p WorkingDirectory=/root sh -e start")
     use(m)
     # The scripts find the server without a PATH.
-    m.run("""systemctl stop guide; cd /root/zoo-server-*-linux-x86_64; mkdir conf
-        printf '%s\\n' dataDir=$PWD/data clientPort=2181 >conf/zoo.cfg; bin/zkServer.sh start""")
+    m.run("""systemctl stop guide; cd /root/zoo-server-*-linux-x86_64
+        sed "s|^dataDir=.*|dataDir=$PWD/data|" conf/zoo_sample.cfg >conf/zoo.cfg; bin/zkServer.sh start""")
     assert "green" in m.run("/root/zoo-server-*/bin/zkCli.sh -waitforconnection get /app")
 
 
@@ -185,6 +185,7 @@ def test_image(release):
 
         os.mkdir(box.path("guide"))
         os.symlink(file, box.path("guide", file.name))
+        Path(box.path("guide", "image.tar")).write_text("the result of an earlier conversion")
         box.run("sh", "-ec", guide_commands("Load the image").splitlines()[1], cwd=box.path("guide"))
         docker = start_docker(box, box.path("guide", "image.tar"))
         assert docker("run", "--rm", "zoo-server", "zoo-server", "--version") == f"zoo-server {VERSION}"

@@ -126,11 +126,11 @@ def test_a_mixed_ensemble_survives_crashes_and_a_lost_disk(new_earlier_ensemble,
     load.finish()
 
 
-def test_the_way_back_across_a_format_change(new_ensemble, earlier):
+def test_the_way_back_across_a_format_change(new_ensemble, earlier, tmp_path):
     """The later release exports, and the earlier one imports. It never reads zoo-1."""
-    ensemble = new_ensemble(config=KEYS)
+    ensemble = new_ensemble(config=KEYS | archiving(tmp_path))
     leader = ensemble[ensemble.start()]
-    write(leader, 200)
+    wait_archived(leader, write(leader, 200))
     before = persistent_znodes(leader)
     ensemble.shut_down(*ensemble.ids)
     for member in ensemble.members.values():
@@ -138,8 +138,10 @@ def test_the_way_back_across_a_format_change(new_ensemble, earlier):
         shutil.move(Path(member.data_folder, "zoo-1"), member.folder)
         subprocess.run([earlier, "import", "--use", "version-2", member.config_file], check=True)
         member.binary = earlier
-    ensemble.start()
+    leader = ensemble[ensemble.start()]
     assert all(persistent_znodes(member) == before for member in ensemble.members.values())
+    subprocess.run([earlier, "backup", "create", leader.config_file, "--new-timeline"], check=True)
+    wait_archived(leader, write(leader))
 
 
 def names_for_monitoring(ensemble):
