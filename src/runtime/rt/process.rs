@@ -35,18 +35,26 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 
 /// The processor time that this process has used so far, all its threads together. Zero if the clock is denied.
 pub fn cpu_time() -> Duration {
-    let time = clock_gettime_dynamic(DynamicClockId::Known(ClockId::ProcessCPUTime));
+    time_of(ClockId::ProcessCPUTime)
+}
+
+fn time_of(clock: ClockId) -> Duration {
+    let time = clock_gettime_dynamic(DynamicClockId::Known(clock));
     time.ok().and_then(|time| time.try_into().ok()).unwrap_or_default()
 }
 
 /// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
-/// load. The call takes about a millisecond and may block other threads' allocations, so call this function rarely.
-pub fn release_free_memory() {
+/// load. The call blocks other threads' allocations, so call this function rarely.
+///
+/// Returns the processor time that it took: usually a millisecond, but about one more for each thousand large holes.
+pub fn release_free_memory() -> Duration {
+    let before = time_of(ClockId::ThreadCPUTime);
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointers and does its own locking.
     unsafe {
         libc::malloc_trim(0);
     }
+    time_of(ClockId::ThreadCPUTime).saturating_sub(before)
 }
 
 /// Makes each of glibc's malloc arenas return its free end once that exceeds 1 MiB, unless the operator has set a threshold.

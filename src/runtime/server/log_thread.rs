@@ -22,7 +22,7 @@ use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::{clock, memory, process};
 
 use super::archiver::Exchange;
-use super::heap_growth::HeapGrowth;
+use super::heap_release::HeapRelease;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
@@ -133,10 +133,11 @@ fn take(
 ) -> ControlFlow<()> {
     match command {
         LogCommand::Core(Command::Tick) => {
-            tick(core);
+            core.handle(Command::Tick);
             reporter.meet_archiver(core);
             reporter.has_log_file.on_tick();
-            reporter.heap.on_tick(clock::now(), memory::resident, process::release_free_memory);
+            let is_idle = core.was_idle_between_ticks();
+            reporter.heap.on_tick(clock::now(), is_idle, memory::resident, process::release_free_memory);
             reporter.space.on_tick(reporter.activity, clock::now());
         }
         LogCommand::Core(command) => core.handle(command),
@@ -148,15 +149,6 @@ fn take(
         LogCommand::Crash => return ControlFlow::Break(()),
     }
     ControlFlow::Continue(())
-}
-
-/// Sends a tick to the log core. If the log has just become idle, releases free memory to the operating system.
-fn tick(core: &mut LogCore) {
-    let was_idle = core.was_idle_between_ticks();
-    core.handle(Command::Tick);
-    if core.was_idle_between_ticks() && !was_idle {
-        process::release_free_memory();
-    }
 }
 
 /// Frees a tree once its readers have let go. The last reader would otherwise free it, while the next tree already grows.
@@ -190,7 +182,7 @@ pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
-    pub(super) heap: HeapGrowth,
+    pub(super) heap: HeapRelease,
     pub(super) has_log_file: HasLogFile,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,

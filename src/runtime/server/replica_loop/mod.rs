@@ -351,9 +351,7 @@ impl EventLoop {
     /// cannot reuse its memory. No client waits meanwhile.
     fn release_replaced_data(&mut self, now: Instant) {
         if now >= self.next_release {
-            let begun = clock::now();
-            process::release_free_memory();
-            self.next_release = begun + clock::now().since(begun) * RELEASE_TIME_DIVISOR;
+            self.next_release = clock::now() + process::release_free_memory() * RELEASE_TIME_DIVISOR;
         }
     }
 
