@@ -384,7 +384,10 @@ impl Election {
     /// Notes that the leader is established in `epoch`. From now on, the leader and its followers all report this
     /// epoch. A server that joins later recognizes them as a quorum only if they report the same epoch
     /// (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
+    ///
+    /// This server then avoids nobody. After the next failure, an avoided server may be the only possible leader.
     pub fn established(&mut self, epoch: Epoch) {
+        self.avoided.clear();
         if let Some(current) = &mut self.current {
             current.peer_epoch = i64::from(epoch.0);
             // The last message is repeated whenever a peer reconnects, so it must show the new epoch. A member that

@@ -125,6 +125,16 @@ def test_a_follower_whose_disk_hangs_sends_its_clients_away(cleanup):
     assert "/during" in compare.same_everywhere(ensemble) and ensemble.term() == term
 
 
+@pytest.mark.ext4
+def test_a_candidate_with_a_slow_disk_stays_if_nobody_else_can_lead(cleanup):
+    ensemble = start(cleanup, config=SMALL_LOG, network="loopback", disks=[FOLLOWER, OTHER])
+    survivors = [ensemble[FOLLOWER], ensemble[OTHER]]
+    with frozen_disk(survivors[0]), frozen_disk(survivors[1]):
+        ensemble.kill(LEADER)
+        holds_for("no candidate gives up", lambda: not any("the log makes no progress" in each.log() for each in survivors), 4)
+    ensemble.wait_settled()
+
+
 def test_an_observer_follows_the_voters_away_from_a_frozen_leader(new_ensemble):
     ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
     leader = ensemble.start()

@@ -1124,6 +1124,16 @@ fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
 }
 
 #[test]
+fn a_server_that_has_joined_a_leader_avoids_nobody() {
+    let mut election = Election::new(options(1, plain(3, 0)));
+    election.avoid(ServerId(3), at(20_000));
+    election.established(Epoch(1));
+    election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
+    election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
+    assert_eq!(candidate(&election).0, 3);
+}
+
+#[test]
 fn an_observer_avoids_no_candidate() {
     let mut election = Election::new(options(2, plain(1, 1)));
     election.avoid(ServerId(1), at(1000));

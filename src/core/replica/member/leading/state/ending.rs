@@ -27,10 +27,10 @@ impl Leading {
         }
     }
 
-    /// Gives up if this server cannot even save its epoch. Its learners would wait for `initLimit`.
+    /// Gives up if this server cannot even save its epoch. Its learners would wait for `initLimit`. It stays if they
+    /// are no quorum, because they could only elect it again.
     pub(super) fn end_term_if_due(&mut self, cx: &mut Context<'_>) -> Step {
-        let others =
-            || cx.configurations.active().participants().map(|own| own.id).filter(|id| *id != cx.options.my_id());
+        let others = || self.zab.learners().map(|learner| learner.server);
         if self.has_clients() {
             self.transfer_if_due(cx);
         } else if cx.hanging_disk.is_lost() && cx.configurations.active().contains_quorum(others()) {
