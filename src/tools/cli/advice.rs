@@ -53,7 +53,7 @@ pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
         Error::Storage(error) => {
             return Failure::new(EXIT_DATA, error, Some(&folders(config)), Some(&storage(error, config)));
         }
-        Error::Export(ExportError::Empty | ExportError::InDoubt | ExportError::Storage(_)) => {
+        Error::Export(ExportError::Empty | ExportError::InDoubt | ExportError::Diverged | ExportError::Storage(_)) => {
             return Failure::new(EXIT_DATA, error, Some(&data_dir.display()), None);
         }
         Error::Export(_) => {

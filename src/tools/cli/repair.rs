@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use zoo_core::ids::Zxid;
-use zoo_core::storage::StorageError;
 use zoo_core::storage::archive::{self, ArchiveError, Store, Timeline};
 use zoo_core::storage::salvage::{Filled, LogCopy, RepairError, Repaired, Source};
+use zoo_core::storage::{StorageError, later};
 use zoo_runtime::datadir::Error;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::ring::OpenError;
@@ -45,9 +45,12 @@ fn open(location: &Location) -> Result<Vec<Box<dyn Source>>, Failure> {
         let advice = format!("name a folder that has {FOLDER} or log segments, or an archive; nothing was changed");
         Failure::new(EXIT_CONFIG, format!("cannot repair from this copy: {error}"), Some(location), Some(&advice))
     };
+    // To skip such a copy would make --accept-loss give up what it holds.
+    let is_later = |error: &dyn Display| Failure::new(EXIT_DATA, error, Some(location), Some(advice::LATER));
     let mut sources: Vec<Box<dyn Source>> = Vec::new();
     if let Location::Folder(path) = location {
         for folder in [config::folder(path), path.clone()].into_iter().filter(|folder| folder.is_dir()) {
+            later::refuse(&mut ReadOnlyFolder::uncached(&folder)).map_err(|error| is_later(&error))?;
             let copies = LogCopy::find(&folder.display().to_string(), || held(&folder));
             sources.extend(copies.map_err(|error| unusable(&error))?.into_iter().map(|copy| Box::new(copy) as _));
         }
@@ -56,7 +59,10 @@ fn open(location: &Location) -> Result<Vec<Box<dyn Source>>, Failure> {
         let store = location.open();
         for number in archive::timelines(&*store).map_err(|error| unusable(&error))?.into_iter().rev() {
             let name = format!("timeline {number} of {location}");
-            sources.push(Box::new(Archived { name, timeline: Timeline::read(&*store, number), store: store.clone() }));
+            match Timeline::read(&*store, number) {
+                Err(error @ ArchiveError::Later(_)) => return Err(is_later(&error)),
+                timeline => sources.push(Box::new(Archived { name, timeline, store: store.clone() })),
+            }
         }
     }
     Ok(sources)

@@ -8,6 +8,7 @@ from tests.system.admin.backup import KEYS, restored, snapshot
 from tests.system.admin.oracle import add_admin_ports
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, new_epochs, start_in_turn, wait_diverged, write
 from tests.system.lib.client import OK, Client
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import Server
 
 full = pytest.mark.full
@@ -54,6 +55,14 @@ def check_stays_out_after_restart(ensemble, identity, names):
     return names
 
 
+def check_is_not_exported(ensemble, identity):
+    """Apache's files would drop the state `diverged`."""
+    ensemble.stop(identity)
+    done = zoo_server("export", ensemble[identity].config_file)
+    assert done.returncode == 3 and "has diverged" in done.stderr, done
+    assert not list(Path(ensemble[identity].data_folder).glob("version-2*"))
+
+
 def check_joins_after_discard(ensemble, identity, names):
     ensemble.discard(identity)
     ensemble.start([identity])
@@ -83,6 +92,7 @@ def test_member_from_before_a_restore(three, epochs):
     names = check_stays_out(three, 3, names)
     names = check_stays_out_after_restart(three, 3, names)
     assert three[3].has_on_disk(b"/abandoned-0", "log.*") and not list(Path(three[3].data_folder).rglob("*.replaced"))
+    check_is_not_exported(three, 3)
     check_joins_after_discard(three, 3, names)
 
 

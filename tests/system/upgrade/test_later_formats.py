@@ -10,6 +10,7 @@ import pytest
 from tests.system.backup.helpers import archiving, backup, objects, restore, wait_archived, write
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import BLOCK, data_files, overwrite, read, used_segments
+from tests.system.lib.ensemble import copy_folder
 from tests.system.lib.wait import wait_for
 
 REFUSAL = "has the format of a later release"
@@ -70,6 +71,7 @@ def check_refusals(server, commands, kinds):
         for kind in ("log", "snapshot"):
             done = zoo_server(kind, "verify", server.data_folder)
             assert done.returncode != 0 and f"{path.name} {REFUSAL}" in done.stderr and "damage" not in done.stdout, done
+        assert f"{path.name} {REFUSAL}" in backup("history", server.config_file, "/", code=1)
         overwrite(path, 0, header)
 
 
@@ -84,6 +86,19 @@ def test_a_standalone_server_refuses_later_files(start_server, tmp_path):
     check_refusals(server, commands, {"snapshot", "log", "origin"} | {path.stem for path in Path(server.data_folder).glob("zoo-1/epochs.*")})
     server.start()
     server.check_healthy()
+
+
+def test_repair_refuses_a_later_copy(start_server, tmp_path):
+    archive, copy = tmp_path / "archive", tmp_path / "copy"
+    server = start_server(archiving(archive))
+    wait_archived(server, write(server, 20))
+    server.stop()
+    copy_folder(server.data_folder, copy)
+    raise_version(used_segments(copy)[-1])
+    raise_version(max(archive.glob("1/log/*")))
+    for source in (archive, copy):
+        done = zoo_server("repair", server.config_file, "--from", str(source), "--accept-loss")
+        assert done.returncode == 3 and REFUSAL in done.stderr, done
 
 
 def test_a_member_refuses_later_files_but_replaces_damaged_ones(new_ensemble):

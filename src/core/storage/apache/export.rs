@@ -54,6 +54,12 @@ pub enum ExportError {
     /// as doubtful, so an Apache server would vote in elections with the incomplete history.
     #[error("this member may lack acknowledged writes: it must not vote before it has followed a leader")]
     InDoubt,
+    /// Apache's files cannot mark that either, so the member could win an election and replace the ensemble's data.
+    #[error(
+        "this member has diverged, and its data could replace the ensemble's after an export; first follow \"Resolve a \
+         diverged member\" in the operating guide"
+    )]
+    Diverged,
     /// A new file cannot be written.
     #[error("writing {file}: {error}")]
     Write {
@@ -118,8 +124,10 @@ pub fn export(
     if snapshot.is_none() && view.zxid() == Zxid::ZERO {
         return Err(ExportError::Empty);
     }
-    if how.is_member && epochs.trust == Trust::Recovering {
-        return Err(ExportError::InDoubt);
+    match epochs.trust {
+        Trust::Recovering if how.is_member => return Err(ExportError::InDoubt),
+        Trust::Diverged if how.is_member => return Err(ExportError::Diverged),
+        _ => {}
     }
     let (zxid, znodes, digest) = (view.zxid(), view.node_count() as u64, view.digest());
     drop(tree);

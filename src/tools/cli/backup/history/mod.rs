@@ -8,16 +8,18 @@ use clap::Args;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, Store, Target, Timeline};
 use zoo_core::storage::log::LogIndex;
-use zoo_core::storage::{StorageError, dump, recovery};
+use zoo_core::storage::{StorageError, dump, later, recovery};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
 use zoo_core::wire::path;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::rt::clock;
 use zoo_runtime::rt::live_folder::LiveFolder;
+use zoo_runtime::rt::read_only::ReadOnlyFolder;
 
 use self::changes::Changes;
 use super::common::{self, failure, parse_time, stamp_text};
+use crate::cli::advice::LATER;
 use crate::cli::args::ConfigArgs;
 use crate::cli::failure::Failure;
 use crate::cli::takeover::configured;
@@ -65,7 +67,10 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
             Err(Failure::new(EXIT_CONFIG, "only an archive has timelines", Some(&args.store), Some("omit --timeline")))
         }
         Some([snapshots, log]) => of_server(&snapshots, &log, args).map_err(|problem| {
-            let advice = "if the server has a dataLogDir, name its zoo.cfg; `zoo-server log verify` shows any damage";
+            let advice = match problem {
+                StorageError::Later { .. } => LATER,
+                _ => "if the server has a dataLogDir, name its zoo.cfg; `zoo-server log verify` shows any damage",
+            };
             Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice))
         }),
         None => of_archive(&*args.store.open(), args).map_err(|error| failure(&args.store, &error)),
@@ -114,6 +119,7 @@ fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError>
 }
 
 fn of_server(snapshots: &Path, log: &Path, args: &HistoryArgs) -> Result<(), StorageError> {
+    [snapshots, log].into_iter().try_for_each(|folder| later::refuse(&mut ReadOnlyFolder::uncached(folder)))?;
     // The snapshots come first, so that the log reaches all of them. A second view of one folder would come too late: a
     // busy server purges while the first one copies the end of the log.
     let mut apart = (args.values && snapshots != log).then(|| LiveFolder::open(snapshots)).transpose()?;
