@@ -18,7 +18,7 @@ def compiled(source, folder, flags=(), class_path=CLASS_PATH):
     return ["java", *JVM_FLAGS, *NO_LOOKUPS, *flags, "-cp", f"{folder}:{class_path}", source.stem]
 
 
-def build(folder, flags=()):
+def build(folder, flags=(), class_path=CLASS_PATH):
     """Compiles Latches.java into `folder`. Returns a function that starts a `Host` with it."""
-    command = compiled(Path(__file__).with_name("Latches.java"), folder, flags)
+    command = compiled(Path(__file__).with_name("Latches.java"), folder, flags, class_path)
     return lambda: Host(lambda _: command)

@@ -9,12 +9,14 @@ expires, it must have lost its connection before the rival gets the lock.
 
 import functools
 import itertools
+import subprocess
 import time
 from dataclasses import dataclass, field
 
 from tests.system.lib import curator
+from tests.system.lib.client import Client
 from tests.system.lib.holders import Host
-from tests.system.soak.stage import MEMBERS
+from tests.system.soak.stage import MEMBERS, SPARED
 
 STANDOFFS = "/soak/standoffs"
 # They exist in advance. Curator would create containers, whose digest a client cannot compute.
@@ -55,7 +57,7 @@ class Standoffs:
 
     def __init__(self, stage, stack, checked):
         self.stage, self.checked = stage, checked
-        self.kazoo, latches = stack.enter_context(Host()), stack.enter_context(curator.build(stage.folder, stage.java_tls())())
+        self.kazoo, latches = stack.enter_context(Host()), stack.enter_context(curator.build(stage.folder, *stage.java_client())())
         self.libraries = [("kazoo", self.kazoo, functools.partial(self.kazoo.hold, "lock", tls=stage.kazoo_tls())),
                           ("curator", latches, functools.partial(latches.hold, "latch"))]
         self.pairs = []
@@ -79,7 +81,11 @@ class Standoffs:
         stall = max(self.kazoo.lateness, default=0.0)
         for path, host, holder, rival in self.pairs:
             # A holder that has lost its session must get a successor.
-            self.stage.wait(f"{path} has a holder", lambda: holder.believes() or rival.held.is_set() or rival.over.is_set())
+            try:
+                self.stage.wait(f"{path} has a holder", lambda: holder.believes() or rival.held.is_set() or rival.over.is_set())
+            except AssertionError as failure:
+                failure.add_note(self._describe(path, host, holder, rival))
+                raise
             changes = list(rival.changes), list(holder.changes)
             if (seconds := overlap(*changes, time.monotonic())) > stall:
                 complaints.append(f"{path} had two holders for {seconds:.3f} s. The rival and the holder: {changes}")
@@ -88,3 +94,13 @@ class Standoffs:
             host.drop(holder)
         self.pairs = []
         return complaints
+
+    def _describe(self, path, host, holder, rival):
+        """Shows whether a server or a client is stuck."""
+        lines = [f"{name}: session {each.session and hex(each.session[0])}, over: {each.over.is_set()}, {each.changes}"
+                 for name, each in (("holder", holder), ("rival", rival))]
+        with Client(self.stage.ensemble[SPARED[0]]) as client:
+            lines += [f"{name}: session {client.get(f'{path}/{name}').stat['ephemeralOwner']:#x}" for name in client.children(path)]
+        if host is not self.kazoo:
+            lines.append(subprocess.run(["jstack", str(host.process.pid)], capture_output=True, text=True, timeout=60).stdout)
+        return "\n".join(lines)

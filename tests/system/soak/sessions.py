@@ -12,7 +12,6 @@ from tests.system.lib import curator
 from tests.system.lib.client import BAD_VERSION, CONNECTION_LOSS, NO_NODE, NODE_EXISTS, OK, SESSION_EXPIRED, SESSION_MOVED, SYSTEM_ERROR
 from tests.system.lib.holders import PROMPT
 from tests.system.lib.servers import spawn_child
-from tests.system.takeover import releases
 
 TIMEOUT_MS = 10_000
 LOCK_SECONDS = 20
@@ -149,10 +148,7 @@ class KazooSession:
 
 def start_java(stage, stack, log):
     """Starts Sessions.java, and returns its port."""
-    # Debian's client can deadlock if a TLS connection opens just as it times out (ZOOKEEPER-4293).
-    class_path = f"{releases.fetch(releases.NEWEST).class_path}:{curator.CLASS_PATH}"
-    flags = [*stage.java_tls(), "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
-    command = curator.compiled(Path(__file__).with_name("Sessions.java"), stage.folder, flags, class_path)
+    command = curator.compiled(Path(__file__).with_name("Sessions.java"), stage.folder, *stage.java_client())
     process = stack.enter_context(spawn_child(command, stdout=subprocess.PIPE, stderr=log))
     stack.callback(process.kill)
     return int(process.stdout.readline())

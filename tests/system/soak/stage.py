@@ -8,9 +8,10 @@ from pathlib import Path
 
 from tests.system.backup.helpers import archiving
 from tests.system.ensemble.secured import Authority
-from tests.system.lib import reconfig
+from tests.system.lib import curator, reconfig
 from tests.system.lib.disks import mounted, temporary_folder
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
+from tests.system.takeover import releases
 
 MEMBERS, OBSERVER = (1, 2, 3, 4, 5, 6), 6
 # A restart would hide a leak, so these processes run from the start to the end.
@@ -62,9 +63,13 @@ class Stage:
     def kazoo_tls(self):
         return {"use_ssl": True, "ca": self.trusted, "certfile": self.certificate, "keyfile": self.certificate}
 
-    def java_tls(self):
-        return ["-Dzookeeper.client.secure=true", "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
-                f"-Dzookeeper.ssl.keyStore.location={self.certificate}", f"-Dzookeeper.ssl.trustStore.location={self.trusted}"]
+    def java_client(self):
+        """The JVM flags and the class path for a Java client with TLS."""
+        flags = ["-Dzookeeper.client.secure=true", "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+                 f"-Dzookeeper.ssl.keyStore.location={self.certificate}", f"-Dzookeeper.ssl.trustStore.location={self.trusted}",
+                 "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
+        # Debian's client can deadlock if a TLS connection opens just as it times out (ZOOKEEPER-4293).
+        return flags, f"{releases.fetch(releases.NEWEST).class_path}:{curator.CLASS_PATH}"
 
     def raw_tls(self):
         context = ssl.create_default_context(cafile=self.trusted)
