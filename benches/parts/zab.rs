@@ -183,7 +183,7 @@ impl Ensemble {
             LeaderAction::Established { epoch } => self.history.epoch_started(epoch),
             LeaderAction::Commit { through } => {
                 while let Some((zxid, record)) = self.outstanding.pop_front_if(|(zxid, _)| *zxid <= through) {
-                    self.history.push(zxid, record);
+                    self.history.push(zxid, &record);
                     self.committed = zxid;
                 }
             }

@@ -12,10 +12,15 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::follows;
 use crate::ids::{Epoch, Zxid};
+
+/// The size of the blocks that hold the records. They are all equal, so a new one fits where the oldest one was.
+const BLOCK_BYTES: usize = 256 << 10;
+/// A larger record gets its own allocation. This bounds the unused end of a block.
+const PACKED_BYTES_MAX: usize = BLOCK_BYTES / 16;
 
 /// Size limits of the history.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +51,8 @@ impl Default for HistoryOptions {
 pub struct History {
     options: HistoryOptions,
     records: VecDeque<(Zxid, Bytes)>,
+    /// The unused end of the newest block.
+    block: BytesMut,
     bytes: usize,
     base: Zxid,
     last_processed: Zxid,
@@ -54,23 +61,31 @@ pub struct History {
 impl History {
     /// Creates an empty history for a tree whose last applied transaction is `last_processed`.
     pub fn new(options: HistoryOptions, last_processed: Zxid) -> Self {
-        Self { options, records: VecDeque::new(), bytes: 0, base: last_processed, last_processed }
+        Self {
+            options,
+            records: VecDeque::new(),
+            block: BytesMut::new(),
+            bytes: 0,
+            base: last_processed,
+            last_processed,
+        }
     }
 
     /// Creates a history from recovered `records`, in order. `base` is the tree's zxid before the first one.
     pub fn recovered(options: HistoryOptions, base: Zxid, records: impl IntoIterator<Item = (Zxid, Bytes)>) -> Self {
         let mut history = Self::new(options, base);
         for (zxid, record) in records {
-            history.push(zxid, record);
+            history.push(zxid, &record);
         }
         history
     }
 
-    /// Appends a committed record that was applied to the tree.
+    /// Appends a committed record that was applied to the tree. It is copied, because a reference would keep the whole
+    /// buffer in which it arrived, and the limits would not count that.
     ///
     /// # Panics
     /// If `zxid` does not increase, which means that the record was applied twice.
-    pub fn push(&mut self, zxid: Zxid, record: Bytes) {
+    pub fn push(&mut self, zxid: Zxid, record: &[u8]) {
         assert!(
             zxid > self.last_processed,
             "record {zxid} was pushed into a history that is already at {}",
@@ -78,6 +93,7 @@ impl History {
         );
         if follows(self.last_record(), zxid) {
             self.bytes += record.len();
+            let record = self.copy(record);
             self.records.push_back((zxid, record));
         } else {
             self.records.clear();
@@ -92,6 +108,17 @@ impl History {
             self.bytes -= record.len();
             self.base = zxid;
         }
+    }
+
+    fn copy(&mut self, record: &[u8]) -> Bytes {
+        if record.len() > PACKED_BYTES_MAX {
+            return Bytes::copy_from_slice(record);
+        }
+        if self.block.capacity() < record.len() {
+            self.block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        self.block.extend_from_slice(record);
+        self.block.split().freeze()
     }
 
     /// Call this once the leader of `epoch` is established. It advances `last_processed` to the start of that epoch, as
@@ -178,17 +205,27 @@ mod tests {
     }
 
     #[test]
+    fn records_of_any_size_are_kept_without_their_buffer() {
+        let buffer: Bytes = (0..2 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
+        let lens = [0, 1, PACKED_BYTES_MAX, PACKED_BYTES_MAX + 1, 1000, BLOCK_BYTES + 1].into_iter().cycle().take(300);
+        let records = || (1..).zip(lens.clone()).map(|(at, len)| (zxid(1, at as u32), buffer.slice(at..at + len)));
+        let history = History::recovered(HistoryOptions::default(), zxid(1, 0), records());
+        assert!(buffer.is_unique());
+        assert!(history.after(Zxid::ZERO).cloned().eq(records()));
+    }
+
+    #[test]
     fn history_is_bounded_by_count_and_bytes_but_keeps_a_minimum_of_records() {
         let mut history = small(3, 1000, 1);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), Bytes::from(vec![0; 10]));
+            history.push(zxid(1, counter), &[0; 10]);
         }
         assert_eq!(zxids(&history), [zxid(1, 7), zxid(1, 8), zxid(1, 9)]);
         assert_eq!((history.base(), history.bytes, history.records.len()), (zxid(1, 6), 30, 3));
 
         let mut history = small(100, 25, 2);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), Bytes::from(vec![0; 20]));
+            history.push(zxid(1, counter), &[0; 20]);
         }
         assert_eq!(zxids(&history), [zxid(1, 8), zxid(1, 9)]);
     }
@@ -196,14 +233,14 @@ mod tests {
     #[test]
     fn zk4925_a_zxid_gap_clears_the_history() {
         let mut history = small(100, 1000, 1);
-        history.push(zxid(1, 5), Bytes::new());
-        history.push(zxid(1, 7), Bytes::new());
+        history.push(zxid(1, 5), &[]);
+        history.push(zxid(1, 7), &[]);
         assert!(history.is_empty());
         assert_eq!((history.base(), history.last_processed()), (zxid(1, 7), zxid(1, 7)));
-        history.push(zxid(3, 1), Bytes::new());
+        history.push(zxid(3, 1), &[]);
         assert_eq!(zxids(&history), [zxid(3, 1)]);
         // It is also a gap if the first zxid of a new epoch has a counter other than 1.
-        history.push(zxid(4, 2), Bytes::new());
+        history.push(zxid(4, 2), &[]);
         assert!(history.is_empty());
     }
 
@@ -211,21 +248,21 @@ mod tests {
     #[should_panic(expected = "already at 0x100000005")]
     fn pushing_the_same_zxid_twice_panics() {
         let mut history = small(100, 1000, 1);
-        history.push(zxid(1, 5), Bytes::new());
-        history.push(zxid(1, 5), Bytes::new());
+        history.push(zxid(1, 5), &[]);
+        history.push(zxid(1, 5), &[]);
     }
 
     #[test]
     fn truncation_and_epochs() {
         let mut history = small(100, 1000, 1);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), Bytes::from_static(b"12"));
+            history.push(zxid(1, counter), b"12");
         }
         history.truncate(zxid(1, 7));
         assert_eq!((history.last_record(), history.last_processed(), history.bytes), (zxid(1, 7), zxid(1, 7), 6));
         history.epoch_started(Epoch(2));
         assert_eq!((history.last_record(), history.last_processed()), (zxid(1, 7), zxid(2, 0)));
-        history.push(zxid(2, 1), Bytes::new());
+        history.push(zxid(2, 1), &[]);
         assert_eq!(history.before(zxid(2, 1)), zxid(1, 7));
         assert_eq!(history.before(zxid(1, 5)), zxid(1, 4));
         assert!(history.contains(zxid(1, 6)) && !history.contains(zxid(1, 8)));

@@ -1,7 +1,7 @@
 //! Decides when the server releases its free memory: when the writes pause, and when it has grown.
 //!
-//! glibc by itself returns only the end of a heap. The buffers of the history are freed between values that live on, so the
-//! holes grow for as long as writes continue.
+//! glibc by itself returns only the end of a heap. Buffers and old values are freed between values that live on, so holes
+//! appear for as long as writes continue.
 
 use std::time::Duration;
 

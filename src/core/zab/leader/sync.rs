@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn zk4925_a_diff_never_spans_a_zxid_gap() {
         let mut history = ring();
-        history.push(zxid(4, 3), Bytes::new());
+        history.push(zxid(4, 3), &[]);
         assert_eq!(plan(&history, zxid(4, 1), false), SyncPlan::Snap);
         assert_eq!(plan(&history, zxid(2, 1), false), SyncPlan::Snap);
         assert_eq!(plan(&history, zxid(4, 3), false), diff(zxid(4, 3), zxid(4, 3)));

@@ -536,7 +536,7 @@ fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     leader.link_opened(NOW, C);
     let history = {
         let mut history = history();
-        history.push(first, record((first, 1)));
+        history.push(first, &record((first, 1)));
         history
     };
     leader.packet(NOW, C, info(PacketType::OBSERVERINFO, 4, 4), &history);

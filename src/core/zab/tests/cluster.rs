@@ -832,7 +832,7 @@ impl Cluster {
                 let node = self.node(id);
                 let Role::Leading(_, history) = &mut node.role else { unreachable!() };
                 while let Some(txn) = node.log.get(node.applied).filter(|txn| txn.0 <= through) {
-                    history.push(txn.0, record(*txn));
+                    history.push(txn.0, &record(*txn));
                     node.applied += 1;
                 }
                 assert_eq!(history.last_processed(), through, "commits are in order");

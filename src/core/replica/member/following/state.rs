@@ -285,7 +285,7 @@ impl Following {
             if let Err(error) = catch_up(cx, &record) {
                 panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
             }
-            add_to_history(cx, zxid, record);
+            add_to_history(cx, zxid, &record);
         }
     }
 }
@@ -608,7 +608,7 @@ impl Following {
             let mismatch = applied.map_err(|error| {
                 StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}"))
             })?;
-            add_to_history(cx, zxid, record);
+            add_to_history(cx, zxid, &record);
             self.digests.check(&self.zab, cx, mismatch)?;
         }
         Ok(())
@@ -695,7 +695,7 @@ fn catch_up(cx: &mut Context<'_>, record: &[u8]) -> Result<Option<DigestMismatch
     }
 }
 
-fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: Bytes) {
+fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: &[u8]) {
     cx.history.push(zxid, record);
     cx.stats.count_commit();
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::ids::Zxid;
-use crate::replica::member::buffers::{take_exact, take_filled};
+use crate::replica::member::buffers::take_filled;
 use crate::time::Instant;
 use crate::zab::{History, Leader};
 
@@ -31,7 +31,7 @@ impl Proposals {
 
     /// Takes the open batch's records. They share one buffer.
     fn take_open(&mut self) -> impl ExactSizeIterator<Item = (Zxid, Bytes)> + use<> {
-        let (records, mut start) = (take_exact(&mut self.open), 0);
+        let (records, mut start) = (Bytes::from(take_filled(&mut self.open)), 0);
         let ends = take_filled(&mut self.open_ends).into_iter();
         ends.map(move |(zxid, end)| (zxid, records.slice(std::mem::replace(&mut start, end)..end)))
     }
@@ -56,7 +56,7 @@ impl Proposals {
     pub(super) fn move_to_history(mut self, history: &mut History) {
         let open = self.take_open();
         for (zxid, record) in self.proposed.into_iter().chain(open) {
-            history.push(zxid, record);
+            history.push(zxid, &record);
         }
     }
 }

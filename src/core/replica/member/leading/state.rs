@@ -529,7 +529,7 @@ impl Leading {
             let is_reconfig = TxnHeader::decode(&mut Reader::new(&record)).is_ok_and(|own| own.op == OpCode::RECONFIG);
             cx.common.count(Counter::LeaderCommits, u64::from(!is_reconfig));
             cx.common.count(Counter::Commits, 1);
-            cx.history.push(zxid, record);
+            cx.history.push(zxid, &record);
             cx.stats.count_commit();
         }
         if let Some(version) = cx.common.queue().version_through(through) {

@@ -81,7 +81,7 @@ impl Race {
                 LeaderAction::Commit { through } => {
                     let next = |last: Zxid| if last.epoch() == EPOCH { last.counter() + 1 } else { 1 };
                     for counter in next(self.history.last_record())..=through.counter() {
-                        self.history.push(zxid(5, counter), filler());
+                        self.history.push(zxid(5, counter), &filler());
                     }
                 }
                 LeaderAction::SendSnapshot { .. } => self.queued += SNAPSHOT_BYTES,
