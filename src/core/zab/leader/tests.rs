@@ -1103,10 +1103,14 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
 fn the_ack_of_a_disconnected_follower_does_not_establish_the_leader() {
     let mut leader = synchronizing();
     feed(&mut leader, A, ack(START));
+    // Without another learner, the candidate would give up.
+    leader.link_opened(NOW, B);
+    feed(&mut leader, B, follower_info(3, 4));
     leader.link_closed(A);
     leader.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!((actions(&mut leader), leader.phase()), (vec![], LeaderPhase::Synchronizing));
-    join(&mut leader, B, follower_info(2, 5), zxid(4, 7), &history());
+    feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
+    feed(&mut leader, B, ack(START));
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }
 
