@@ -32,6 +32,8 @@ impl Tally {
         self.runs += 1;
         self.total.add(&outcome.stats);
         if let Some(violation) = outcome.violation {
+            // With `--nocapture`, a long search shows each failure at once.
+            println!("\nseed {seed}: {violation}");
             let sabotage = sabotage.map_or_else(String::new, |sabotage| format!(" ZOO_SIM_SABOTAGE={sabotage:?}"));
             let command = format!("ZOO_SIM_SEED={seed}{sabotage} cargo test --release --test sim seeds -- --nocapture");
             self.failures.push(format!("seed {seed}: {violation}\n    {command}"));

@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 
@@ -70,10 +71,20 @@ def sources():
     return copy
 
 
-def simulate(sources, test):
-    variables = {"ZOO_SIM_FROM": "0", "ZOO_SIM_SEEDS": str(SEEDS)}
-    return subprocess.run(["cargo", "test", "--test", "sim", "--", test], cwd=sources, text=True,
-                          env=os.environ | variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+def find(sources, test, complaint):
+    """Returns the first violation with this complaint. The same tests pass without a bug, in `cargo test --release`."""
+    variables, output = {"ZOO_SIM_FROM": "0", "ZOO_SIM_SEEDS": str(SEEDS)}, ""
+    with subprocess.Popen(["cargo", "test", "--test", "sim", "--", "--nocapture", test], cwd=sources, env=os.environ | variables,
+                          text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0) as cargo:
+        try:
+            for line in cargo.stdout:
+                # A seed's violation has its own line, and a scenario's is the left side of an assertion.
+                if re.match(rf"(seed \d+:| +left:) .*{complaint}", line):
+                    return line.strip()
+                output += line
+        finally:
+            os.killpg(cargo.pid, signal.SIGKILL)
+    pytest.fail(f"the simulator has not found the bug:\n{output[-3000:]}")
 
 
 @pytest.mark.parametrize("bug", BUGS)
@@ -86,12 +97,7 @@ def test_the_simulator_finds(sources, bug):
             text = files[name].read_text()
             assert text.count(right) == 1, f"{name} has changed; update this bug"
             files[name].write_text(text.replace(right, wrong))
-        output = simulate(sources, test).stdout
+        print(f"FIGURE {bug}: {find(sources, test, complaint)}")
     finally:
         for file, text in originals.items():
             file.write_text(text)
-    # The same tests pass without a bug, in `cargo test --release`. A seed's violation has its own line, and a scenario's
-    # is the left side of an assertion.
-    found = re.search(rf"^(seed \d+:| +left:) .*{complaint}.*", output, re.MULTILINE)
-    assert found, output[-3000:]
-    print(f"FIGURE {bug}: {found[0].strip()}")
