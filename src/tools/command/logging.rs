@@ -27,8 +27,9 @@ use crate::config::without_secrets;
 /// Maximum size of buffered output.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 
-/// The longest time that the program waits at exit for buffered log output to be written.
-const FLUSH_MAX: Duration = Duration::from_millis(200);
+/// The longest time that the program waits at exit for buffered log output to be written. The last line says why the
+/// program ends, so it must also arrive on a starved machine.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {

@@ -1,12 +1,14 @@
 """A command exits with 0 only if it has done what it was asked to."""
 
+import fcntl
 import glob
 import os
 
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import Op, set_data_body, string
-from tests.system.lib.wait import wait_for
+from tests.system.lib.servers import spawn_child, zoo_binary
+from tests.system.lib.wait import holds_for, wait_for
 from tests.system.lib.web import admin_address
 
 
@@ -20,6 +22,15 @@ def test_lost_output_is_a_failure(start_admin):
         with open("/dev/full", "w") as full:
             done = zoo_server(*words, capture_output=False, stdout=full, stderr=-1, cwd=server.folder)
         assert done.returncode == 1 and "No space left" in done.stderr, done
+
+
+def test_a_slow_reader_gets_the_reason_for_a_failure(tmp_path):
+    reader, writer = os.pipe()
+    os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+    with spawn_child([zoo_binary(), "run", "missing.cfg"], stderr=writer, cwd=tmp_path) as process, open(reader) as log:
+        os.close(writer)
+        holds_for("the command waits for its reader", lambda: process.poll() is None, 0.4)
+        assert "missing.cfg" in log.read() and process.wait() == 2
 
 
 def test_the_shell_ignores_no_argument(server):
