@@ -480,8 +480,9 @@ fn shutdown_under_load_closes_everything() {
         let clients: Vec<_> = (0..8)
             .map(|_| {
                 let served = Arc::clone(&served);
+                // The load of the first clients could otherwise end the server before the last one has connected.
+                let mut streams: Vec<TcpStream> = (0..25).map(|_| connect(addr)).collect();
                 thread::spawn(move || {
-                    let mut streams: Vec<TcpStream> = (0..25).map(|_| connect(addr)).collect();
                     let bytes = [7; 2000];
                     // Responses must keep arriving until the server closes the connection.
                     'busy: loop {
