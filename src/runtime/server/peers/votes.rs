@@ -112,7 +112,7 @@ struct Peer {
     seen_at: Option<SocketAddr>,
     /// The other end of the most recent connection. It stands in for a name that has never resolved.
     last_address: Option<SocketAddr>,
-    /// The pause before the next dial. It grows while connections close soon after they open.
+    /// The pause before the next dial. It grows while connections close soon after they open, until a dial fails.
     redial_pause: Duration,
     /// When that pause ends.
     redial_at: Instant,
@@ -368,8 +368,10 @@ impl VoteTransport {
             self.events.push(Event::PeerLost(to));
         }
         let mut peers = self.peers.borrow_mut();
-        let is_logged = peers.get_mut(&to).is_some_and(|peer| std::mem::replace(&mut peer.is_unreachable_logged, true));
-        if is_logged {
+        let Some(peer) = peers.get_mut(&to) else { return };
+        // No proxy hides this peer's end. So a prompt redial will also show its next one.
+        peer.redial_pause = Duration::ZERO;
+        if std::mem::replace(&mut peer.is_unreachable_logged, true) {
             tracing::debug!(target: "ensemble", server = to.0, %error, "election port of peer is still unreachable");
         } else {
             tracing::info!(
