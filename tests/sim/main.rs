@@ -174,8 +174,9 @@ fn seeds_that_have_failed() {
     for seed in [2_019_319, 2_021_746, 2_022_201, 2_025_692, 2_026_369, 2_026_316, 2_022_188, 2_025_456, 2_036_568] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
-    // Avoided candidates, a deaf leader that proposes, and a better vote just after the decision.
-    for seed in [7_026_052, 7_023_266, 7_021_057, 7_036_167] {
+    // Avoided candidates, a deaf leader that proposes, a better vote just after the decision, and learners that
+    // return for a snapshot.
+    for seed in [7_026_052, 7_023_266, 7_021_057, 7_036_167, 497] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }

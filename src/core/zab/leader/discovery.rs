@@ -200,7 +200,7 @@ impl Leader {
         // The result is ignored: no learner has sent ACKEPOCH yet, so no learner is waiting to be synchronized.
         self.try_finish_election(now);
         // A learner may have left during the save.
-        self.step_down_if_deserted();
+        self.step_down_if_declined();
     }
 
     fn send_leader_info(&mut self, now: Instant, id: LinkId) {
@@ -254,19 +254,13 @@ impl Leader {
         Ok(())
     }
 
-    /// Gives up if learners have left before the epoch is established, and the rest are no quorum. A learner cannot return
-    /// to a candidate without a quorum. It could meanwhile elect the next one, and the members that agree would never meet in
-    /// an election (L1). The rest include the supporters that are still connecting, because the learner that leaves may
-    /// always be faster. They also include those that are ahead, because this candidate has closed their links itself.
-    pub(super) fn step_down_if_deserted(&mut self) {
-        let linked = self.links.values().map(|link| &link.server).chain([&self.options.my_id]);
-        let rest = linked.chain(&self.options.supporters).chain(&self.discovery.ahead);
-        let has_quorum = match self.phase {
-            LeaderPhase::CollectingAcks => self.has_quorum(rest.chain(&self.discovery.electing)),
-            LeaderPhase::SavingCurrent | LeaderPhase::Synchronizing => self.has_quorum(rest),
-            _ => return,
-        };
-        if !has_quorum {
+    /// Gives up if a learner has left without accepting the epoch, and the rest are no quorum. If this candidate waited,
+    /// that learner could meanwhile elect the next one, and the members that agree would never meet in an election (L1).
+    /// The rest include the supporters that are still connecting, because the learner that declines may always be faster.
+    pub(super) fn step_down_if_declined(&mut self) {
+        let left = self.links.values().map(|link| &link.server).chain(&self.options.supporters);
+        let rest = left.chain(&self.discovery.electing).chain(&self.discovery.ahead);
+        if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(rest) {
             self.step_down("too few servers accept this candidate".to_owned());
         }
     }

@@ -361,11 +361,12 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
-        let has_left = self.links.get(&link).is_some_and(|link| link.stage >= Handshake::AwaitAckEpoch);
+        // At a later stage, the learner may return at once to ask for a snapshot. Giving up would then repeat forever.
+        let has_left = self.links.get(&link).is_some_and(|link| link.stage == Handshake::AwaitAckEpoch);
         self.on_learner_disconnected(link);
         self.forget_link(link);
         if has_left {
-            self.step_down_if_deserted();
+            self.step_down_if_declined();
         }
     }
 
@@ -498,8 +499,6 @@ impl Leader {
                 self.phase = LeaderPhase::Synchronizing;
                 self.discovery.new_leader_acks.insert(self.options.my_id);
                 self.try_establish(now);
-                // A learner's acceptance of the epoch has counted even if it had left by then.
-                self.step_down_if_deserted();
             }
             _ => {}
         }

@@ -383,22 +383,6 @@ fn a_candidate_gives_up_if_its_learners_left_while_it_saved_the_epoch() {
 }
 
 #[test]
-fn a_candidate_gives_up_if_too_few_learners_are_left_to_synchronize() {
-    for (is_saved, has_other) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut leader = synchronizing();
-        if is_saved {
-            leader.epochs_saved(NOW, EPOCH, EPOCH);
-        }
-        if has_other {
-            leader.link_opened(NOW, B);
-            feed(&mut leader, B, follower_info(3, 4));
-        }
-        leader.link_closed(A);
-        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), !has_other);
-    }
-}
-
-#[test]
 fn an_empty_candidate_accepts_no_epoch_once_it_has_seen_a_history() {
     let mut leader = Leader::new(Options { trust: Trust::Empty, ..options() }, NOW, Epoch(0), Epoch(0), Zxid::ZERO);
     leader.link_opened(NOW, A);
@@ -1103,14 +1087,10 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
 fn the_ack_of_a_disconnected_follower_does_not_establish_the_leader() {
     let mut leader = synchronizing();
     feed(&mut leader, A, ack(START));
-    // Without another learner, the candidate would give up.
-    leader.link_opened(NOW, B);
-    feed(&mut leader, B, follower_info(3, 4));
     leader.link_closed(A);
     leader.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!((actions(&mut leader), leader.phase()), (vec![], LeaderPhase::Synchronizing));
-    feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
-    feed(&mut leader, B, ack(START));
+    join(&mut leader, B, follower_info(2, 5), zxid(4, 7), &history());
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }
 
