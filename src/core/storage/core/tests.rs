@@ -620,6 +620,18 @@ fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
     assert!(outcomes.iter().all(|count| *count > images), "{outcomes:?}");
 }
 
+#[test]
+fn a_snapshot_without_a_log_cannot_be_truncated() {
+    let disk = SimDisk::new(7);
+    let mut log = unrepaired(&disk, Zxid::ZERO);
+    // Recovery takes the end from the snapshot.
+    log.tail.end.zxid = Zxid(50);
+    let core = LogCore::open(&mut disk.clone(), options(), &log, 0xabcd).expect("no fault");
+    let mut rig = Rig { disk, core, reports: Vec::new(), next: 51, cost: 0 };
+    assert!(matches!(rig.truncate(49), Report::TruncateImpossible { .. }));
+    assert_eq!(rig.truncate(50), Report::Truncated { through: Zxid(50) });
+}
+
 /// ZOOKEEPER-3701: a server must not continue as if a failed truncation had succeeded.
 #[test]
 fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {

@@ -43,6 +43,12 @@ impl LogCore {
                     }
                 }
             }
+            // After the loss of a log, only a snapshot holds the last records.
+            Plan::Nothing if to < self.frames.durable.zxid => {
+                let (file, what) = ("the log".to_owned(), format!("it lacks the records after {to}"));
+                let error = StorageError::Missing { file, offset: 0, what };
+                self.reports.push_back(Report::TruncateImpossible { to, error });
+            }
             Plan::Nothing => {
                 self.space.reset();
                 self.reports.push_back(Report::Truncated { through: self.frames.durable.zxid });
