@@ -230,10 +230,14 @@ mod tests {
             unsafe { pool.free(block, layout(272)) };
         }
         // Each freed block of 272 bytes splits into 11 blocks of 24 bytes, with 8 bytes left over.
-        let mut small: Vec<_> = (0..11_000).map(|_| pool.allocate(layout(24)).addr().get()).collect();
+        let mut small: Vec<_> = (0..11_000).map(|_| pool.allocate(layout(24))).collect();
         assert_eq!((pool.chunks_len, pool.rest), taken, "fresh memory was taken");
         small.sort_unstable();
-        assert!(small.windows(2).all(|two| two[0] + 24 <= two[1]), "pieces overlap");
+        assert!(small.windows(2).all(|two| two[0].addr().get() + 24 <= two[1].addr().get()), "pieces overlap");
+        for block in small {
+            // SAFETY: `block` was allocated from this pool with this layout, and is not used again.
+            unsafe { pool.free(block, layout(24)) };
+        }
     }
 
     #[test]
