@@ -16,7 +16,7 @@ SECONDS_MIN = 20
 def unit_of(test):
     """The tests of one unit are in the same share. In these folders, the tests of a file share costly fixtures."""
     file = test.partition("::")[0]
-    return file if Path(file).parent.name in ("deploy", "sim") else test
+    return file if Path(file).parent.name in ("deploy", "matrix", "sim") else test
 
 
 def read(*files):
