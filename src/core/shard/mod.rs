@@ -156,11 +156,12 @@ impl Shard {
     fn continue_as(&mut self, serving_state: ServingState) {
         (self.serving_state, self.since) = (serving_state, self.clock.now());
         if serving_state == ServingState::Leading && !self.options.leader_serves {
-            self.abort_all(|connection| !connection.is_command());
+            self.abort_all(Connection::has_asked_for_session);
         }
     }
 
-    /// Closes all client connections, as Apache does, because the outcome of their unanswered requests is unknown.
+    /// Closes the connections of all sessions, as Apache does, because the outcome of their unanswered requests is unknown.
+    /// The others stay, so that an election does not fail a probe.
     fn change_role(&mut self, serving_state: ServingState, version: Version) {
         // Send the responses that were published before, such as the one to the `reconfig` that caused the change.
         self.flush_dirty();
@@ -171,7 +172,7 @@ impl Shard {
         (self.serving_state, self.since, self.version) = (serving_state, self.clock.now(), version);
         self.lease = LeaseCopy::new(serving_state);
         self.postponed = None;
-        self.abort_all(|connection| !connection.is_command());
+        self.abort_all(Connection::has_asked_for_session);
     }
 
     /// Whether something waits to be passed to the replica.

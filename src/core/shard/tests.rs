@@ -225,3 +225,26 @@ fn a_read_waits_for_the_version_that_another_shard_had_at_its_arrival() {
     rig.reply(1, ReplyKind::Close);
     assert_eq!(rig.answered(), [0]);
 }
+
+#[test]
+fn a_new_role_closes_sessions_but_no_command_at_any_stage() {
+    for keeps_version in [false, true] {
+        let mut rig = Rig::new(1, Options { leader_serves: false, ..Options::default() });
+        let commands @ [_, running, listing] = [(); 3].map(|()| {
+            let pipe = Rc::new(Pipe { is_full: true.into(), ..Pipe::default() });
+            rig.shard.accept(pipe, ([127, 0, 0, 1], 1).into(), Vec::new(), WallTime(0))
+        });
+        rig.turn(|shard| {
+            shard.begin_command(running);
+            shard.begin_command(listing);
+            shard.end_command(listing, &"text".into(), true);
+        });
+        let change = if keeps_version {
+            ToShard::RoleChanged(ServingState::Leading)
+        } else {
+            ToShard::ServingState(ServingState::Looking, rig.tree.create_version())
+        };
+        rig.turn(|shard| shard.handle(change));
+        assert!(rig.shard.connections.values().map(|connection| connection.id).eq(commands));
+    }
+}

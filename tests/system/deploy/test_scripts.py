@@ -330,8 +330,7 @@ def test_entrypoint_with_read_only_conf(site):
     site.run("docker-entrypoint.sh", "zoo-server", "export", site.conf / "zoo.cfg")
     site.env["ZOO_4LW_COMMANDS_WHITELIST"] = "ruok"
     site.spawn(*start)
-    # The end of the first election closes a connection whose command has not arrived yet.
-    assert wait_for("an answer", lambda: four_letters("127.0.0.1", site.port, b"ruok")) == b"imok"
+    assert four_letters("127.0.0.1", site.port, b"ruok") == b"imok"
 
 
 # --- the styles of Confluent's and Bitnami's images ---

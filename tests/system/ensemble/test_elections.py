@@ -2,12 +2,14 @@
 
 import os
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
 
 from tests.system.ensemble.scenario import others
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, start_in_turn, write
+from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 full = pytest.mark.full
 
@@ -112,3 +114,14 @@ def test_best_candidate_reaches_a_minority(new_ensemble):
     ensemble.heal()
     ensemble.start([1])
     check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.parametrize("kind", ["zoo", pytest.param("apache", marks=[full, pytest.mark.apache])])
+def test_a_probe_outlasts_the_end_of_an_election(new_ensemble, kind):
+    ensemble = new_ensemble([kind, "zoo", "zoo"], config={"nio.sessionlessCnxnTimeout": 600_000})
+    ensemble.spawn([1])
+    ensemble.wait("server 1 listens", lambda: ensemble[1].ask("ruok"))
+    with socket.create_connection((ensemble[1].host, ensemble[1].port), WAIT_SECONDS_MAX) as probe:
+        ensemble.start([2, 3])
+        probe.sendall(b"ruok")
+        assert probe.recv(4) == b"imok"

@@ -55,7 +55,7 @@ pub(crate) enum Phase {
     Moved(Instant),
     /// No more requests are executed. The connection closes once the requests in progress are answered.
     Draining,
-    /// The output is complete. The connection closes once that is sent, or at the deadline.
+    /// The output is complete. The connection closes once that is sent, or at the deadline. Only a listing has none.
     Closing(Option<Instant>),
     /// Only its watches remain to be removed.
     Closed,
@@ -194,7 +194,7 @@ impl Connection {
     #[inline]
     pub fn interest(&self) -> Interest {
         match self.wait {
-            _ if self.is_closing() || self.is_command() => Interest::Idle,
+            _ if self.is_closing() || matches!(self.phase, Phase::Command) => Interest::Idle,
             Wait::Input => Interest::Read,
             Wait::Login => Interest::Login,
             _ if self.reads_ahead() => Interest::Read,
@@ -208,9 +208,9 @@ impl Connection {
         matches!(self.phase, Phase::Closing(_) | Phase::Closed)
     }
 
-    #[inline]
-    pub(crate) const fn is_command(&self) -> bool {
-        matches!(self.phase, Phase::Command)
+    /// False before the handshake, and while a four-letter command runs or sends its listing.
+    pub(crate) const fn has_asked_for_session(&self) -> bool {
+        !matches!(self.phase, Phase::New | Phase::Command | Phase::Closing(None))
     }
 
     /// Whether the connection is encrypted.
