@@ -4,13 +4,13 @@
 //! can overlap (see [`Map::prefetch`](super::map::Map::prefetch)). Nothing here changes a result, so paths need not exist
 //! or be valid.
 
-use super::map::{AHEAD_MAX, hash_bytes};
+use super::map::{AHEAD_MAX, Entry, hash_bytes, prefetch_value};
 use super::view::View;
 use super::writer::Change;
-use super::znode::split_path;
+use super::znode::{Znode, split_path};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
-use crate::wire::txn::TxnHeader;
+use crate::wire::txn::{SubTxn, Txn, TxnHeader};
 
 /// Smaller trees fit in the CPU caches. Prefetching multiplies read throughput by 1.1 with 30,000 znodes, by 1.6 with a
 /// million, and by 2 with 5 million.
@@ -22,6 +22,14 @@ const PATH_LEN_MAX: usize = 256;
 /// because the bytes then match no znode.
 pub fn guess_path(body: &[u8]) -> &[u8] {
     Reader::new(body).buffer().ok().flatten().filter(|path| path.len() <= PATH_LEN_MAX).unwrap_or_default()
+}
+
+/// Takes the next group of `znodes`, and prefetches them with their paths and data.
+pub(super) fn prefetch_next<'z>(znodes: &mut impl Iterator<Item = &'z Znode>) -> [Option<&'z Znode>; AHEAD_MAX] {
+    let group = std::array::from_fn(|_| znodes.next());
+    group.into_iter().flatten().for_each(prefetch_value);
+    group.into_iter().flatten().for_each(Znode::prefetch);
+    group
 }
 
 impl Change {
@@ -57,6 +65,23 @@ impl View {
             (len > 0).then(|| group.into_iter().take(len))
         };
         std::iter::from_fn(next_group).flatten()
+    }
+
+    /// Like [`View::iter`], but faster for a caller that reads each path and value.
+    pub fn iter_prefetching(&self) -> impl Iterator<Item = &Znode> {
+        let mut znodes = self.iter();
+        std::iter::repeat_with(move || prefetch_next(&mut znodes)).flatten().map_while(|znode| znode)
+    }
+
+    /// Prefetches for the first [`AHEAD_MAX`] operations of a multi, if it has that many.
+    pub(super) fn prefetch_multi(&self, subs: &[SubTxn<'_>]) {
+        let Some(group) = subs.first_chunk::<AHEAD_MAX>().filter(|_| self.exceeds_caches()) else { return };
+        let paths = group.each_ref().map(|sub| match &sub.txn {
+            Txn::Create(create) => create.path.as_bytes(),
+            Txn::Delete { path } | Txn::SetData { path, .. } => path.as_bytes(),
+            _ => &[],
+        });
+        self.prefetch(&paths.map(|path| &path[..path.len().min(PATH_LEN_MAX)]));
     }
 
     /// Prefetches for the first [`AHEAD_MAX`] of `writes`. Each is the operation and the body of a request or transaction.
@@ -103,7 +128,7 @@ mod tests {
     use crate::tree::{Options, Tree};
     use crate::wire::acl::AclList;
     use crate::wire::jute::Put;
-    use crate::wire::txn::{CreateKind, CreateTxn, Txn};
+    use crate::wire::txn::{CreateKind, CreateTxn};
 
     /// The other tests use trees that are too small for prefetching.
     #[test]

@@ -69,6 +69,7 @@ fn check(view: &View) {
     // Prefetching must accept any znode and must have no visible effect.
     let paths: Vec<&[u8]> = znodes.keys().map(|path| path.as_bytes()).collect();
     paths.chunks(AHEAD_MAX).for_each(|paths| view.prefetch(paths));
+    assert!(view.iter_prefetching().map(std::ptr::from_ref).eq(view.iter().map(std::ptr::from_ref)));
     let mut children: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut owners: BTreeMap<SessionId, BTreeSet<&str>> = BTreeMap::new();
     let (mut digest, mut data_size) = (0_u64, 0);

@@ -6,7 +6,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
-use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
+use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
+use super::prefetch::prefetch_next;
 use super::quota::way_to;
 use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
@@ -325,10 +326,7 @@ impl Walk {
         let mut ahead = nodes.iter_from(&iter.cursor());
         for index in 0..self.left {
             if index.is_multiple_of(AHEAD_MAX) {
-                // The cache misses of a group overlap.
-                let group: [_; AHEAD_MAX] = std::array::from_fn(|_| ahead.next());
-                group.into_iter().flatten().for_each(prefetch_value);
-                group.into_iter().flatten().for_each(Znode::prefetch);
+                prefetch_next(&mut ahead);
             }
             let znode = iter.next().expect("a version has as many znodes as it counts");
             self.left -= 1;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::acl_table::{AclEntry, AclId, Interner};
 use super::digest::{History, ZxidDigest};
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
-use super::map::{Heap, HeapStats, Map, SharedBytes, SharedStr};
+use super::map::{AHEAD_MAX, Heap, HeapStats, Map, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, STATS_NAME, StatsTrack, quota_subject, stats_path};
 use super::sort::sort_paths;
 use super::stat::StatPersisted;
@@ -303,7 +303,10 @@ impl Tree {
             applied.subs.reserve_exact(subs.len());
             let failed = subs.iter().any(|sub| sub.op == OpCode::ERROR);
             let mut behind_error = false;
-            for sub in subs {
+            for (index, sub) in subs.iter().enumerate() {
+                if index.is_multiple_of(AHEAD_MAX) {
+                    self.head.prefetch_multi(&subs[index..]);
+                }
                 if !is_of_multi(sub.op, &sub.txn) {
                     // This operation is not allowed in a multi. Like Apache, skip it and all later operations, and
                     // treat the multi as applied.

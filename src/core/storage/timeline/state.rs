@@ -90,6 +90,13 @@ impl State {
         if self.origin() == origin { self } else { Self { known, ..self } }
     }
 
+    /// The same state, whose znodes are never freed. That saves time in a process that ends after the installation.
+    #[must_use]
+    pub fn leaked(mut self) -> Self {
+        std::mem::forget(self.tree.create_version());
+        self
+    }
+
     /// The origin of a timeline that begins with this state. It is the same on all members that have the same state.
     pub fn origin(&self) -> HistoryId {
         let view = self.view();
@@ -105,7 +112,7 @@ impl State {
             u64::from(hasher.finalize())
         };
         // Each member writes its own znodes, such as the usage of a quota.
-        let znodes = view.iter().filter(|znode| !znode.path().starts_with("/zookeeper/"));
+        let znodes = view.iter_prefetching().filter(|znode| !znode.path().starts_with("/zookeeper/"));
         let mut hasher = Sha256::new().chain_update(znodes.map(hash_of).fold(0, u64::wrapping_add).to_be_bytes());
         hasher.update([view.zxid().0, self.known.0.into()].map(i64::to_be_bytes).as_flattened());
         self.sessions.keys().for_each(|session| hasher.update(session.0.to_be_bytes()));

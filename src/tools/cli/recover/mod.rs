@@ -130,7 +130,7 @@ impl<'a> Recovery<'a> {
                  ZOO_CFG --new-timeline`"
             ));
         }
-        folder.begin_recovery(state).map_err(|error| self.failed(error))
+        folder.begin_recovery(state.leaked()).map_err(|error| self.failed(error))
     }
 
     /// The survivor may never have met its archive, and the new timeline has no transaction in common with it.
