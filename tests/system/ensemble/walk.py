@@ -369,7 +369,7 @@ class Shadow:
 
     def __init__(self, site, walk):
         self.site, self.ensemble, self.walk = site, site.ensemble, walk
-        # Apache's servers exit for some foreign data.
+        # Apache's servers exit for some foreign data, and if they have ignored their own addition after a restore.
         self.ensemble.may_end.update(SERVERS)
         self.acknowledged = set()
         assert self.repeat(walk.step) == self.KEEPS

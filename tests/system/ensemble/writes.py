@@ -58,7 +58,9 @@ def check_wait(ensemble, ids, seconds=WATCH_SECONDS):
 
 
 def wait_listening(ensemble, ids):
-    ensemble.wait(f"the servers {sorted(ids)} listen", lambda: all(ensemble[each].ask("ruok") for each in ids))
+    def is_done(each):
+        return ensemble[each].ask("ruok") or each in ensemble.may_end and not ensemble[each].alive()
+    ensemble.wait(f"the servers {sorted(ids)} listen", lambda: all(map(is_done, ids)))
 
 
 def wait_diverged(ensemble, identity):
