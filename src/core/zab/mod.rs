@@ -145,7 +145,8 @@ pub struct Options {
     pub reconfig_enabled: bool,
     /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
-    /// connect, their votes were stale, and they may have another leader by now.
+    /// connect, their votes were stale, and they may have another leader by now. Learners that leave before the epoch is
+    /// established have the same time to return.
     pub epoch_timeout_ms: u64,
     /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
     /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a

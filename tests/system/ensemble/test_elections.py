@@ -125,3 +125,21 @@ def test_a_probe_outlasts_the_end_of_an_election(new_ensemble, kind):
         ensemble.start([2, 3])
         probe.sendall(b"ruok")
         assert probe.recv(4) == b"imok"
+
+
+def test_a_learner_leaves_during_the_first_synchronization(new_ensemble):
+    """It cannot rejoin a candidate without a quorum, so that must not wait for `initLimit`"""
+    ensemble = new_ensemble(config=QUICK | {"initLimit": 10_000})
+    relay = ensemble.relay(1, 2)
+    ensemble.start()
+    ensemble.stop(1)
+    ensemble.wait_settled()
+    names = write(ensemble, 2, "missed", 50)
+    ensemble.shut_down(2, 3)
+    relay.bytes_max = 2000
+    ensemble.spawn([1, 2])
+    ensemble.wait("the synchronization is cut", lambda: relay.has_cut_short)
+    ensemble.kill(1)
+    relay.bytes_max = None
+    ensemble.start([1])
+    check_serve(ensemble, (1, 2), names)

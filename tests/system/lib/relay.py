@@ -18,6 +18,7 @@ class Relay:
         self.rewrite = None         # (old, new): replaces these bytes in what the target sends
         self.is_silent = False      # new connections are accepted, and lead nowhere
         self.bytes_max = None       # a connection is closed once the target has sent this many bytes on it
+        self.has_cut_short = False  # whether that has happened
         self._sockets, self._cut = [], set()
         self._listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
@@ -63,6 +64,7 @@ class Relay:
                 passed += len(data)
                 if is_from_target and self.bytes_max and passed > self.bytes_max:
                     _close(source)
+                    self.has_cut_short = True
                     break
                 sink.sendall(data.replace(*self.rewrite) if self.rewrite and is_from_target else data)
         if source not in self._cut:

@@ -21,6 +21,8 @@ pub(super) struct Discovery {
     pub(super) started: Instant,
     /// When the current phase times out. An established leader has no such deadline.
     pub(super) deadline: Instant,
+    /// [`Leader::lacks_quorum_since`] as of the last tick.
+    pub(super) lacks_quorum_since: Option<Instant>,
     /// The leader's position when it was elected.
     pub(super) summary: StateSummary,
     /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
@@ -44,6 +46,7 @@ impl Discovery {
         Self {
             started: now,
             deadline: now + options.settings.init_timeout(),
+            lacks_quorum_since: None,
             summary,
             own_epoch,
             higher_accepted_epoch: None,
@@ -263,6 +266,24 @@ impl Leader {
         if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(rest) {
             self.step_down("too few servers accept this candidate".to_owned());
         }
+    }
+
+    /// Since when too few learners are left for a candidate that has chosen its epoch.
+    pub(super) fn lacks_quorum_since(&self) -> Option<Instant> {
+        if !(LeaderPhase::SavingAccepted..LeaderPhase::Established).contains(&self.phase) {
+            return None;
+        }
+        let linked = self.links.values().map(|link| link.server).chain(self.waiting_followers());
+        let servers: Vec<_> = linked.chain([self.options.my_id]).collect();
+        (!self.has_quorum(&servers)).then(|| self.discovery.lacks_quorum_since.unwrap_or(self.now))
+    }
+
+    /// When the candidate gives up. It waits only briefly for missing learners, because a server that is in an election
+    /// does not join a candidate without a quorum (L1).
+    pub(super) fn candidate_deadline(&self) -> Instant {
+        let Discovery { started, deadline, lacks_quorum_since, .. } = self.discovery;
+        let since = if self.phase == LeaderPhase::CollectingEpochs { Some(started) } else { lacks_quorum_since };
+        since.map_or(deadline, |since| deadline.min(since + self.options.epoch_timeout()))
     }
 
     /// Starts to synchronize the learners that have sent ACKEPOCH. Does nothing until a quorum has accepted the epoch.

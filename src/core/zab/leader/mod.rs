@@ -510,9 +510,8 @@ impl Leader {
         if matches!(self.phase, LeaderPhase::Dead) {
             return;
         }
-        let is_epoch_overdue = self.phase == LeaderPhase::CollectingEpochs
-            && now.since(self.discovery.started) >= self.options.epoch_timeout();
-        if self.phase < LeaderPhase::Established && (now >= self.discovery.deadline || is_epoch_overdue) {
+        self.discovery.lacks_quorum_since = self.lacks_quorum_since();
+        if self.phase < LeaderPhase::Established && now >= self.candidate_deadline() {
             let what = match self.phase {
                 LeaderPhase::CollectingEpochs | LeaderPhase::SavingAccepted => "for an epoch from a quorum",
                 LeaderPhase::CollectingAcks => "for a quorum to accept the epoch",
@@ -579,9 +578,9 @@ impl Leader {
             return self.next_half_tick.into_iter().chain(self.commits_resume_at()).chain(self.ending_timer()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
-        let epoch_deadline = self.discovery.started + self.options.epoch_timeout();
-        let epoch_deadline = (self.phase == LeaderPhase::CollectingEpochs).then_some(epoch_deadline);
-        links.chain([self.discovery.deadline]).chain(epoch_deadline).chain(self.admits_waiting_at()).min()
+        // A link closes without a time, so a tick must note it.
+        let unnoted = (self.lacks_quorum_since() != self.discovery.lacks_quorum_since).then_some(self.now);
+        links.chain([self.candidate_deadline()]).chain(unnoted).chain(self.admits_waiting_at()).min()
     }
 
     /// Pings the learners every half tick, and checks every tick that a quorum is alive.

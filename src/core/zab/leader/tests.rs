@@ -383,6 +383,27 @@ fn a_candidate_gives_up_if_its_learners_left_while_it_saved_the_epoch() {
 }
 
 #[test]
+fn a_candidate_waits_only_briefly_for_learners_that_leave_during_the_synchronization() {
+    for (is_saved, returns) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (mut leader, at) = (synchronizing(), |seconds| NOW + Duration::from_secs(seconds));
+        leader.options.epoch_timeout_ms = 4000;
+        if is_saved {
+            leader.epochs_saved(NOW, EPOCH, EPOCH);
+        }
+        leader.link_closed(A);
+        assert_eq!(leader.timer(), Some(NOW));
+        leader.tick(at(5));
+        assert_eq!(leader.timer(), Some(at(9)));
+        if returns {
+            leader.link_opened(at(8), B);
+            leader.packet(at(8), B, follower_info(2, 5), &history());
+        }
+        leader.tick(at(9));
+        assert_eq!(steps_down(&actions(&mut leader), "to synchronize"), !returns);
+    }
+}
+
+#[test]
 fn an_empty_candidate_accepts_no_epoch_once_it_has_seen_a_history() {
     let mut leader = Leader::new(Options { trust: Trust::Empty, ..options() }, NOW, Epoch(0), Epoch(0), Zxid::ZERO);
     leader.link_opened(NOW, A);
