@@ -47,7 +47,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         let state = state.map_err(|error| data_failed(&error.into(), &config))?;
         let (view, sessions) = (state.view(), state.session_count());
         summary = format!("{} znodes and {sessions} sessions as of {}", view.node_count(), view.zxid());
-        Ok::<_, Failure>((state, timeline_id))
+        Ok::<_, Failure>((state.leaked(), timeline_id))
     });
     let first = installed.map_err(|error| data_failed(&error, &config))??;
     let next = if config.quorum.is_some() {
