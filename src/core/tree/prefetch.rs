@@ -4,8 +4,8 @@
 //! can overlap (see [`Map::prefetch`](super::map::Map::prefetch)). Nothing here changes a result, so paths need not exist
 //! or be valid.
 
-use super::map::{AHEAD_MAX, Entry, hash_bytes, prefetch_value};
-use super::view::View;
+use super::map::{AHEAD_MAX, hash_bytes};
+use super::view::{View, prefetch_next};
 use super::writer::Change;
 use super::znode::{Znode, split_path};
 use crate::wire::jute::Reader;
@@ -22,14 +22,6 @@ const PATH_LEN_MAX: usize = 256;
 /// because the bytes then match no znode.
 pub fn guess_path(body: &[u8]) -> &[u8] {
     Reader::new(body).buffer().ok().flatten().filter(|path| path.len() <= PATH_LEN_MAX).unwrap_or_default()
-}
-
-/// Takes the next group of `znodes`, and prefetches them with their paths and data.
-pub(super) fn prefetch_next<'z>(znodes: &mut impl Iterator<Item = &'z Znode>) -> [Option<&'z Znode>; AHEAD_MAX] {
-    let group = std::array::from_fn(|_| znodes.next());
-    group.into_iter().flatten().for_each(prefetch_value);
-    group.into_iter().flatten().for_each(Znode::prefetch);
-    group
 }
 
 impl Change {

@@ -6,8 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
-use super::map::{AHEAD_MAX, Cursor, Map, Pin, SharedStr, hash_bytes};
-use super::prefetch::prefetch_next;
+use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
 use super::quota::way_to;
 use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
@@ -341,6 +340,14 @@ impl Walk {
         }
         self.left == 0
     }
+}
+
+/// Takes the next group of `znodes`, and prefetches them with their paths and data.
+pub(super) fn prefetch_next<'z>(znodes: &mut impl Iterator<Item = &'z Znode>) -> [Option<&'z Znode>; AHEAD_MAX] {
+    let group = std::array::from_fn(|_| znodes.next());
+    group.into_iter().flatten().for_each(prefetch_value);
+    group.into_iter().flatten().for_each(Znode::prefetch);
+    group
 }
 
 /// A resumable walk that visits each parent before its children, as Apache's snapshot format requires.
