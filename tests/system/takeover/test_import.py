@@ -205,7 +205,6 @@ def test_compressed_snapshots(takeover, method, separate_log):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(1800)
 def test_million_znodes(takeover):
     takeover.make(million)
     takeover.check()
