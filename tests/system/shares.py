@@ -9,14 +9,15 @@ from pathlib import Path
 from tests.system import ROOT
 
 TABLE = Path(__file__).with_name("durations.txt")
-# Shorter tests are dealt out in turn.
+# Shorter tests are not in the table. Each counts as SECONDS_SHORT.
 SECONDS_MIN = 20
+SECONDS_SHORT = 5
 
 
 def unit_of(test):
     """The tests of one unit are in the same share. In these folders, the tests of a file share costly fixtures."""
     file = test.partition("::")[0]
-    return file if Path(file).parent.name in ("deploy", "matrix", "sim") else test
+    return file if Path(file).parent.name in ("deploy", "matrix") else test
 
 
 def read(*files):
@@ -31,10 +32,11 @@ def read(*files):
 def deal(units, count, durations):
     """Maps each unit to its share, from 0 on. All steps deal out the whole table, so their long units do not meet."""
     shares, loads = {}, [0] * count
+    durations = dict.fromkeys(units, SECONDS_SHORT) | durations
     for unit in sorted(durations, key=lambda unit: (-durations[unit], unit)):
         shares[unit] = loads.index(min(loads))
         loads[shares[unit]] += durations[unit]
-    return shares | {unit: number % count for number, unit in enumerate(sorted(set(units) - shares.keys()))}
+    return shares
 
 
 if __name__ == "__main__":
