@@ -205,7 +205,7 @@ def attempt(*arguments):
 
 @pytest.mark.fault_injection
 def test_an_unfit_binary_is_rejected(tmp_path):
-    done = attempt("archive", "--binary", zoo_binary(), "--output", tmp_path / "dist")
+    done = attempt("archive", "--install-tools", "--arch=x86_64", "--binary", zoo_binary(), "--output", tmp_path / "dist")
     assert done.returncode == 1 and list(tmp_path.iterdir()) == []
     for reason in ("must run on 2.28", "libgcc_s", "fault-injection"):
         assert reason in done.stderr, done.stderr
