@@ -200,12 +200,12 @@ def test_chart(release, tmp_path):
 
 
 def attempt(*arguments):
-    return subprocess.run([dist.COMMAND, *arguments], capture_output=True, text=True, timeout=600)
+    return subprocess.run([dist.COMMAND, "--install-tools", *arguments], capture_output=True, text=True, timeout=600)
 
 
 @pytest.mark.fault_injection
 def test_an_unfit_binary_is_rejected(tmp_path):
-    done = attempt("archive", "--install-tools", "--arch=x86_64", "--binary", zoo_binary(), "--output", tmp_path / "dist")
+    done = attempt("archive", "--arch=x86_64", "--binary", zoo_binary(), "--output", tmp_path / "dist")
     assert done.returncode == 1 and list(tmp_path.iterdir()) == []
     for reason in ("must run on 2.28", "libgcc_s", "fault-injection"):
         assert reason in done.stderr, done.stderr
@@ -220,7 +220,7 @@ def test_the_folder_is_whole_or_absent(old_root, tmp_path):
     assert "--binary" in objections and "Not built: archive for aarch64, deb for x86_64" in objections
     before = (output / "SHA256SUMS").read_text()
 
-    with subprocess.Popen([dist.COMMAND, "archive", "deb", "rpm", *options], start_new_session=True) as process:
+    with subprocess.Popen([dist.COMMAND, "--install-tools", "archive", "deb", "rpm", *options], start_new_session=True) as process:
         try:
             wait_for("the first artifact", lambda: list(output.parent.glob(".*/*/*.tar.gz")), 600)
             assert "another run" in attempt("archive", *options).stderr
