@@ -11,7 +11,7 @@
 //!
 //! Readers do without the marker, and take a spare if its original is lost. So only objects with data are needed.
 //!
-//! Every object but the first is a header and a body. The body is one block of snappy, or empty.
+//! Every object but the first is a header and a body. The body is in snappy's raw format, or empty.
 //!
 //! ```text
 //! offset size
@@ -30,6 +30,7 @@
 
 use bytes::Bytes;
 
+use super::compressor::Compressor;
 use crate::ids::{HistoryId, Zxid};
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
 use crate::time::WallTime;
@@ -139,13 +140,8 @@ struct Header {
     crc: u32,
 }
 
-fn seal(kind: Kind, timeline: u64, fields: [u64; 8], body: &[u8]) -> Bytes {
-    let mut object = vec![0; HEADER_LEN];
-    if !body.is_empty() {
-        object = vec![0; HEADER_LEN + snap::raw::max_compress_len(body.len())];
-        let len = snap::raw::Encoder::new().compress(body, &mut object[HEADER_LEN..]);
-        object.truncate(HEADER_LEN + len.expect("a body is far shorter than 4 GiB"));
-    }
+fn seal(kind: Kind, timeline: u64, fields: [u64; 8], body: Compressor) -> Bytes {
+    let mut object = body.finish(HEADER_LEN);
     let (header, body) = object.split_at_mut(HEADER_LEN);
     header[..VERSION].copy_from_slice(MAGIC_WORD);
     put_u32(header, VERSION, FORMAT_VERSION);
@@ -216,8 +212,13 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// Returns the object of a link without records.
+    pub(super) fn seal(&mut self) -> Bytes {
+        self.seal_with(Compressor::new())
+    }
+
     /// Returns the object with the records in `body`.
-    pub(super) fn seal(&mut self, body: &[u8]) -> Bytes {
+    pub(super) fn seal_with(&mut self, body: Compressor) -> Bytes {
         let fields = [
             self.before.0.cast_unsigned(),
             self.last.zxid.0.cast_unsigned(),
@@ -269,10 +270,10 @@ const fn stamp(zxid: u64, time: u64) -> Stamp {
     Stamp { zxid: Zxid(zxid.cast_signed()), time: WallTime(time.cast_signed()) }
 }
 
-pub(super) fn push_record(body: &mut Vec<u8>, zxid: Zxid, payload: &[u8]) {
-    body.extend_from_slice(&(payload.len() as u32).to_be_bytes());
-    body.extend_from_slice(&zxid.0.to_be_bytes());
-    body.extend_from_slice(payload);
+pub(super) fn push_record(body: &mut Compressor, zxid: Zxid, payload: &[u8]) {
+    body.push(&(payload.len() as u32).to_be_bytes());
+    body.push(&zxid.0.to_be_bytes());
+    body.push(payload);
 }
 
 /// The zxid and payload of each whole record in `body`.
@@ -302,7 +303,7 @@ impl Manifest {
     pub(super) fn seal(&self) -> Bytes {
         let Self { timeline, stamp: Stamp { zxid, time }, upload, parts, len, stored_len } = *self;
         let fields = [zxid.0.cast_unsigned(), time.0.cast_unsigned(), upload.0, parts, len, stored_len, 0, 0];
-        seal(Kind::Manifest, timeline, fields, &[])
+        seal(Kind::Manifest, timeline, fields, Compressor::new())
     }
 
     pub(super) fn decode(object: &[u8]) -> Result<Self, &'static str> {
@@ -359,7 +360,9 @@ impl Part {
     }
 
     pub(super) fn seal(&self, timeline: u64, frames: &[u8]) -> Bytes {
-        seal(Kind::Part, timeline, self.fields(), frames)
+        let mut body = Compressor::new();
+        body.push(frames);
+        seal(Kind::Part, timeline, self.fields(), body)
     }
 
     /// Checks that `object` begins with the header of this part.

@@ -8,7 +8,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `store` | the I/O interface, and a store in memory |
-//! | `format` | the names and bytes of the objects |
+//! | `format`, `compressor` | the names and bytes of the objects |
 //! | `timeline`, `chain`, `snapshot` | reading a timeline, its log objects and its snapshots |
 //! | `load`, `verify` | the tree at a target; the check of a whole archive |
 //! | `times` | the transaction that a time stands for, although clocks step |
@@ -19,6 +19,7 @@
 mod archiver;
 mod attach;
 mod chain;
+mod compressor;
 mod error;
 mod format;
 mod load;

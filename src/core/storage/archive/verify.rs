@@ -85,7 +85,7 @@ impl Verified {
     /// Reports an original whose spare has to stand in, and a damaged spare. Earlier releases wrote no spares.
     fn check_spares(&mut self, store: &dyn Store, timeline: &Timeline) -> Result<(), ArchiveError> {
         let mut start = timeline.start;
-        let mut pairs = vec![(start_names(timeline.number), start.seal(&[]))];
+        let mut pairs = vec![(start_names(timeline.number), start.seal())];
         for &zxid in &timeline.snapshots {
             // The replay reports a manifest that cannot be read at all.
             let manifest = timeline.first_manifest(store, &[zxid])?;

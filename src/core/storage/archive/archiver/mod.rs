@@ -19,6 +19,7 @@ use self::cleaner::Cleaner;
 use self::jobs::Jobs;
 use self::lag::Lag;
 use self::round::{Attachment, Silence};
+use super::compressor::Compressor;
 use super::error::ArchiveError;
 use super::format::{Fingerprint, Kind, Link, Stamp, log_name, push_record};
 use super::retention::Sightings;
@@ -30,6 +31,7 @@ use crate::storage::disk::DiskError;
 use crate::storage::error::StorageError;
 use crate::storage::log::Position;
 use crate::time::{Instant, WallTime};
+use crate::wire::txn::TxnHeader;
 
 /// The first pause after a failure. It doubles up to the interval.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -350,22 +352,22 @@ impl Archiver {
         now: Now,
     ) -> Result<(), ArchiveError> {
         let tip = attachment.timeline.tip;
-        let (before, mut body) = (tip.last.zxid, Vec::new());
+        let (before, mut body) = (tip.last.zxid, Compressor::new());
         attachment.goal = None;
         let (kind, last, fingerprint) = if local.reach <= before {
-            let mut last = (before, 0);
+            let (mut last, mut header) = (None, Vec::new());
             local.read(before, |record| {
                 push_record(&mut body, record.zxid, record.payload);
-                last = (record.zxid, record.payload.len());
+                last = Some(record.zxid);
+                record.payload[..record.payload.len().min(TxnHeader::LEN)].clone_into(&mut header);
                 body.len() < self.options.object_len
             })?;
-            if body.is_empty() {
+            let Some(last) = last else {
                 // Only the start of an epoch is new, and that is no transaction.
                 attachment.verified = local.committed.zxid;
                 return Ok(());
-            }
-            let payload = &body[body.len() - last.1..];
-            (Kind::Records, Stamp::of(last.0, payload), Some(Fingerprint::of(payload)))
+            };
+            (Kind::Records, Stamp::of(last, &header), Some(Fingerprint::of(&header)))
         } else if self.may_leave_gap(local) {
             let base = self.jobs.base(local)?;
             let (last, fingerprint) = local.describe(base, now.wall)?;
@@ -379,7 +381,7 @@ impl Archiver {
             (if attachment.is_in_charge { local.log_id } else { tip.writer }, local.committed.origin);
         let mut link =
             Link { kind, before, last, fingerprint, previous: tip.crc, writer, origin, written: now.wall, ..tip };
-        let object = link.seal(&body);
+        let object = link.seal_with(body);
         let len = object.len() as u64;
         if store.create(&log_name(attachment.timeline.number, before), object)? == Created::Exists {
             // Another member was faster, or the response to an earlier attempt was lost. The next round sees which.

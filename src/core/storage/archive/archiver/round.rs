@@ -103,7 +103,7 @@ impl Attachment {
         let Timeline { number, mut start, .. } = self.timeline;
         let manifest =
             self.newest_snapshot.map(|manifest| (manifest_names(number, manifest.stamp.zxid), manifest.seal()));
-        for (names, object) in manifest.into_iter().chain([(start_names(number), start.seal(&[]))]) {
+        for (names, object) in manifest.into_iter().chain([(start_names(number), start.seal())]) {
             for name in names {
                 if store.read(&name, HEADER_LEN)?.is_none() {
                     store.create(&name, object.clone())?;
@@ -285,7 +285,7 @@ impl Archiver {
         };
         let (kind, written) = (Kind::Start, now.wall);
         let mut start = Link { kind, timeline, before, last, fingerprint, previous, writer, origin, written, crc: 0 };
-        if store.create(&start_name(number), start.seal(&[]))? == Created::New {
+        if store.create(&start_name(number), start.seal())? == Created::New {
             return Ok(Timeline::new(number, start));
         }
         let root = Root { has_marker: true, timelines: vec![number], folders: Vec::new() };

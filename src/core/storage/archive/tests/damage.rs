@@ -1,6 +1,7 @@
 //! Damages every object in every way. `verify` must find it, and `load` must never return another state.
 
 use super::*;
+use crate::storage::archive::compressor::Compressor;
 use crate::storage::archive::format::{HEADER_LEN, Link, body, push_record, records};
 
 /// Every way to damage `object`. `None` removes it. `others` are valid objects that do not belong in its place.
@@ -92,13 +93,13 @@ fn a_damaged_snapshot_is_skipped_for_an_older_one() {
 fn forge(store: &MemoryStore, change: impl Fn(&mut Link, &mut Zxid, &mut Vec<u8>)) {
     let name = names(store, "/log/").pop().unwrap();
     let object = store.objects()[&name].clone();
-    let (mut link, mut forged) = (Link::decode(&object).unwrap(), Vec::new());
+    let (mut link, mut forged) = (Link::decode(&object).unwrap(), Compressor::new());
     for (mut zxid, payload) in records(&body(&object).unwrap()) {
         let mut payload = payload.to_vec();
         change(&mut link, &mut zxid, &mut payload);
         push_record(&mut forged, zxid, &payload);
     }
-    store.objects().insert(name, link.seal(&forged));
+    store.objects().insert(name, link.seal_with(forged));
 }
 
 #[test]
