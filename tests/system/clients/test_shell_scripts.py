@@ -73,7 +73,8 @@ def test_find_and_du(server):
 
 def test_watch(server, cleanup):
     def watch(*words):
-        command = [zoo_binary(), "shell", "-server", server.address, "watch", *words]
+        # A starting Apache server may never answer a connection. With one address, that attempt lasts as long as the session.
+        command = [zoo_binary(), "shell", "-server", ",".join([server.address] * 3), "watch", *words]
         process = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
         cleanup.callback(process.kill)
         assert any(line.startswith("Watching") for line in process.stderr)
