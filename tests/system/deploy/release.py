@@ -152,6 +152,11 @@ class Release:
         context.load_cert_chain(self.box.write(f"{self.namespace}/client.pem", b64decode(data[key]).decode()))
         return context
 
+    def open_plaintext_ports(self):
+        """The pods whose port 2181 pod 0 can reach over the network, itself included."""
+        script = 'for at; do if nc -zw 5 "$at" 2181; then echo "$at"; else nc -zw 5 "$at" 2281 || exit; fi; done'
+        return self.kubectl("exec", f"{self.name}-0", "--", "sh", "-c", script, "sh", *self.pods.values()).split()
+
     def leader(self):
         return self.wait_for("a leader", lambda: [ordinal for ordinal, at in self.pods.items() if leads(health(at))])[0]
 

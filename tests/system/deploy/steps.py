@@ -1,4 +1,4 @@
-"""The fixtures of the tests that change one release, step by step. The test module provides the fixture `node`.
+"""The fixtures and steps of the tests that change one release, step by step. The test module provides the fixture `node`.
 
 Each step first brings the release to the size that it needs, unless the previous step has left that size.
 """
@@ -6,6 +6,7 @@ Each step first brings the release to the size that it needs, unless the previou
 import pytest
 
 from tests.system.deploy.release import Release
+from tests.system.deploy.sandbox import Failed
 
 
 @pytest.fixture(scope="module")
@@ -23,3 +24,14 @@ def release(installed, request):
     yield installed
     if request.session.testsfailed > failed:
         installed.problems.append(f"{request.node.name} has failed")
+
+
+def change_tls(release, *modes):
+    """Takes three members through these modes of TLS between the servers. An upgrade that skips the first is refused."""
+    with pytest.raises(Failed, match="would split the ensemble"):
+        release.upgrade(3, f"--set=tls.mode={modes[1]}")
+    for mode in modes:
+        before = release.uids()
+        release.upgrade(3, f"--set=tls.mode={mode}")
+        release.settle(3)
+        assert not before & release.uids(), f"a pod was not restarted for {mode}"
