@@ -181,6 +181,10 @@ fn read_failed(error: &ReadError, layout: &Layout) -> Failure {
              `zoo-server import --cut-at {last} ZOO_CFG`",
             logs.display()
         ),
+        ReadError::Gap { before, last, .. } => format!(
+            "put the missing log file back. Otherwise, discard everything after the gap with `zoo-server import --cut-at \
+             {before} ZOO_CFG`, or accept the gap with `zoo-server import --cut-at {last} ZOO_CFG`"
+        ),
         ReadError::CutTooEarly { oldest, .. } => format!("cut at {oldest} or later, or restore an older snapshot"),
         ReadError::Invalid(_) => "correct that on the Apache server, or use other data".to_owned(),
         ReadError::TtlDisabled(_) => {
@@ -191,7 +195,7 @@ fn read_failed(error: &ReadError, layout: &Layout) -> Failure {
              `zoo-server import --cut-at {last} ZOO_CFG`"
         ),
     };
-    let place = if matches!(error, ReadError::DamagedLog { .. }) { logs } else { snapshots };
+    let place = if matches!(error, ReadError::DamagedLog { .. } | ReadError::Gap { .. }) { logs } else { snapshots };
     Failure::new(EXIT_DATA, error, Some(&place.display()), Some(&advice))
 }
 

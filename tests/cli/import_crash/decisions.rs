@@ -104,6 +104,19 @@ fn verification_finds_a_gap_in_a_log_without_snapshots() {
 }
 
 #[test]
+fn the_operator_chooses_what_happens_to_a_gap() {
+    let apache = damaged(|log, record| _ = log.drain(record));
+    for cut in [Zxid(5), Zxid(8)] {
+        let (site, advice) = (Site::standalone("log"), format!("import --cut-at {cut}"));
+        site.put(&apache)
+            .refuses("run", "between 0x5 and 0x7")
+            .refuses("import --check", "gap")
+            .refuses("import", &advice);
+        assert_eq!(site.ok(&advice).start().zxid, cut);
+    }
+}
+
+#[test]
 fn a_check_fails_if_only_the_empty_first_snapshot_is_left() {
     let mut apache = Apache::through(1);
     apache.files.retain(|name, _| name == "snapshot.0");

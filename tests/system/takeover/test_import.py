@@ -334,14 +334,25 @@ def test_missing_log(takeover):
     for path in set(snapshots) - {kept}:
         os.remove(path)
     first = int(kept.rsplit(".", 1)[1], 16)
-    later = [path for path in files(folder, "log") if int(path.rsplit(".", 1)[1], 16) > first]
-    os.remove(later[0])
-    # Later releases refuse a gap. Our server starts, as the earlier ones do; see "Known limits" in the migration guide.
-    if version_of(takeover.release) > (3, 9, 3):
-        takeover.release = "3.9.3"
+    logs = files(folder, "log")
+    later = [path for path in logs if int(path.rsplit(".", 1)[1], 16) > first]
+    for path in logs[:logs.index(later[0]) + 1]:
+        os.remove(path)
     # The log's deletes are lost, so a later create can meet a znode that still exists. Releases up to 3.9.3 ignore such
     # a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
-    takeover.check(may_refuse=True, ignored=": its ACL is ")
+    takeover.check(ignored=": its ACL is " if version_of(takeover.release) <= (3, 9, 3) else None)
+
+
+@pytest.mark.full
+def test_gap_between_logs(takeover):
+    """A log is missing between two others. Releases up to 3.9.3 ignore that."""
+    folder = takeover.make(busy)
+    for path in files(folder, "snapshot")[1:]:
+        os.remove(path)
+    logs = [path for path in files(folder, "log") if records(path)]
+    assert len(logs) >= 3
+    os.remove(logs[len(logs) // 2])
+    takeover.check(may_refuse=version_of(takeover.release) <= (3, 9, 3))
 
 
 # --- permissions ---------------------------------------------------------------------------------------------

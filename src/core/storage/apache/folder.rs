@@ -334,6 +334,9 @@ impl Folder<'_> {
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
+        if let (Damage::Refuse, Some((before, after))) = (self.options.damage, replay.inner_gap) {
+            return Err(ReadError::Gap { before, after, last });
+        }
         // A member of a new ensemble has no log yet. Do not report its missing log as possible data loss, because such
         // a report would prevent the member from voting.
         let is_unused_member = self.options.damage == Damage::StopBefore

@@ -24,6 +24,16 @@ pub enum ReadError {
         /// The last transaction before the damage.
         last: Zxid,
     },
+    /// Transactions are missing in the middle of the log. Apache ZooKeeper 3.9.5 refuses that, too.
+    #[error("the log has a gap: the transactions between {before} and {after} are missing")]
+    Gap {
+        /// The last transaction before the gap.
+        before: Zxid,
+        /// The first transaction after the gap.
+        after: Zxid,
+        /// The last transaction of the log.
+        last: Zxid,
+    },
     /// The caller asked to discard all transactions after a zxid, but every snapshot is newer than that zxid.
     #[error("cannot cut at {cut}: the oldest snapshot already has the transactions up to {oldest}")]
     CutTooEarly {

@@ -12,7 +12,7 @@ use crate::wire::txn::{TxnHeader, TxnRecord};
 /// How to handle a corrupted record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Damage {
-    /// Return an error.
+    /// Return an error. A gap in the middle of the log is an error, too.
     #[default]
     Refuse,
     /// Stop the replay before the corrupted record. Also stop where the zxids or the digests show that transactions are
@@ -49,6 +49,9 @@ pub(super) struct Replay {
     pub(super) digests: Digests,
     /// The last zxid before the first gap in the log's zxids.
     pub(super) gap: Option<Zxid>,
+    /// The zxids around the first gap between two replayed transactions of one epoch. Apache refuses only such gaps. It
+    /// accepts one right after the snapshot, as in a backup that has only the log files with later names.
+    pub(super) inner_gap: Option<(Zxid, Zxid)>,
     /// The zxid that the replay must reach to make up for a damaged snapshot. When a snapshot is damaged, the replay
     /// starts from an older one, and this field holds the damaged snapshot's zxid. The replay clears the field when it
     /// applies the transaction with that zxid. The log has then supplied all changes that were in the damaged snapshot.
@@ -80,6 +83,7 @@ impl Replay {
             files_read: 0,
             digests: Digests::default(),
             gap: None,
+            inner_gap: None,
             awaited,
             damage,
             is_cut: false,
@@ -220,6 +224,9 @@ impl Replay {
                 return Ok(zxid);
             }
             self.gap = self.gap.or(Some(last));
+            if self.applied.transactions > 0 && zxid.epoch() == last.epoch() {
+                self.inner_gap.get_or_insert((last, zxid));
+            }
         }
         if let Some(matches) = self.applied.transaction(&txn, record.payload) {
             let matched = matches.then_some(zxid).or(self.digests.matched);

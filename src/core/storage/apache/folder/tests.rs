@@ -181,7 +181,7 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
 }
 
 #[test]
-fn a_gap_in_the_log_is_reported() {
+fn a_gap_after_the_snapshot_is_reported() {
     let files = apache_files();
     let mut gap = files.clone();
     let log = gap.get_mut("log.6").expect("it is there");

@@ -95,6 +95,21 @@ fn a_member_stops_before_the_missing_end_of_an_epoch() {
 }
 
 #[test]
+fn a_gap_inside_an_epoch_needs_consent() {
+    let mut history = History::new();
+    history.log(1, 1..=1).log(1, 2..=3).log(1, 4..=5).log(1, 6..=7);
+    let (before, after, last) = (zxid(1, 3), zxid(1, 6), zxid(1, 7));
+    history.files.remove("log.100000004");
+    assert_eq!(read_files(&history.files, Damage::Refuse).err(), Some(ReadError::Gap { before, after, last }));
+    assert_eq!(history.as_member(), (before, false));
+    let accepted = history.found(Damage::CutAt(last));
+    assert_eq!((accepted.transactions, accepted.loss_warnings.len()), (5, 1));
+    // A gap right after the snapshot does not hide the later one.
+    history.files.remove("log.100000001");
+    assert_eq!(read_files(&history.files, Damage::Refuse).err(), Some(ReadError::Gap { before, after, last }));
+}
+
+#[test]
 fn wrong_digests_in_a_complete_log_lose_no_data_and_the_member_keeps_its_vote() {
     let mut history = History::new();
     history.log(1, 1..=3).digest_error = 1;
