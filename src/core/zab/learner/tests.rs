@@ -60,8 +60,9 @@ fn leader_info(zxid: Zxid) -> QuorumPacket {
 
 /// A record padded to `len` bytes.
 fn long_record(zxid: Zxid, len: usize) -> Bytes {
-    let mut data = record((zxid, 1)).to_vec();
-    data.resize(len, 0);
+    // In a debug build, `resize` would write each byte on its own.
+    let (start, mut data) = (record((zxid, 1)), vec![0; len]);
+    data[..start.len()].copy_from_slice(&start);
     data.into()
 }
 

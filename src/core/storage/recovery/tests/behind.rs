@@ -53,10 +53,9 @@ fn go_on(disk: &mut SimDisk, expected: &[String]) {
         assert_eq!(read_end(&mut disk.clone()).expect("the end is readable").0, found.tree.view().zxid());
         let Recovered { mut tree, log, .. } = found;
         assert_eq!(log.repairs.behind_snapshot.is_some(), start == 0, "start {start}");
-        assert_eq!(contents(tree.view()).len(), expected.len() + start);
-        assert!(
-            expected.iter().filter(|line| !line.starts_with("/ ")).all(|line| contents(tree.view()).contains(line))
-        );
+        let lines = contents(tree.view());
+        assert_eq!(lines.len(), expected.len() + start);
+        assert!(expected.iter().filter(|line| !line.starts_with("/ ")).all(|line| lines.contains(line)));
         let mut core = LogCore::open(disk, how(), &log, 77).expect("no fault");
         let (zxid, record) = create(&mut tree, &format!("/later-{start}"));
         let mut builder = BatchBuilder::new();
