@@ -1,5 +1,6 @@
 """Checks the Helm chart without a cluster. The files test_kubernetes*.py run it on one."""
 
+import functools
 import json
 import re
 import subprocess
@@ -40,7 +41,17 @@ def render(helm, tmp_path_factory):
     folder = tmp_path_factory.mktemp("chart")
     run(helm, "package", CHART, "--destination", folder)
     (package,) = folder.iterdir()
-    return lambda name, *options: run(helm, "template", package, f"--show-only=templates/{name}.yaml", *options)
+
+    # Each run of helm creates RSA keys, which takes up to seconds.
+    @functools.cache
+    def objects(*options):
+        return run(helm, "template", package, *options).split("---\n# Source: ")
+
+    def one(name, *options):
+        found = [each for each in objects(*options) if each.startswith(f"zoo-server/templates/{name}.yaml\n")]
+        assert found, f"{name}.yaml is empty"
+        return "---\n".join(found)
+    return one
 
 
 def secrets(statefulset):
