@@ -120,7 +120,7 @@ def test_full_disk(ensemble, load):
     with_full_disk(ensemble, load, 1)
 
 
-@scenario("ZZZ", small_disk=3)
+@scenario(full="ZZZ", small_disk=3)
 def test_full_disk_of_leader(ensemble, load):
     """The leader's disk is full, and another member takes over"""
     while (leader := ensemble.leader()) != 3:

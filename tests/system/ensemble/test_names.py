@@ -17,7 +17,7 @@ def restart_leader(ensemble, load):
     load.progress()
 
 
-@scenario("ZZZz", only_ours=True, network="pods")
+@scenario(full="ZZZz", only_ours=True, network="pods")
 def test_dns_outage(ensemble, load):
     """DNS denies the names, fails or hangs: the members elect leaders, and restarted members rejoin"""
     for failure in (dns.NXDOMAIN, dns.SERVFAIL, dns.SILENT):

@@ -37,7 +37,7 @@ def test_non_members(ensemble, load):
         assert call((host, int(quorum)), 77), "the leader did not respond to a server that is in no configuration"
 
 
-@scenario("ZZZZZ", initial=(1, 2, 3), start=(1, 2, 3))
+@scenario(full="ZZZZZ", initial=(1, 2, 3), start=(1, 2, 3))
 def test_grow_rolling(ensemble, load):
     """Three members become five without reconfig: the new ones start, then the old ones restart, the leader last"""
     leader = ensemble.leader()

@@ -30,7 +30,7 @@ def wait_master(ensemble):
     return ensemble.wait("the observer serves through a follower", lambda: ensemble[OBSERVER].mode() and master(ensemble))
 
 
-@scenario("ZZZa", full="ZZZz AAAz ZZAa AAZz", network="namespaces", config=MASTERS, start=(1, 2, 3))
+@scenario(full="ZZZa ZZZz AAAz ZZAa AAZz", network="namespaces", config=MASTERS, start=(1, 2, 3))
 def test_loss_of_the_master_and_of_the_leader(ensemble, load):
     # The last voter leads, so that each word has one kind of leader and one kind of master.
     while (leader := ensemble.leader()) != 3 and ensemble[1].kind != ensemble[3].kind:

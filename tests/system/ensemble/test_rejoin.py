@@ -194,6 +194,7 @@ def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     assert "still reads the old tree" not in member.log()
 
 
+@pytest.mark.full
 @pytest.mark.cgroups
 def test_a_start_without_enough_memory_says_so_and_harms_nothing(cgroup, start_server):
     server = start_server(CONFIG)

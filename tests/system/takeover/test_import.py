@@ -212,6 +212,7 @@ def test_million_znodes(takeover):
 
 # --- damaged folders -----------------------------------------------------------------------------------------
 
+@pytest.mark.full
 def test_torn_tail(takeover, rng):
     """The last log ends in the middle of its last record"""
     folder = takeover.make(busy)
@@ -234,6 +235,7 @@ def test_torn_tail_of_zeros(takeover, rng):
     takeover.check()
 
 
+@pytest.mark.full
 def test_corrupted_record(takeover, rng):
     """A flipped bit in the middle of the last log, valid records after it"""
     folder = takeover.make(busy)
