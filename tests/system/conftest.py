@@ -148,7 +148,8 @@ def pytest_configure(config):
 def pytest_sessionstart(session):
     if not session.config.option.collectonly and not os.access(zoo_binary(), os.X_OK):
         raise pytest.UsageError(f"there is no server at {zoo_binary()}: "
-                                "run `cargo build --release --features fault-injection`, or set ZOO_SERVER")
+                                "run `cargo build --release --features fault-injection`, or set ZOO_SERVER. "
+                                "The server of `tests/run` is target/suite/zoo-server")
 
 
 @pytest.hookimpl(trylast=True)
