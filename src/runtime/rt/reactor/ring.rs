@@ -149,6 +149,9 @@ impl Ring {
     }
 
     /// Whether [`Self::wait`] has something to do without a sleep. Linux 6.13 and later handle 20 events per call.
+    ///
+    /// No loop may wait for `false`. Another core can set the kernel's flag after its event was handled, and only the next
+    /// event clears it.
     pub(super) fn has_work(&mut self) -> bool {
         let queue = self.uring.submission();
         !queue.is_empty() || queue.taskrun() || queue.cq_overflow()
@@ -217,12 +220,13 @@ impl Ring {
     fn cancel_all(&mut self) -> io::Result<()> {
         while self.in_flight > 0 {
             // The kernel needs quadratic time to cancel any operation, and counts those that are already ending.
-            if self.has_work() {
+            let mut turns = 0..self.in_flight;
+            while self.has_work() && turns.next().is_some() {
                 self.wait(Some(Duration::ZERO))?;
-            } else {
-                self.push(opcode::AsyncCancel2::new(CancelBuilder::any()).build(), Kind::Cancel.label(0, 0));
-                self.wait(None)?;
+                while self.next().is_some() {}
             }
+            self.push(opcode::AsyncCancel2::new(CancelBuilder::any()).build(), Kind::Cancel.label(0, 0));
+            self.wait(None)?;
             while self.next().is_some() {}
         }
         Ok(())
@@ -236,5 +240,45 @@ impl Drop for Ring {
             // SAFETY: nothing is in flight, and `memory` is not used again.
             unsafe { ManuallyDrop::drop(&mut self.memory) };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+    use std::sync::mpsc::{RecvTimeoutError, channel};
+
+    use super::*;
+
+    /// Sets `IORING_SQ_TASKRUN`, as a late core would.
+    fn announce_work(ring: &Ring) {
+        const LEN: usize = 4096;
+        let (fd, access) = (ring.uring.as_raw_fd(), libc::PROT_READ | libc::PROT_WRITE);
+        // SAFETY: the parameters are the kernel's `io_uring_params`, whose word 14 is the offset of the flags in the first
+        // page of the ring. No operation is under way that could write them.
+        unsafe {
+            let offset = std::ptr::from_ref(ring.uring.params()).cast::<u32>().add(14).read() as usize;
+            let page = libc::mmap(std::ptr::null_mut(), LEN, access, libc::MAP_SHARED, fd, 0);
+            assert!(page != libc::MAP_FAILED && offset < LEN);
+            page.byte_add(offset).cast::<u32>().write_volatile(1 << 2);
+            libc::munmap(page, LEN);
+        }
+    }
+
+    #[test]
+    fn a_ring_ends_although_it_announces_work_that_it_lacks() {
+        let (running, ended) = channel::<()>();
+        let thread = std::thread::spawn(move || {
+            let (_running, (socket, _peer)) = (running, UnixStream::pair().expect("two sockets"));
+            let Ok(mut ring) = Ring::new() else { return };
+            ring.enable().expect("enabled");
+            ring.poll(0, socket.as_raw_fd(), Kind::Input);
+            ring.submit();
+            announce_work(&ring);
+            assert!(ring.has_work());
+        });
+        assert_eq!(ended.recv_timeout(Duration::from_secs(60)), Err(RecvTimeoutError::Disconnected));
+        thread.join().expect("no panic");
     }
 }
