@@ -183,7 +183,7 @@ fn read_failed(error: &ReadError, layout: &Layout) -> Failure {
         ),
         ReadError::Gap { before, last, .. } => format!(
             "put the missing log file back. Otherwise, discard everything after the gap with `zoo-server import --cut-at \
-             {before} ZOO_CFG`, or accept the gap with `zoo-server import --cut-at {last} ZOO_CFG`"
+             {before} ZOO_CFG`, or accept this and any later gap with `zoo-server import --cut-at {last} ZOO_CFG`"
         ),
         ReadError::CutTooEarly { oldest, .. } => format!("cut at {oldest} or later, or restore an older snapshot"),
         ReadError::Invalid(_) => "correct that on the Apache server, or use other data".to_owned(),

@@ -342,13 +342,15 @@ def test_missing_log(takeover):
         os.remove(path)
     # The log's deletes are lost, so a later create can meet a znode that still exists. Releases up to 3.9.3 ignore such
     # a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
-    takeover.check(ignored=": its ACL is " if version_of(takeover.release) <= (3, 9, 3) else None)
+    # The gap may also hold an ACL that the snapshot refers to. We then deny all access. Apache takes the next new ACL.
+    denied = struct.pack(">iii5si6s", 1, 0, 5, b"world", 6, b"anyone")
+    takeover.check(ignored=": its ACL is " if version_of(takeover.release) <= (3, 9, 3) else f" and {denied!r}")
 
 
 @pytest.mark.full
 def test_gap_between_logs(takeover):
     """A log is missing between two others. Releases up to 3.9.3 ignore that."""
-    folder = takeover.make(busy)
+    folder = takeover.make(busy, {"snapCount": 200})
     for path in files(folder, "snapshot")[1:]:
         os.remove(path)
     logs = [path for path in files(folder, "log") if records(path)]
