@@ -160,10 +160,14 @@ impl Uring {
 
     /// Handles further events without a sleep, until `count` is reached. Returns their number.
     fn complete_up_to(&mut self, count: usize) -> io::Result<usize> {
-        let mut done = 0;
-        while done < count && self.ring.has_work() {
+        // An empty wait is no event, or a stale flag of the kernel would keep a spinning executor awake.
+        let (mut done, mut empty) = (0, 0);
+        while done + empty < count && self.ring.has_work() {
             self.ring.wait(Some(Duration::ZERO))?;
-            done += self.complete_all().max(1);
+            match self.complete_all() {
+                0 => empty += 1,
+                events => done += events,
+            }
         }
         Ok(done)
     }
