@@ -48,15 +48,19 @@ def levels(server):
     }
 
 
-def expect(server, level, state, alerts, others=()):
-    """Waits until all interfaces give this level. Checks that exactly `alerts` fire if the servers stay as they are."""
+def expect(server, level, state, alerts, others=(), provoke=lambda: None):
+    """Waits until all interfaces give this level. Checks that exactly `alerts` fire if the servers stay as they are.
+    `provoke` brings back a state that can end by itself."""
     seen = []
 
     def agree():
+        provoke()
         seen[:] = levels(server), fetch(server, "/health/ready").json()
-        return set(seen[0].values()) == {level} and seen[1]["state"] == state
-    wait_for(lambda: f"{server.name} is {level} and {state} everywhere: {seen}", agree, every=0.1)
-    scrape = {name: value for each in (server, *others) for name, value in samples(each).items()}
+        if set(seen[0].values()) != {level} or seen[1]["state"] != state:
+            return None
+        scrape = {name: value for each in (server, *others) for name, value in samples(each).items()}
+        return fetch(server, "/health/ready").json()["state"] == state and scrape
+    scrape = wait_for(lambda: f"{server.name} is {level} and {state} everywhere: {seen}", agree, every=0.1)
     check_alerts(scenario(state, [scrape] * 12, {11: alerts}))
     return seen[1]
 
@@ -115,18 +119,15 @@ def test_full_disk(mount, start_admin):
 def test_full_memory(start_admin, cgroup):
     server = start_admin(KEYS | SMALL_SEGMENTS, launch=cgroup(256 << 20))
     client = Client(server)
-    created = refused = 0
+    created = 0
 
-    def stays_full():
-        """Temporary buffers can cause the first refusal. The server accepts writes again once they are freed."""
-        nonlocal created, refused
+    def fill_memory():
+        """Free memory that the allocator keeps can cause a refusal. The server releases it later, and accepts writes again."""
+        nonlocal created
         while (err := client.create(f"/{created}", bytes(1_000_000)).err) == OK:
-            created, refused = created + 1, 0
+            created += 1
         assert err == SYSTEM_ERROR
-        refused += 1
-        return refused > 20
-    wait_for("the server keeps refusing writes", stays_full, every=0.1)
-    expect(server, "unavailable", "memory_full", RED | {"ZooWritesRefused", "ZooMemoryHigh"})
+    expect(server, "unavailable", "memory_full", RED | {"ZooWritesRefused", "ZooMemoryHigh"}, provoke=fill_memory)
     assert fetch(server, "/health/ready?allow=memory_full").status == 200
     assert all(client.delete(f"/{count}") == OK for count in range(created))
     expect(server, "healthy", "serving", ())
