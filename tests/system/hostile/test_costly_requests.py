@@ -193,6 +193,7 @@ def test_auth_entries_of_many_identities(arena):
     auth_expansion(arena, [b"%d" % n for n in range(100)], 10_000)
 
 
+@pytest.mark.full  # only the release build is fast enough
 @pytest.mark.quiet
 def test_long_list_in_each_operation(arena):
     """A list of 40,000 entries is set, and multis and multiReads have 10,000 operations on its znode: it is not searched each time."""
@@ -475,6 +476,7 @@ def test_large_multis_of_many_clients(arena):
     arena.check_latency(lambda: ask_together(clients, Op.MULTI, body))
 
 
+@pytest.mark.full  # only the release build is fast enough
 @pytest.mark.quiet
 def test_multi_read_of_large_znodes(arena):
     """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: no delay for others."""
