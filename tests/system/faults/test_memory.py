@@ -12,9 +12,9 @@ from tests.system.lib.wait import wait_for
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}
 
 
-def fill_memory(client):
-    """Creates znodes until the server rejects one. Returns their number."""
-    for number in range(3000):
+def fill_memory(client, existing=0):
+    """Creates znodes until the server rejects one. Returns their number, including the `existing` ones."""
+    for number in range(existing, 3000):
         err = client.create(f"/n{number}", bytes(500_000)).err
         if err != OK:
             assert err == SYSTEM_ERROR
@@ -24,10 +24,17 @@ def fill_memory(client):
 
 def refuses_and_resumes(server):
     client = Client(server)
-    count = fill_memory(client)
+    count = attempts = 0
+
+    def refuses_any_growth():
+        """After a refusal, the server may release free memory that the allocator keeps. Then it has room for more."""
+        nonlocal count, attempts
+        count, attempts = fill_memory(client, count), attempts + 1
+        errors = {client.create(f"/more{attempts}", b"").err, client.set("/n0", bytes(500_000 + attempts)).err}
+        assert errors <= {OK, SYSTEM_ERROR}
+        return errors == {SYSTEM_ERROR}
+    wait_for("even the smallest growth is refused", refuses_any_growth)
     wait_for("the refusal is logged", lambda: "memory is nearly full" in server.log())
-    assert client.create("/more", b"").err == SYSTEM_ERROR
-    assert client.set("/n0", bytes(500_001)).err == SYSTEM_ERROR
     assert client.set("/n0", bytes(500_000)).err == OK
     assert len(client.get("/n1").data) == 500_000
     with Client(server) as other:
