@@ -116,6 +116,8 @@ def test_kazoo_keeps_its_connection_behind_a_backlog(start_server, cleanup):
     client, changes = KazooClient(server.address, timeout=6), []
     client.start()
     cleanup.callback(client.stop)
+    # `start` may return before kazoo has announced the first connection.
+    client.exists("/")
     client.add_listener(changes.append)
     results = [client.exists_async("/") for _ in range(40)]
     assert all(result.get(timeout=60) for result in results) and not changes

@@ -80,6 +80,8 @@ def watch_state(member, states, stack):
     client.start(WAIT_SECONDS_MAX)
     stack.callback(client.close)
     stack.callback(client.stop)
+    # `start` may return before kazoo has announced the first connection.
+    client.exists("/")
     client.add_listener(states.append)
     stack.callback(client.remove_listener, states.append)
     return client

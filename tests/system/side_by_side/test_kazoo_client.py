@@ -5,6 +5,8 @@ from contextlib import suppress
 
 import pytest
 
+from tests.system.lib.wait import wait_for
+
 with suppress(ImportError):  # the marker reports it
     from kazoo.client import KazooClient
     from kazoo.exceptions import KazooException, NoNodeError
@@ -30,6 +32,8 @@ class Kazoo:
         self.states = []
         self.client.add_listener(lambda state: self.states.append(str(state)))
         self.client.start(timeout=10)
+        # `start` may return before kazoo has announced the first connection.
+        wait_for("kazoo announces its connection", lambda: self.states)
         w.sessions[self.client.client_id[0]] = f"session({who})"
         w.record(who, "start", [{"kind": "kazoo", "state": str(self.client.state)}])
 
