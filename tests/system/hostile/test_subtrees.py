@@ -28,6 +28,7 @@ def undone(*requests):
     return Op.MULTI, multi_body([*requests, check_not_exists("/")])
 
 
+@pytest.mark.full  # only the release build is fast enough
 def test_recursive_deletes(arena):
     """The largest possible deletes that fail at the last moment delay no one, and neither does one that succeeds."""
     client = arena.client()
