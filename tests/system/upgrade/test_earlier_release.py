@@ -152,6 +152,8 @@ def names_for_monitoring(ensemble):
         assert client.set("/app", b"x").stat and all(Client(member).sync() == 0 for member in ensemble.members.values())
     names = set()
     for member in ensemble.members.values():
+        # Some figures of the archive are absent until the member has read the store.
+        wait_archived(member, client.last_zxid)
         names |= {*member.mntr(), *re.findall(r"^# TYPE (.*)", fetch(member, "/metrics").body.decode(), re.MULTILINE)}
     ensemble.shut_down(*ensemble.ids)
     # The leader has names for each follower, and another member may lead next time.
