@@ -8,11 +8,11 @@
 //! an attacker therefore still logs in. It must wait like a guess does, or the delay would reveal the right password.
 
 use std::borrow::Cow;
+use std::hash::Hasher;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
 use zoo_core::time::Instant;
 
 use crate::rt::process;
@@ -145,9 +145,14 @@ impl Guesses {
         self.buckets[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// `text` can have a megabyte, and the shard's other clients wait meanwhile. SHA-256 would be too slow for that.
+    #[expect(deprecated, reason = "its successor takes no key")]
     fn hash(&self, prefix: &[u8], text: &[u8]) -> u64 {
-        let hash = Sha256::new().chain_update(self.salt).chain_update(prefix).chain_update(text).finalize();
-        hash[..8].iter().fold(0, |number, &byte| number << 8 | u64::from(byte))
+        let key = u128::from_be_bytes(self.salt);
+        let mut hasher = std::hash::SipHasher::new_with_keys(key as u64, (key >> 64) as u64);
+        hasher.write(prefix);
+        hasher.write(text);
+        hasher.finish()
     }
 }
 
