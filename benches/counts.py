@@ -82,8 +82,21 @@ def callgrind(binary, work, function, turns):
     with tempfile.TemporaryDirectory() as folder:
         out = os.path.join(folder, "callgrind")
         # Turn ASLR off, because addresses affect pointer hashes and alignment affects copies.
-        command = ["setarch", os.uname().machine, "-R", "valgrind", "--tool=callgrind", f"--callgrind-out-file={out}",
-                   f"--toggle-collect=*{function}*", binary, "turns", "--work", work, "--turns", str(turns)]
+        command = [
+            "setarch",
+            os.uname().machine,
+            "-R",
+            "valgrind",
+            "--tool=callgrind",
+            f"--callgrind-out-file={out}",
+            f"--toggle-collect=*{function}*",
+            binary,
+            "turns",
+            "--work",
+            work,
+            "--turns",
+            str(turns),
+        ]
         run = subprocess.run(command, capture_output=True, text=True)
         if run.returncode != 0:
             sys.exit(f"benches/counts: {' '.join(command)} failed:\n{run.stdout}{run.stderr}")
@@ -116,10 +129,24 @@ def one_load(binary, name, kind, connections, outstanding, bursts):
     requests = connections * outstanding * bursts
     # Avoid periodic work: no session expires and nothing is purged. Use a real file system, because /tmp may be tmpfs.
     os.makedirs(os.path.join(ROOT, "target"), exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder, \
-            Server("zoo", {"maxClientCnxns": 0, "zoo.spin": 0}, folder=folder) as server:
-        command = [binary, "load", "--server", server.address, "--kind", kind, "--connections", str(connections),
-                   "--outstanding", str(outstanding), "--bursts", str(bursts)]
+    with (
+        tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder,
+        Server("zoo", {"maxClientCnxns": 0, "zoo.spin": 0}, folder=folder) as server,
+    ):
+        command = [
+            binary,
+            "load",
+            "--server",
+            server.address,
+            "--kind",
+            kind,
+            "--connections",
+            str(connections),
+            "--outstanding",
+            str(outstanding),
+            "--bursts",
+            str(bursts),
+        ]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
             expect(load, "ready")
             syncs = own_syncs(server)

@@ -63,20 +63,27 @@ class Bench:
 
     def write_file(self):
         """Creates a file and writes every block."""
-        subprocess.run(["dd", "if=/dev/zero", f"of={self.path('written')}", "bs=1M", "count=1024", "oflag=direct",
-                        "conv=fsync", "status=none"], check=True)
+        subprocess.run(
+            ["dd", "if=/dev/zero", f"of={self.path('written')}", "bs=1M", "count=1024", "oflag=direct", "conv=fsync", "status=none"],
+            check=True,
+        )
 
     def fio(self, profile, section=None, size=4096, whole=None):
         """The jobs of one run, by name."""
-        environment = dict(os.environ, FOLDER=self.folder, BS=str(size), SIZE=str(whole or file_size(size)),
-                           SECONDS_A_RUN=f"{round(self.seconds * 1000)}ms")
+        environment = dict(
+            os.environ,
+            FOLDER=self.folder,
+            BS=str(size),
+            SIZE=str(whole or file_size(size)),
+            SECONDS_A_RUN=f"{round(self.seconds * 1000)}ms",
+        )
         command = self.chrt + ["fio", "--output-format=json"]
         command += [f"--section={section}"] if section else []
         run = subprocess.run(command + [os.path.join(ROOT, "fio-profiles", profile)], env=environment, capture_output=True, text=True)
         if run.returncode != 0:
             sys.exit(f"fio-profiles/run: fio {profile} {section or ''} failed:\n{run.stdout}{run.stderr}")
         # fio may print notes before the JSON.
-        return {job["jobname"]: job for job in json.loads(run.stdout[run.stdout.index("{"):])["jobs"]}
+        return {job["jobname"]: job for job in json.loads(run.stdout[run.stdout.index("{") :])["jobs"]}
 
     def appends(self, profile, section, size):
         return self.fio(profile, section, size)[section]["write"]["iops"]
@@ -109,8 +116,9 @@ class Bench:
             model = next((line.split(":")[1].strip() for line in file if line.startswith("model name")), "?")
         device = os.stat(self.folder).st_dev
         queue = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
-        queue = next((path for path in (queue + "/queue", os.path.join(os.path.realpath(queue), "..", "queue"))
-                      if os.path.isdir(path)), None)
+        queue = next(
+            (path for path in (queue + "/queue", os.path.join(os.path.realpath(queue), "..", "queue")) if os.path.isdir(path)), None
+        )
 
         def says(name):
             try:
@@ -122,8 +130,10 @@ class Bench:
         kind = subprocess.run(["stat", "-f", "-c", "%T", self.folder], capture_output=True, text=True).stdout.strip()
         fio = subprocess.run(["fio", "--version"], capture_output=True, text=True).stdout.strip()
         priority = "real-time priority" if self.chrt else "no real-time priority: not allowed here"
-        return (f"{os.cpu_count()} cores ({model}), Linux {os.uname().release}, {kind}, write cache: {says('write_cache')}, "
-                f"FUA: {says('fua')}, {fio}, {priority}, load average {os.getloadavg()[0]:.1f}")
+        return (
+            f"{os.cpu_count()} cores ({model}), Linux {os.uname().release}, {kind}, write cache: {says('write_cache')}, "
+            f"FUA: {says('fua')}, {fio}, {priority}, load average {os.getloadavg()[0]:.1f}"
+        )
 
 
 def middle(rates):
@@ -138,6 +148,7 @@ def efficiency(bench, rounds):
     for number in range(rounds):
         # Reverse the order of the sizes in every other round, so that drift affects all sizes equally.
         for size in SIZES if number % 2 == 0 else reversed(SIZES):
+
             def note(name, rate, time):
                 rates[size][name].append(rate)
                 times[size][name].append(time)
@@ -166,30 +177,44 @@ def efficiency(bench, rounds):
         each = sorted(ours / fio for ours, fio in zip(of["ours"], of[best]))
         spread = f" ({each[0]:.2f} to {each[-1]:.2f})" if rounds > 1 else ""
         by_times = quickest / middle(times[size]["ours"])
-        rows.append([name_of(size), *(f"{middle(of[name]):,.0f} /s" for name in names[:3]), f"{ratio('ours'):.2f}{spread}",
-                     *(f"{value:.2f}" for value in (by_times, ratio("lone"), ratio("as it runs")))])
+        rows.append(
+            [
+                name_of(size),
+                *(f"{middle(of[name]):,.0f} /s" for name in names[:3]),
+                f"{ratio('ours'):.2f}{spread}",
+                *(f"{value:.2f}" for value in (by_times, ratio("lone"), ratio("as it runs"))),
+            ]
+        )
         if (by_times if busy else ratio("ours")) < TARGET:
             short.append(name_of(size))
-    bench.show("Log efficiency: our durable appends divided by fio's",
-               ["Frame", "fio: write, fdatasync", "fio: DSYNC", "Ours", "Ratio", "By median times", "A lone writer", "As it runs"], rows)
+    bench.show(
+        "Log efficiency: our durable appends divided by fio's",
+        ["Frame", "fio: write, fdatasync", "fio: DSYNC", "Ours", "Ratio", "By median times", "A lone writer", "As it runs"],
+        rows,
+    )
     print(f"The log writes with {form}." + (" The machine is busy: the target applies to the median times." if busy else ""))
     return {"rates": rates, "median_us": times}, short
 
 
 def forms(bench, rounds):
-    columns = [("written, fdatasync", lambda size: bench.appends("append-written.fio", "fdatasync", size)),
-               ("written, DSYNC", lambda size: bench.appends("append-written.fio", "dsync", size)),
-               ("ring: fdatasync", lambda size: bench.appends("append-written.fio", "ring-fdatasync", size)),
-               ("ring: DSYNC", lambda size: bench.appends("append-written.fio", "ring-dsync", size)),
-               ("reserved only, fdatasync", lambda size: bench.reserved("fdatasync", size)),
-               ("reserved only, DSYNC", lambda size: bench.reserved("dsync", size))]
+    columns = [
+        ("written, fdatasync", lambda size: bench.appends("append-written.fio", "fdatasync", size)),
+        ("written, DSYNC", lambda size: bench.appends("append-written.fio", "dsync", size)),
+        ("ring: fdatasync", lambda size: bench.appends("append-written.fio", "ring-fdatasync", size)),
+        ("ring: DSYNC", lambda size: bench.appends("append-written.fio", "ring-dsync", size)),
+        ("reserved only, fdatasync", lambda size: bench.reserved("fdatasync", size)),
+        ("reserved only, DSYNC", lambda size: bench.reserved("dsync", size)),
+    ]
     rates = {size: {name: [] for name, _ in columns} for size in SIZES}
     for _ in range(rounds):
         for size in SIZES:
             for name, run in columns:
                 rates[size][name].append(run(size))
-    bench.show("Microseconds for one durable append by fio", ["Append", *(name for name, _ in columns)],
-               [[name_of(size), *(f"{1e6 / middle(rates[size][name]):,.0f}" for name, _ in columns)] for size in SIZES])
+    bench.show(
+        "Microseconds for one durable append by fio",
+        ["Append", *(name for name, _ in columns)],
+        [[name_of(size), *(f"{1e6 / middle(rates[size][name]):,.0f}" for name, _ in columns)] for size in SIZES],
+    )
     return rates
 
 
@@ -216,8 +241,11 @@ def read(bench, rounds):
         rates["fio"].append(bench.fio("recovery-read.fio")["read"]["read"]["bw_bytes"])
         rates["ours"].append(bench.ours("read")["bytes_per_second"])
     fio, ours = middle(rates["fio"]), middle(rates["ours"])
-    bench.show("Recovery's reads, 1 MiB at a time with O_DIRECT", ["fio", "Ours", "Ratio"],
-               [[f"{fio / 1e6:,.0f} MB/s", f"{ours / 1e6:,.0f} MB/s", f"{ours / fio:.2f}"]])
+    bench.show(
+        "Recovery's reads, 1 MiB at a time with O_DIRECT",
+        ["fio", "Ours", "Ratio"],
+        [[f"{fio / 1e6:,.0f} MB/s", f"{ours / 1e6:,.0f} MB/s", f"{ours / fio:.2f}"]],
+    )
     return rates
 
 

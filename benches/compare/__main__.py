@@ -57,8 +57,15 @@ def in_turns(sides, rounds):
 class Comparison:
     def __init__(self, options):
         self.options, self.began, self.running = options, time.monotonic(), []
-        self.results = {"machine": machine.describe(options.folder, server_binary(), ETCD_BINARY), "options": vars(options),
-                        "workloads": {}, "backends": {}, "others": {}, "fio": [], "missing": []}
+        self.results = {
+            "machine": machine.describe(options.folder, server_binary(), ETCD_BINARY),
+            "options": vars(options),
+            "workloads": {},
+            "backends": {},
+            "others": {},
+            "fio": [],
+            "missing": [],
+        }
 
     def say(self, what):
         print(f"{(time.monotonic() - self.began) / 60:5.1f} min  {what}", file=sys.stderr, flush=True)
@@ -131,7 +138,9 @@ class Comparison:
         folder = Path(self.options.folder, "fio")
         (folder / "result.json").unlink(missing_ok=True)
         length = ["--seconds", "0.2", "--only", "efficiency"] if self.options.quick else []
-        subprocess.run([Path(ROOT, "fio-profiles", "run"), "--folder", folder, "--rounds", str(self.options.rounds), *length], stdout=sys.stderr)
+        subprocess.run(
+            [Path(ROOT, "fio-profiles", "run"), "--folder", folder, "--rounds", str(self.options.rounds), *length], stdout=sys.stderr
+        )
         # Its exit code also reports a missed target, which the tables show.
         if (folder / "result.json").exists():
             self.results["fio"] = json.loads((folder / "result.json").read_text())["tables"]
@@ -163,13 +172,16 @@ def positive(kind):
         if (value := kind(text)) < 1:
             raise argparse.ArgumentTypeError("must be at least 1")
         return value
+
     parse.__name__ = kind.__name__
     return parse
 
 
 def parse():
     parser = argparse.ArgumentParser(prog="benches/compare/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--folder", type=os.path.abspath, default=os.environ["ZOO_TEST_TMP"], help="for all data (default: target/compare/data)")
+    parser.add_argument(
+        "--folder", type=os.path.abspath, default=os.environ["ZOO_TEST_TMP"], help="for all data (default: target/compare/data)"
+    )
     parser.add_argument("--rounds", type=positive(int), default=3, help="default: 3")
     parser.add_argument("--seconds", type=positive(int), default=30, help="of one measurement (default: 30)")
     parser.add_argument("--keys", type=positive(int), default=1_000_000, help="the number of znodes (default: a million)")
@@ -177,7 +189,11 @@ def parse():
     parser.add_argument("--backend-seconds", type=positive(int), default=6, help="default: 6")
     parser.add_argument("--only", action="append", choices=PARTS, help="only one server, three servers or fio; may be repeated")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
-    parser.add_argument("--no-set-up", action="store_true", help=f"skip the packages and the server's build. ZOO_SERVER, {' and '.join(BENCHES.values())} may name binaries")
+    parser.add_argument(
+        "--no-set-up",
+        action="store_true",
+        help=f"skip the packages and the server's build. ZOO_SERVER, {' and '.join(BENCHES.values())} may name binaries",
+    )
     parser.add_argument("--readme", action="store_true", help="measure nothing, but write the last results to both README files")
     options = parser.parse_args()
     if options.quick:

@@ -24,8 +24,7 @@ from benches.compare.lib.sides import One, Three
 
 KEYS, DATA = 1000, 100
 SETUPS = (("one server", One, ("get", "set", "create")), ("three servers", Three, ("set",)))
-LOAD = {"keys": KEYS, "data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s",
-        "reuse": True, "keep": True}
+LOAD = {"keys": KEYS, "data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s", "reuse": True, "keep": True}
 
 
 def measure(load, binaries, setup, workloads):

@@ -87,9 +87,7 @@ class Connections(Dimension):
                         reuse=True,
                         keep=True,
                     )
-                    time.sleep(
-                        1.5
-                    )  # during the warm-up; if connections are still missing then, the figure is visibly too low
+                    time.sleep(1.5)  # during the warm-up; if connections are still missing then, the figure is visibly too low
                     held = server.resident_bytes()
                     result = running.result()
                     row += [
@@ -218,25 +216,14 @@ class Children(Dimension):
                     assert err == OK and int.from_bytes(body[:4], "big") == count, f"{err}, {len(body)} bytes"
                 took = sorted(times)[1]
                 rows.append(
-                    [
-                        f"{count:,}",
-                        f"{create * 1e6:.1f} µs",
-                        f"{change * 1e6:.1f} µs",
-                        with_unit(took, "s"),
-                        f"{took / count * 1e9:.0f} ns",
-                    ]
+                    [f"{count:,}", f"{create * 1e6:.1f} µs", f"{change * 1e6:.1f} µs", with_unit(took, "s"), f"{took / count * 1e9:.0f} ns"]
                 )
                 costs.append((count, create, change))
                 lists.append((count, took))
             client.drop()
         self.tables.append((["children", "one more (pipelined)", "setData on one", "the list of all", "of one name"], rows))
         self.plots.append(
-            (
-                "the list of all children of one znode",
-                "children",
-                "µs",
-                {"getChildren2": [(count, took * 1e6) for count, took in lists]},
-            )
+            ("the list of all children of one znode", "children", "µs", {"getChildren2": [(count, took * 1e6) for count, took in lists]})
         )
         self.judge("time to add a child", min(cost for _, cost, _ in costs), costs[-1][1], 3)
         self.judge("time to change a child", min(cost for _, _, cost in costs), costs[-1][2], 3)
@@ -260,9 +247,7 @@ class Watches(Dimension):
             sides = {"with watches": server, "without": unwatched}
             for side in sides.values():
                 self.load.prepare(side.hosts, keys=1000)
-            clients = [
-                Client(server.server.host, server.server.port, timeout_ms=SESSION_MS, answer_seconds=60) for _ in range(10)
-            ]
+            clients = [Client(server.server.host, server.server.port, timeout_ms=SESSION_MS, answer_seconds=60) for _ in range(10)]
             before, have = server.resident_bytes(), 0
             for count in steps:
                 # Exists watches on missing paths, so that each adds a watch but no znode.
@@ -307,14 +292,7 @@ class Members(Dimension):
                 read = self.run("get", servers.hosts, f"members get {members}")
                 lone = self.run("set", servers.hosts, f"members lone {members}", connections=1, outstanding=1)
             rates.append((members, write["per_second"]))
-            rows.append(
-                [
-                    members,
-                    number(write["per_second"]),
-                    number(read["per_second"]),
-                    with_unit(lone["latency_us"]["p50"], "us"),
-                ]
-            )
+            rows.append([members, number(write["per_second"]), number(read["per_second"]), with_unit(lone["latency_us"]["p50"], "us")])
         self.tables.append((["members", "set /s", "get /s", "lone write, median"], rows))
         self.plots.append(("writes by members", "members", "requests/s", {"setData": rates}))
         # Every member repeats the work of a write on the same cores. So the cost grows in proportion, plus the
@@ -349,9 +327,7 @@ class Concurrency(Dimension):
                                 connections=connections,
                                 outstanding=outstanding,
                             )
-                            rates.setdefault((work, connections, outstanding), {}).setdefault(kind, []).append(
-                                result["per_second"]
-                            )
+                            rates.setdefault((work, connections, outstanding), {}).setdefault(kind, []).append(result["per_second"])
         for work in ("get", "set"):
             rows = []
             for connections, outstanding in sorted(grid):

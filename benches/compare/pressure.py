@@ -129,8 +129,7 @@ class Pressure:
             late = [moment[3] for result in results for moment in result["timeline"]]
             first, last = statistics.median(late[: len(late) // 2]), statistics.median(late[len(late) // 2 :])
             self.judge(
-                rate >= 0.6 * can["per_second"],
-                f"it does not collapse: {rate / can['per_second']:.2f} of what it does without the queue",
+                rate >= 0.6 * can["per_second"], f"it does not collapse: {rate / can['per_second']:.2f} of what it does without the queue"
             )
             self.judge(p99 <= 10 * waiting, f"latency is that of the queue: p99 {p99 / waiting:.1f} times its mean")
             self.judge(
@@ -138,28 +137,21 @@ class Pressure:
                 f"and does not grow with time: p99 of a second {with_unit(first, 'us')} in the first half, {with_unit(last, 'us')} in the second",
             )
             self.judge(
-                memory.most <= memory.first + (256 << 20),
-                f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more",
+                memory.most <= memory.first + (256 << 20), f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more"
             )
 
             # Open loop: requests are due at twice the server's capacity, and the tool sends them as long as the server
             # reads.
             with Sampler(server) as memory:
-                result = self.run(
-                    "set", server, "overload open", outstanding=1024, rate=round(2 * can["per_second"]), tolerant=True
-                )
+                result = self.run("set", server, "overload open", outstanding=1024, rate=round(2 * can["per_second"]), tolerant=True)
             self.tell(
                 "open",
                 {"per_second": result["per_second"], "memory": memory.most},
                 f"offered {2 * can['per_second']:,.0f}/s at a fixed rate it does {result['per_second']:,.0f}/s, memory at most {with_unit(memory.most, 'bytes')}",
             )
+            self.judge(not result["errors"] and not result["wrong"], f"no response is wrong: {result['errors'] or 'no errors'}")
             self.judge(
-                not result["errors"] and not result["wrong"],
-                f"no response is wrong: {result['errors'] or 'no errors'}",
-            )
-            self.judge(
-                memory.most <= memory.first + (256 << 20),
-                f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more",
+                memory.most <= memory.first + (256 << 20), f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more"
             )
             begin = time.monotonic()
             after = self.run("set", server, "overload after", duration="2s")
@@ -184,9 +176,7 @@ class Pressure:
                     server.reconfigure({"snapCount": snap_count})
                     server.start()
                     with server.watch_snapshots() as watch:
-                        result = self.run(
-                            "mix", server, f"snapshot {which} {at}", keys=keys, outstanding=64, rate=10_000, write_percent=20
-                        )
+                        result = self.run("mix", server, f"snapshot {which} {at}", keys=keys, outstanding=64, rate=10_000, write_percent=20)
                     p99[which].append(result["latency_us"]["p99"])
                     self.tell(
                         f"snapshot {which} {at}",
@@ -195,9 +185,7 @@ class Pressure:
                         f"p99 {with_unit(p99[which][-1], 'us')}, max {with_unit(result['latency_us']['max'], 'us')}",
                     )
             ratio = statistics.median(p99["with"]) / statistics.median(p99["without"])
-            self.judge(
-                ratio <= 1.2, f"p99 while a snapshot is written is {ratio:.2f} times that without, at most 1.2 wanted"
-            )
+            self.judge(ratio <= 1.2, f"p99 while a snapshot is written is {ratio:.2f} times that without, at most 1.2 wanted")
 
     # --- a storm ---------------------------------------------------------------------------------------
 
@@ -223,9 +211,7 @@ class Pressure:
 
             def fire():
                 begin = time.monotonic()
-                _, err, _ = writer.ask(
-                    Op.MULTI, multi_body([(Op.SET_DATA, set_data_body(path, b"y", -1)) for path in paths])
-                )
+                _, err, _ = writer.ask(Op.MULTI, multi_body([(Op.SET_DATA, set_data_body(path, b"y", -1)) for path in paths]))
                 assert err == OK, f"multi: {err}"
                 fired["write"] = time.monotonic() - begin
                 for client in clients:
@@ -309,9 +295,7 @@ def main():
             print(f"NOT MEASURED {name}: {error}", flush=True)
     with open(os.path.join(OUT, "pressure.json"), "w") as file:
         json.dump(
-            {"format": "zoo-pressure-1", "machine": where, "figures": pressure.figures, "verdicts": pressure.verdicts},
-            file,
-            indent=1,
+            {"format": "zoo-pressure-1", "machine": where, "figures": pressure.figures, "verdicts": pressure.verdicts}, file, indent=1
         )
     met = sum(met for met, _ in pressure.verdicts)
     print(f"\n{met} of {len(pressure.verdicts)} as wanted")

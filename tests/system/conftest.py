@@ -9,8 +9,9 @@ import resource
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
-from typing import Callable, NamedTuple
+from typing import NamedTuple
 
 import pytest
 
@@ -32,10 +33,10 @@ from tests.system.lib.wait import wait_for
 
 
 class Need(NamedTuple):
-    probe: Callable         # returns a false value, or raises OSError, if the need is not met
+    probe: Callable  # returns a false value, or raises OSError, if the need is not met
     advice: str
-    is_tool: bool = True    # CI installs all tools, so a missing one is a failure there
-    after: tuple = ()       # other needs that come first
+    is_tool: bool = True  # CI installs all tools, so a missing one is a failure there
+    after: tuple = ()  # other needs that come first
 
 
 def programs(*names):
@@ -58,6 +59,7 @@ def mounts(kind):
     def probe():
         with mounted(kind):
             return True
+
     return probe
 
 
@@ -69,8 +71,11 @@ def has_cgroups():
 NEEDS = {
     "java": Need(programs("java"), "install default-jre-headless"),
     "javac": Need(programs("javac"), "install default-jdk-headless"),
-    "apache": Need(files(servers.APACHE_CLASS_PATH, "/usr/share/zookeeper/bin/zkCli.sh", "/usr/share/java/slf4j-simple.jar"),
-                   "install zookeeper and libslf4j-java", after=("java",)),
+    "apache": Need(
+        files(servers.APACHE_CLASS_PATH, "/usr/share/zookeeper/bin/zkCli.sh", "/usr/share/java/slf4j-simple.jar"),
+        "install zookeeper and libslf4j-java",
+        after=("java",),
+    ),
     "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
     "curator": Need(files(*curator.JARS), "install libcurator-recipes-java", after=("apache", "javac")),
     "kazoo": Need(python("import kazoo, puresasl"), "run tests/system/lib/setup"),
@@ -91,8 +96,9 @@ NEEDS = {
     "btrfs_progs": Need(programs("mkfs.btrfs"), "install btrfs-progs"),
     "systemd_analyze": Need(programs("systemd-analyze"), "install systemd"),
     "seccomp": Need(python("import ctypes; ctypes.CDLL('libseccomp.so.2')"), "install libseccomp2"),
-    "fault_injection": Need(lambda: "fault-injection" in zoo_server("--version").stdout,
-                            "build the server with `--features fault-injection`"),
+    "fault_injection": Need(
+        lambda: "fault-injection" in zoo_server("--version").stdout, "build the server with `--features fault-injection`"
+    ),
     "root": Need(lambda: os.geteuid() == 0, "run as root", False),
     "apt": Need(programs("apt-get"), "use Debian, because the test installs its tools", False, ("root",)),
     "mounts": Need(mounts("tmpfs"), "allow mounts", False, ("root",)),
@@ -101,8 +107,11 @@ NEEDS = {
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
     "socket_kill": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
     "cgroups": Need(has_cgroups, "make /sys/fs/cgroup writable", False, ("root",)),
-    "io_uring": Need(lambda: not IS_EPOLL and python("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0")(),
-                     "allow io_uring", False),
+    "io_uring": Need(
+        lambda: not IS_EPOLL and python("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0")(),
+        "allow io_uring",
+        False,
+    ),
     "two_cores": Need(lambda: len(os.sched_getaffinity(0)) >= 2, "use a machine with two cores", False),
 }
 
@@ -128,6 +137,7 @@ def require(name):
 
 # --- hooks ---------------------------------------------------------------------------------------------
 
+
 def pytest_addoption(parser):
     parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/system/ensemble/test_walk.py")
     parser.addoption("--share", metavar="N/M", help="runs only the Nth of M shares of the selected tests")
@@ -147,9 +157,11 @@ def pytest_configure(config):
 
 def pytest_sessionstart(session):
     if not session.config.option.collectonly and not os.access(zoo_binary(), os.X_OK):
-        raise pytest.UsageError(f"there is no server at {zoo_binary()}: "
-                                "run `cargo build --release --features fault-injection`, or set ZOO_SERVER. "
-                                "The server of `tests/run` is target/suite/zoo-server")
+        raise pytest.UsageError(
+            f"there is no server at {zoo_binary()}: "
+            "run `cargo build --release --features fault-injection`, or set ZOO_SERVER. "
+            "The server of `tests/run` is target/suite/zoo-server"
+        )
 
 
 @pytest.hookimpl(trylast=True)
@@ -215,6 +227,7 @@ def pytest_terminal_summary(terminalreporter):
 
 # --- fixtures ------------------------------------------------------------------------------------------
 
+
 @pytest.fixture
 def cleanup():
     """An `ExitStack` that ends with the test. The fixtures below share it, so a server stops before its disk goes."""
@@ -225,18 +238,22 @@ def cleanup():
 @pytest.fixture
 def new_server(cleanup):
     """Creates servers, and does not start them. `options` go to `Server`."""
+
     def new(config=None, kind="zoo", **options):
         return cleanup.enter_context(contextlib.closing(Server(kind, config, **options)))
+
     return new
 
 
 @pytest.fixture
 def start_server(new_server):
     """Like `new_server`, but the server serves when the call returns."""
+
     def start(*arguments, **options):
         server = new_server(*arguments, **options)
         server.start()
         return server
+
     return start
 
 
@@ -249,10 +266,12 @@ def server(start_server):
 @pytest.fixture
 def new_ensemble(cleanup):
     """Creates ensembles, and does not start them. `options` go to `Ensemble`."""
+
     def new(kinds=("zoo",) * 3, **options):
         ensemble = cleanup.enter_context(Ensemble(kinds, **options))
         cleanup.callback(lambda: print("actions:", *ensemble.story, sep="\n"))
         return ensemble
+
     return new
 
 
@@ -276,6 +295,7 @@ LIMIT_FILES = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.c
 def cgroup(cleanup):
     """Creates a control group with a limit, and an unlimited child group. Returns the options of launch.py for the child.
     A limit for the controller "cpu" is in microseconds per 100 ms."""
+
     def new(limit, controller="memory"):
         root = Path("/sys/fs/cgroup", controller)
         root, name = (root, LIMIT_FILES[controller][0]) if root.is_dir() else (root.parent, LIMIT_FILES[controller][1])
@@ -291,6 +311,7 @@ def cgroup(cleanup):
         cleanup.callback(inner.rmdir)
         cleanup.callback(wait_for, "the processes of the group end", lambda: not (inner / "cgroup.procs").read_text())
         return ["--group", str(inner)]
+
     return new
 
 

@@ -43,7 +43,7 @@ def divide_cores(count):
         return cores, [cores] * count
     quarter = len(cores) // 4
     share = (len(cores) - quarter) // count
-    return cores[:quarter], [cores[quarter + number * share:][:share] for number in range(count)]
+    return cores[:quarter], [cores[quarter + number * share :][:share] for number in range(count)]
 
 
 def on_cores(cores):
@@ -161,14 +161,28 @@ class Etcd(Contender):
         clients, peers = (f"http://{self.address(identity, port)}" for port in (0, 1))
         cluster = ",".join(f"{each}=http://{self.address(each, 1)}" for each in self.ids)
         # etcd keeps all old values unless it is told otherwise, and would soon reach its quota.
-        options = {"name": identity, "data-dir": os.path.join(self.folder, str(identity)), "initial-cluster": cluster,
-                   "listen-client-urls": clients, "advertise-client-urls": clients, "listen-peer-urls": peers,
-                   "initial-advertise-peer-urls": peers, "quota-backend-bytes": 8 << 30, "auto-compaction-retention": "1h",
-                   "logger": "zap", "log-level": "error"}
+        options = {
+            "name": identity,
+            "data-dir": os.path.join(self.folder, str(identity)),
+            "initial-cluster": cluster,
+            "listen-client-urls": clients,
+            "advertise-client-urls": clients,
+            "listen-peer-urls": peers,
+            "initial-advertise-peer-urls": peers,
+            "quota-backend-bytes": 8 << 30,
+            "auto-compaction-retention": "1h",
+            "logger": "zap",
+            "log-level": "error",
+        }
         command = self.network.wrap(identity, [ETCD, *(f"--{key}={value}" for key, value in options.items())])
         with open(os.path.join(self.folder, f"{identity}.log"), "ab") as log:
-            self.processes[identity] = spawn_child(launched(on_cores(self.cores[identity - 1]), command), stdin=subprocess.DEVNULL,
-                                                   stdout=log, stderr=log, start_new_session=True)
+            self.processes[identity] = spawn_child(
+                launched(on_cores(self.cores[identity - 1]), command),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
 
     def kill(self, identity):
         process = self.processes.pop(identity)
@@ -194,6 +208,7 @@ class Etcd(Contender):
             states = {identity: self.ask(identity, "maintenance/status", {}, 2.0) for identity in self.ids}
             if all(states.values()) and len({(state.get("leader"), state.get("raftAppliedIndex")) for state in states.values()}) == 1:
                 return next((identity for identity, state in states.items() if state["header"]["member_id"] == state.get("leader")), None)
+
         return wait_for("all of etcd's servers follow one leader", settled, START_SECONDS_MAX)
 
     def writer(self, identity):

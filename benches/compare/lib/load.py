@@ -82,8 +82,9 @@ class Load:
                 command.append(word)
             elif value is not None and value is not False:
                 command += [word, str(value)]
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                                   preexec_fn=die_with_parent)
+        process = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, preexec_fn=die_with_parent
+        )
         return Running(process, file, name)
 
     def run(self, work, hosts, *, name, tolerant=False, **options):

@@ -73,10 +73,14 @@ def lines(title, x_label, y_label, series, x_axis=Logarithmic, y_axis=Logarithmi
     def text(x, y, words, anchor="middle", more=""):
         return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}"{more}>{html.escape(words)}</text>'
 
-    out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" role="img" '
-           f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
-           '<rect width="100%" height="100%" fill="#fff" />', text(LEFT, 18, title, "start", ' font-weight="bold"'),
-           text((LEFT + right) / 2, HEIGHT - 12, x_label), text(-(TOP + bottom) / 2, 24, y_label, more=' transform="rotate(-90)"')]
+    out = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" role="img" '
+        f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
+        '<rect width="100%" height="100%" fill="#fff" />',
+        text(LEFT, 18, title, "start", ' font-weight="bold"'),
+        text((LEFT + right) / 2, HEIGHT - 12, x_label),
+        text(-(TOP + bottom) / 2, 24, y_label, more=' transform="rotate(-90)"'),
+    ]
     for tick in across.ticks:
         x, _ = place(tick, up.ticks[0])
         out.append(f'<path d="M{x} {TOP}V{bottom}" stroke="#ddd" />' + text(x, bottom + 16, across.label(tick)))

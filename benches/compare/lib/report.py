@@ -21,8 +21,12 @@ def seconds_of(run):
     return [counts.get(second, 0) for second in range(int(run["seconds"]))]
 
 
-FIGURES = {"Mean": (lambda run: run["per_second"], "/s"), "Worst second": (lambda run: min(seconds_of(run)), "/s"),
-           "p99": (lambda run: run["latency_us"]["p99"], "us"), "p99.9": (lambda run: run["latency_us"]["p999"], "us")}
+FIGURES = {
+    "Mean": (lambda run: run["per_second"], "/s"),
+    "Worst second": (lambda run: min(seconds_of(run)), "/s"),
+    "p99": (lambda run: run["latency_us"]["p99"], "us"),
+    "p99.9": (lambda run: run["latency_us"]["p999"], "us"),
+}
 
 
 def median(runs, figure):
@@ -48,12 +52,17 @@ class Report:
     def about(self):
         options = self.results["options"]
         warning = "This is a smoke test, whose figures mean nothing. " * options["quick"]
-        return (f"{warning}Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
-                f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}, with {options['seconds']:g} s for each measurement.")
+        return (
+            f"{warning}Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
+            f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}, with {options['seconds']:g} s for each measurement."
+        )
 
     def workloads(self):
-        rows = [["" if side != OURS else f"**{name}**", side, *(cell(of.get(side), *figure) for figure in FIGURES.values())]
-                for name, of in self.results["workloads"].items() for side in SIDES]
+        rows = [
+            ["" if side != OURS else f"**{name}**", side, *(cell(of.get(side), *figure) for figure in FIGURES.values())]
+            for name, of in self.results["workloads"].items()
+            for side in SIDES
+        ]
         return "Throughput and latency", ["Workload", "Server", *FIGURES], rows
 
     def others(self):
@@ -90,8 +99,10 @@ class Report:
         return plot.lines(f"{name}: throughput over time", "second", "operations per second", series, plot.Linear, plot.Linear)
 
     def latency_plot(self, name):
-        series = {side: [(100 / (100 - percent), us / 1000) for percent, us, *_ in run["percentiles"] if percent <= 99.99]
-                  for side, run in self.runs(name).items()}
+        series = {
+            side: [(100 / (100 - percent), us / 1000) for percent, us, *_ in run["percentiles"] if percent <= 99.99]
+            for side, run in self.runs(name).items()
+        }
         return plot.lines(f"{name}: latency by percentile", "percentile", "milliseconds", series, plot.Percentiles)
 
     def text(self):
@@ -99,8 +110,11 @@ class Report:
         return "\n\n".join(parts + [f"### {title}\n\n{markdown(header, rows)}" for title, header, rows in self.tables()])
 
     def page(self):
-        parts = [plot.paragraph(self.about()), *(plot.paragraph(f"Not measured: {what}.") for what in self.results["missing"]),
-                 plot.paragraph("“32 × 32” means 32 connections with 32 outstanding requests each. benches/README.md has the method.")]
+        parts = [
+            plot.paragraph(self.about()),
+            *(plot.paragraph(f"Not measured: {what}.") for what in self.results["missing"]),
+            plot.paragraph("“32 × 32” means 32 connections with 32 outstanding requests each. benches/README.md has the method."),
+        ]
         for title, header, rows in self.tables():
             parts += [plot.paragraph(title, "h2"), plot.table(header, [[cell.replace("**", "") for cell in row] for row in rows])]
         for name in self.results["workloads"]:
@@ -110,15 +124,21 @@ class Report:
     def headlines(self):
         def row(workload, figure, suffix=""):
             of = self.results["workloads"].get(workload.name, {})
-            return [workload.name + suffix,
-                    *("overloaded" if of and self.is_overloaded(workload.name, side) else cell(of.get(side), *FIGURES[figure]) for side in SIDES)]
+            return [
+                workload.name + suffix,
+                *(
+                    "overloaded" if of and self.is_overloaded(workload.name, side) else cell(of.get(side), *FIGURES[figure])
+                    for side in SIDES
+                ),
+            ]
+
         rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
         return markdown(["", *SIDES], rows + self.others()[2])
 
     def write_readmes(self):
         for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):
             before, rest = Path(ROOT, page).read_text().split(BEGIN)
-            Path(ROOT, page).write_text(f"{before}{BEGIN}\n\n{text}\n\n{rest[rest.index(END):]}")
+            Path(ROOT, page).write_text(f"{before}{BEGIN}\n\n{text}\n\n{rest[rest.index(END) :]}")
         images = Path(ROOT, "src", "guide", "images")
         (images / "throughput.svg").write_text(self.throughput_plot(work.PIPELINED_WRITES.name) + "\n")
         (images / "latency.svg").write_text(self.latency_plot(work.FIXED_RATE.name) + "\n")

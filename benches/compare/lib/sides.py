@@ -141,9 +141,7 @@ class One:
             if not self.server.alive():
                 raise RuntimeError(f"{self.kind} exited during startup:\n{self.server.log_tail()}")
             if time.monotonic() - begin > START_SECONDS_MAX:
-                raise RuntimeError(
-                    f"{self.kind} did not answer a read within {START_SECONDS_MAX:.0f} s:\n{self.server.log_tail()}"
-                )
+                raise RuntimeError(f"{self.kind} did not answer a read within {START_SECONDS_MAX:.0f} s:\n{self.server.log_tail()}")
             time.sleep(0.002)  # the polling interval of a bounded wait
 
     def watch_snapshots(self):
@@ -218,8 +216,9 @@ class Three:
 
     def __init__(self, kind, members=3, heap=HEAP, config=None, network="loopback"):
         self.kind = kind
-        self.ensemble = Ensemble([kind] * members, config=SAMPLE_CONFIG | (config or {}), label="compare", network=network,
-                                 plain_jvm_flags=[*heap, *QUIET])
+        self.ensemble = Ensemble(
+            [kind] * members, config=SAMPLE_CONFIG | (config or {}), label="compare", network=network, plain_jvm_flags=[*heap, *QUIET]
+        )
         # In the tests, "apache" members always run Debian's release.
         for member in self.ensemble.members.values():
             member.class_path = os.environ.get("ZOO_APACHE_CP", member.class_path)

@@ -8,9 +8,9 @@ DATA_BYTES = 100
 @dataclass(frozen=True)
 class Workload:
     name: str
-    command: str        # the workload of `zoo-server bench`
+    command: str  # the workload of `zoo-server bench`
     options: dict = field(hash=False)
-    to_follower: bool = False       # otherwise the connections are spread over all servers
+    to_follower: bool = False  # otherwise the connections are spread over all servers
 
     @property
     def rate(self):
@@ -32,5 +32,7 @@ LONE_WRITE_THREE = Workload("Three servers, one write at a time", "set", clients
 PIPELINED_WRITES_THREE = Workload("Three servers, writes, 32 × 32", "set", clients(32, 32))
 
 # By the number of servers.
-WORKLOADS = {1: [LONE_WRITE, LOCK, *READS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES],
-             3: [LONE_WRITE_THREE, PIPELINED_WRITES_THREE]}
+WORKLOADS = {
+    1: [LONE_WRITE, LOCK, *READS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES],
+    3: [LONE_WRITE_THREE, PIPELINED_WRITES_THREE],
+}

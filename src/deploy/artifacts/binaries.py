@@ -65,5 +65,8 @@ def problems(binary, arch):
 
 def check(binary, arch):
     if found := list(problems(binary, arch)):
-        raise Failure(f"{binary} is not fit for a release:" + "".join(f"\n  - {each}" for each in found)
-                      + "\nLet this command compile the server, without --binary and without RUSTFLAGS.")
+        raise Failure(
+            f"{binary} is not fit for a release:"
+            + "".join(f"\n  - {each}" for each in found)
+            + "\nLet this command compile the server, without --binary and without RUSTFLAGS."
+        )

@@ -25,8 +25,15 @@ The third-party crates are unchanged. The source of each is on crates.io, under 
 
 def linked_crates():
     """The names and versions. Both tools list more, such as macros, and crates that only a test's features add."""
-    tree = output_of("cargo", "tree", "--locked", "--package=zoo_server", "--edges=normal,no-proc-macro", "--prefix=none",
-                     *(f"--target={target(arch)}" for arch in ARCHES))
+    tree = output_of(
+        "cargo",
+        "tree",
+        "--locked",
+        "--package=zoo_server",
+        "--edges=normal,no-proc-macro",
+        "--prefix=none",
+        *(f"--target={target(arch)}" for arch in ARCHES),
+    )
     return {(name, version.removeprefix("v")) for name, version, *_ in map(str.split, filter(None, tree.splitlines()))}
 
 
@@ -73,16 +80,27 @@ def bill_of_materials(linked):
     # The tool writes next to each manifest, so it gets a copy.
     copy = emptied(WORK / "scratch")
     run("cp", "--recursive", "Cargo.toml", "Cargo.lock", "src", "benches", copy)
-    run(*tools.cargo_tool("cargo-cyclonedx"), "--format=json", "--spec-version=1.5", "--target=all", "--no-build-deps",
-        "--describe=binaries", "-qq", cwd=copy)
+    run(
+        *tools.cargo_tool("cargo-cyclonedx"),
+        "--format=json",
+        "--spec-version=1.5",
+        "--target=all",
+        "--no-build-deps",
+        "--describe=binaries",
+        "-qq",
+        cwd=copy,
+    )
     # The ids of our own crates contain the builder's path.
     bom = json.loads((copy / "zoo-server_bin.cdx.json").read_text().replace(copy.as_uri(), "file:///zoo_server"))
     shutil.rmtree(copy)
     components = bom["components"] = [each for each in bom["components"] if (each["name"], each["version"]) in linked]
     require_all(linked, {("zoo_server", VERSION), *((each["name"], each["version"]) for each in components)}, "cargo-cyclonedx")
     kept = {each["bom-ref"] for each in (bom["metadata"]["component"], *components)}
-    bom["dependencies"] = [{"ref": each["ref"], "dependsOn": [ref for ref in each.get("dependsOn", ()) if ref in kept]}
-                           for each in bom["dependencies"] if each["ref"] in kept]
+    bom["dependencies"] = [
+        {"ref": each["ref"], "dependsOn": [ref for ref in each.get("dependsOn", ()) if ref in kept]}
+        for each in bom["dependencies"]
+        if each["ref"] in kept
+    ]
     for each in components:
         for project, expression, _ in BUNDLED.get(each["name"], ()):
             each.setdefault("components", []).append({"type": "library", "name": project, "licenses": [{"expression": expression}]})

@@ -5,20 +5,37 @@ import json
 import os
 import re
 import shutil
+from collections.abc import Callable
 from pathlib import Path
-from typing import Callable, NamedTuple
+from typing import NamedTuple
 
-from artifacts.project import (ARCHES, COMMIT, CONTACT, DEPLOY, EPOCH, HOST, REGISTRY, REPOSITORY, ROOT, VERSION, WORK,
-                               Failure, emptied, output_of, run, say)
+from artifacts.project import (
+    ARCHES,
+    COMMIT,
+    CONTACT,
+    DEPLOY,
+    EPOCH,
+    HOST,
+    REGISTRY,
+    REPOSITORY,
+    ROOT,
+    VERSION,
+    WORK,
+    Failure,
+    emptied,
+    output_of,
+    run,
+    say,
+)
 
 DOCKERFILE = DEPLOY / "container/Dockerfile"
 IMAGE = f"{REGISTRY.rstrip('/')}/zoo-server" if REGISTRY else "zoo-server"
 
 
 class Inputs(NamedTuple):
-    notices: Path       # a folder
-    binaries: dict      # by architecture
-    base_image: str     # an id
+    notices: Path  # a folder
+    binaries: dict  # by architecture
+    base_image: str  # an id
 
 
 def scratch():
@@ -37,8 +54,22 @@ def add_licenses(inputs, folder):
 
 def pack(folder, output):
     """Makes FOLDER.tar.gz. It has no trace of the builder's user, umask or clock."""
-    run("tar", "--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go=rX,a-s",
-        f"--mtime=@{EPOCH}", "--file", output / f"{folder.name}.tar.gz", "--directory", folder.parent, folder.name)
+    run(
+        "tar",
+        "--create",
+        "--gzip",
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--mode=u+w,go=rX,a-s",
+        f"--mtime=@{EPOCH}",
+        "--file",
+        output / f"{folder.name}.tar.gz",
+        "--directory",
+        folder.parent,
+        folder.name,
+    )
 
 
 def archive(inputs, arch, output):
@@ -53,9 +84,18 @@ def archive(inputs, arch, output):
 
 def deb(inputs, arch, output, compressor="xz"):
     # Ubuntu's default is zstd, which Debian 11 cannot read.
-    return output_of(DEPLOY / "debian/build", "--binary", inputs.binaries[arch], "--notices", inputs.notices, "--output", output,
-                     *option("--maintainer", CONTACT), *option("--homepage", REPOSITORY),
-                     env={"DPKG_DEB_COMPRESSOR_TYPE": compressor})
+    return output_of(
+        DEPLOY / "debian/build",
+        "--binary",
+        inputs.binaries[arch],
+        "--notices",
+        inputs.notices,
+        "--output",
+        output,
+        *option("--maintainer", CONTACT),
+        *option("--homepage", REPOSITORY),
+        env={"DPKG_DEB_COMPRESSOR_TYPE": compressor},
+    )
 
 
 def rpm(inputs, arch, output):
@@ -65,16 +105,40 @@ def rpm(inputs, arch, output):
     run("dpkg-deb", "--extract", source, top / "files")
     summary, *description = output_of("dpkg-deb", "--field", source, "Description").splitlines()
     (top / "description").write_text("\n".join(line.strip().removeprefix(".") for line in description))
-    macros = {"_topdir": top, "_rpmdir": output, "_build_name_fmt": "%%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm",
-              "zoo_version": output_of("dpkg-deb", "--field", source, "Version"), "zoo_summary": summary[0].upper() + summary[1:],
-              "zoo_root": ROOT, "zoo_repository": REPOSITORY, "zoo_contact": CONTACT}
-    run("rpmbuild", "-bb", "--quiet", "--target", f"{arch}-linux", DEPLOY / "rpm/zoo-server.spec",
-        *(f"--define={name} {value}" for name, value in macros.items() if value))
+    macros = {
+        "_topdir": top,
+        "_rpmdir": output,
+        "_build_name_fmt": "%%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm",
+        "zoo_version": output_of("dpkg-deb", "--field", source, "Version"),
+        "zoo_summary": summary[0].upper() + summary[1:],
+        "zoo_root": ROOT,
+        "zoo_repository": REPOSITORY,
+        "zoo_contact": CONTACT,
+    }
+    run(
+        "rpmbuild",
+        "-bb",
+        "--quiet",
+        "--target",
+        f"{arch}-linux",
+        DEPLOY / "rpm/zoo-server.spec",
+        *(f"--define={name} {value}" for name, value in macros.items() if value),
+    )
 
 
 def wheel(inputs, arch, output):
-    run(DEPLOY / "python/build", "--binary", inputs.binaries[arch], "--arch", arch, "--notices", inputs.notices,
-        "--output", output, *option("--repository", REPOSITORY))
+    run(
+        DEPLOY / "python/build",
+        "--binary",
+        inputs.binaries[arch],
+        "--arch",
+        arch,
+        "--notices",
+        inputs.notices,
+        "--output",
+        output,
+        *option("--repository", REPOSITORY),
+    )
 
 
 def default_base_image():
@@ -96,10 +160,22 @@ def image(inputs, arch, output):
     shutil.copytree(inputs.notices, context, dirs_exist_ok=True)
     run("install", inputs.binaries[arch], context / "zoo-server")
     labels = {"version": VERSION, "revision": COMMIT, "source": REPOSITORY, "authors": CONTACT}
-    run("buildah", "build", "--isolation=chroot", "--format=oci", "--pull-never", "--disable-compression=false",
-        f"--timestamp={EPOCH}", f"--build-context=build={context}", f"--build-arg=RUNTIME_IMAGE={inputs.base_image}",
+    run(
+        "buildah",
+        "build",
+        "--isolation=chroot",
+        "--format=oci",
+        "--pull-never",
+        "--disable-compression=false",
+        f"--timestamp={EPOCH}",
+        f"--build-context=build={context}",
+        f"--build-arg=RUNTIME_IMAGE={inputs.base_image}",
         *(f"--label=org.opencontainers.image.{name}={value}" for name, value in labels.items() if value),
-        f"--tag=oci-archive:{output}/zoo-server-{VERSION}-image-{arch}.oci.tar:{IMAGE}:{VERSION}", "--file", DOCKERFILE, ROOT)
+        f"--tag=oci-archive:{output}/zoo-server-{VERSION}-image-{arch}.oci.tar:{IMAGE}:{VERSION}",
+        "--file",
+        DOCKERFILE,
+        ROOT,
+    )
 
 
 def chart(inputs, _, output):
@@ -125,15 +201,21 @@ def crates(inputs, _, output):
     build = WORK / "crates"
     # cargo compiles the packaged files to verify them. An earlier run may have left crates of this version there.
     shutil.rmtree(build / "package", ignore_errors=True)
-    run("cargo", "package", "--workspace", "--locked", "--allow-dirty",
-        env={"CARGO_TARGET_DIR": str(build), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"})
+    run(
+        "cargo",
+        "package",
+        "--workspace",
+        "--locked",
+        "--allow-dirty",
+        env={"CARGO_TARGET_DIR": str(build), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"},
+    )
     for crate in build.glob("package/*.crate"):
         shutil.copy(crate, top)
     pack(top, output)
 
 
 class Kind(NamedTuple):
-    build: Callable     # takes the `Inputs`, an architecture and the output folder
+    build: Callable  # takes the `Inputs`, an architecture and the output folder
     arches: tuple
 
 

@@ -66,15 +66,28 @@ def cargo_tool(name):
     """Returns the command line of a tool in `CRATES`. cargo does nothing if this version is installed."""
     version, *options = CRATES[name]
     # Optimizing the tools would take longer than their one run.
-    run("cargo", "install", "--locked", "--debug", "--root", WORK / "tools", *options, f"{name}@{version}",
-        env={"CARGO_TARGET_DIR": str(WORK / "tools-build"), "CARGO_PROFILE_DEV_DEBUG": "0",
-             "PATH": f"{WORK}/tools/bin:{os.environ['PATH']}"})
+    run(
+        "cargo",
+        "install",
+        "--locked",
+        "--debug",
+        "--root",
+        WORK / "tools",
+        *options,
+        f"{name}@{version}",
+        env={
+            "CARGO_TARGET_DIR": str(WORK / "tools-build"),
+            "CARGO_PROFILE_DEV_DEBUG": "0",
+            "PATH": f"{WORK}/tools/bin:{os.environ['PATH']}",
+        },
+    )
     shutil.rmtree(WORK / "tools-build", ignore_errors=True)
     return [WORK / "tools/bin" / name, name.removeprefix("cargo-")]
 
 
 def rustc(arch):
     """The variables that select a compiler with the standard library for `arch`: the installed one, or else Debian's."""
+
     def has_library():
         return Path(output_of("rustc", "--print", "target-libdir", "--target", target(arch))).exists()
 
@@ -97,15 +110,22 @@ def unpack_debians_rustc(arch, root):
     cache = emptied(WORK / "scratch")
     for name in ("lists", "archives"):
         (cache / name / "partial").mkdir(parents=True)
-    apt = ["apt-get", f"-oDir::State::lists={cache}/lists", f"-oDir::Cache={cache}", "-oDebug::NoLocking=1",
-           "-oAcquire::Languages=none", *(f"-oAPT::Architectures::={name}" for name in ARCHES.values())]
+    apt = [
+        "apt-get",
+        f"-oDir::State::lists={cache}/lists",
+        f"-oDir::Cache={cache}",
+        "-oDebug::NoLocking=1",
+        "-oAcquire::Languages=none",
+        *(f"-oAPT::Architectures::={name}" for name in ARCHES.values()),
+    ]
     run(*apt, "update")
     run(*apt, "install", "--yes", "--download-only", "--no-install-recommends", "rustc-web")
     run(*apt, "download", f"libstd-rust-web-dev:{ARCHES[arch]}", cwd=cache / "archives")
     new = emptied(cache / "root")
     for package in cache.glob("archives/*.deb"):
         run("dpkg-deb", "--extract", package, new)
-    (new / "rustc").write_text('#!/bin/sh\nusr=${0%/*}/usr\n'
-                               f'LD_LIBRARY_PATH=$usr/lib/{HOST}-linux-gnu:$usr/lib exec "$usr/bin/rustc" "$@"\n')
+    (new / "rustc").write_text(
+        f'#!/bin/sh\nusr=${{0%/*}}/usr\nLD_LIBRARY_PATH=$usr/lib/{HOST}-linux-gnu:$usr/lib exec "$usr/bin/rustc" "$@"\n'
+    )
     (new / "rustc").chmod(0o755)
     new.rename(root)

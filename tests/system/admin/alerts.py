@@ -23,16 +23,24 @@ def promtool(*arguments, text=None):
 def scenario(name, scrapes, expected, step="1m"):
     """One test for `check_alerts`. `scrapes` has one map from series to value for each step of time. `expected` maps
     steps to the names of all alerts that must fire then."""
+
     def values(series):
         # Prometheus marks a series as stale when a scrape no longer has it.
         return " ".join(str(scrape.get(series, "stale")) for scrape in scrapes)
 
     def check(at, alerts):
-        return {"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": f"{at * int(step[:-1])}{step[-1]}",
-                "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]}
+        return {
+            "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+            "eval_time": f"{at * int(step[:-1])}{step[-1]}",
+            "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
+        }
 
-    return {"name": name, "interval": step, "promql_expr_test": [check(*each) for each in expected.items()],
-            "input_series": [{"series": series, "values": values(series)} for series in sorted(set().union(*scrapes))]}
+    return {
+        "name": name,
+        "interval": step,
+        "promql_expr_test": [check(*each) for each in expected.items()],
+        "input_series": [{"series": series, "values": values(series)} for series in sorted(set().union(*scrapes))],
+    }
 
 
 def check_alerts(*scenarios):

@@ -5,8 +5,12 @@ from tests.system.lib.wait import wait_for
 from tests.system.lib.web import command
 
 SUPER = {"Authorization": "digest super:secret"}
-KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "admin.rateLimiterIntervalInMS": 0,
-        "maxSessionTimeout": 600_000, "preAllocSize": 64}
+KEYS = {
+    "DigestAuthenticationProvider.superDigest": digest_id("super:secret"),
+    "admin.rateLimiterIntervalInMS": 0,
+    "maxSessionTimeout": 600_000,
+    "preAllocSize": 64,
+}
 
 
 def snapshot(server):

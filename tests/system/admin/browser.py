@@ -1,9 +1,9 @@
 """Drives headless Chromium through the DevTools protocol on a pipe. Clicks and keys are real input events.
 
-    with Browser() as browser:
-        browser.open("http://127.0.0.1:8080/")
-        browser.click("nav a", "Tree")
-        browser.wait_text("main", "zookeeper")
+with Browser() as browser:
+    browser.open("http://127.0.0.1:8080/")
+    browser.click("nav a", "Tree")
+    browser.wait_text("main", "zookeeper")
 """
 
 import base64
@@ -20,11 +20,22 @@ import tempfile
 from tests.system.lib.servers import die_with_parent
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
-FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-component-update", "--disable-sync",
-         "--disable-background-networking", "--disable-default-apps", "--disable-domain-reliability", "--no-proxy-server",
-         "--hide-scrollbars", "--remote-debugging-pipe",
-         # Tests use names such as evil.test for other sites.
-         "--host-resolver-rules=MAP *.test 127.0.0.1"]
+FLAGS = [
+    "--headless",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-background-networking",
+    "--disable-default-apps",
+    "--disable-domain-reliability",
+    "--no-proxy-server",
+    "--hide-scrollbars",
+    "--remote-debugging-pipe",
+    # Tests use names such as evil.test for other sites.
+    "--host-resolver-rules=MAP *.test 127.0.0.1",
+]
 KEY_CODES = {"Tab": 9, "Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowUp": 38, "ArrowDown": 40, "/": 191}
 
 
@@ -45,8 +56,13 @@ class Browser:
 
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
         self._process = subprocess.Popen(
-            ["chromium", *FLAGS, *sandbox, f"--user-data-dir={self._folder}"], stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL, close_fds=False, preexec_fn=prepare, start_new_session=True)
+            ["chromium", *FLAGS, *sandbox, f"--user-data-dir={self._folder}"],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            close_fds=False,
+            preexec_fn=prepare,
+            start_new_session=True,
+        )
         os.close(commands)
         os.close(answers)
         target = self.call("Target.createTarget", url="about:blank")["targetId"]
@@ -119,8 +135,10 @@ class Browser:
 
     @staticmethod
     def _find(selector, text):
-        return (f"[...document.querySelectorAll({json.dumps(selector)})]"
-                f".find((node) => node.checkVisibility() && node.innerText.includes({json.dumps(text)}))")
+        return (
+            f"[...document.querySelectorAll({json.dumps(selector)})]"
+            f".find((node) => node.checkVisibility() && node.innerText.includes({json.dumps(text)}))"
+        )
 
     def wait_text(self, selector, text=""):
         """Waits for a visible element that contains the text."""
@@ -131,6 +149,7 @@ class Browser:
 
     def click(self, selector, text=""):
         """Clicks the first element that contains the text. Repeats if the layout moved it away from the pointer."""
+
         def hits():
             x, y = self.wait(f"""(() => {{
                 const node = {self._find(selector, text)};
@@ -147,6 +166,7 @@ class Browser:
             for kind in ("mousePressed", "mouseReleased"):
                 self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
             return self.run("window.wasHit")
+
         wait_for(f"a click hits {selector} with {text!r}", hits)
 
     def press(self, *keys):

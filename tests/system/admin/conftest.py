@@ -14,9 +14,11 @@ def release(request):
 @pytest.fixture
 def start_admin(start_server):
     """Like `start_server`, with an admin port. It runs our server, or this release of Apache's."""
+
     def start(config=(), release=None, **options):
         server = start_server(admin_keys() | dict(config), f"apache@{oracle.class_path(release)}" if release else "zoo", **options)
         if release:
             oracle.wait_for_admin(server)
         return server
+
     return start

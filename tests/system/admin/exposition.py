@@ -1,16 +1,16 @@
 """Scrapes /metrics and parses Prometheus's two formats.
 
-    metrics = scrape(server)
-    metrics.types["fsynctime"]                      # "summary"
-    metrics.value("fsynctime", quantile="0.5")
+metrics = scrape(server)
+metrics.types["fsynctime"]                      # "summary"
+metrics.value("fsynctime", quantile="0.5")
 """
 
 import re
 import struct
 from collections import defaultdict
 
-from tests.system.lib.web import admin_keys, fetch
 from tests.system.lib.servers import free_port
+from tests.system.lib.web import admin_keys, fetch
 
 PROVIDER = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
@@ -22,15 +22,18 @@ LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)",')
 
 def metrics_keys():
     """The zoo.cfg keys for a Prometheus port and an admin port. Each server needs its own."""
-    return admin_keys() | {"metricsProvider.className": PROVIDER, "metricsProvider.httpHost": "127.0.0.1",
-                           "metricsProvider.httpPort": free_port()}
+    return admin_keys() | {
+        "metricsProvider.className": PROVIDER,
+        "metricsProvider.httpHost": "127.0.0.1",
+        "metricsProvider.httpPort": free_port(),
+    }
 
 
 class Metrics:
     def __init__(self):
         self.types, self.helps = {}, {}
-        self.samples = {}                   # (name, sorted label pairs) to value
-        self.family_of = {}                 # sample name to family name
+        self.samples = {}  # (name, sorted label pairs) to value
+        self.family_of = {}  # sample name to family name
 
     def add(self, family, name, labels, value):
         key = (name, tuple(sorted(labels.items())))
@@ -45,8 +48,11 @@ class Metrics:
 
     def counters(self):
         """The samples that must never decrease."""
-        return {(name, labels): value for (name, labels), value in self.samples.items()
-                if self.types[self.family_of[name]] != "gauge" and "quantile" not in dict(labels)}
+        return {
+            (name, labels): value
+            for (name, labels), value in self.samples.items()
+            if self.types[self.family_of[name]] != "gauge" and "quantile" not in dict(labels)
+        }
 
 
 def request(server, query="", method="GET", **options):
@@ -79,7 +85,7 @@ def parse_protobuf(data):
     metrics, at = Metrics(), 0
     while at < len(data):
         length, at = varint(data, at)
-        family, at = fields(data[at:at + length]), at + length
+        family, at = fields(data[at : at + length]), at + length
         name, kind = family[1][0].decode(), {0: "counter", 1: "gauge", 2: "summary", 4: "histogram"}[family[3][0]]
         metrics.types[name], metrics.helps[name] = kind, family[2][0].decode()
         for series in map(fields, family[4]):
@@ -111,7 +117,7 @@ def fields(message):
         else:
             value, at = varint(message, at)
             if tag & 7 == 2:
-                value, at = message[at:at + value], at + value
+                value, at = message[at : at + value], at + value
         found[tag >> 3].append(value)
     return found
 
@@ -119,7 +125,7 @@ def fields(message):
 def varint(data, at):
     value = shift = 0
     while True:
-        value |= (data[at] & 0x7f) << shift
+        value |= (data[at] & 0x7F) << shift
         at, shift = at + 1, shift + 7
         if data[at - 1] < 0x80:
             return value, at

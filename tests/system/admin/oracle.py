@@ -27,8 +27,10 @@ def add_admin_ports(ensemble, release=None):
 
 def wait_for_admin(server):
     """Apache opens its client port before its admin server is ready."""
+
     def is_ready():
         with contextlib.suppress(OSError):
             response = command(server, "ruok")
             return response.status == 200 and response.json()["error"] is None
+
     wait_for(f"the admin server of {server.name} responds", is_ready)

@@ -19,6 +19,7 @@ SHORT_TICKS = {"tickTime": 100, "maxSessionTimeout": 40_000, "preAllocSize": 102
 @contextlib.contextmanager
 def frozen(server, thread_name):
     """Stops one thread of the server, as a deadlock would."""
+
     def name(task):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"{task}/comm") as file:
             return file.read().strip()

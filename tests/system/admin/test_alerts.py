@@ -46,7 +46,9 @@ def ensemble(third=None, **of_leader):
 
 
 def latencies(seconds, minute):
-    buckets = {f'zoo_request_duration_seconds_bucket{{le="{limit}"}}': 60 * minute * (seconds <= float(limit)) for limit in ("0.1", "1", "+Inf")}
+    buckets = {
+        f'zoo_request_duration_seconds_bucket{{le="{limit}"}}': 60 * minute * (seconds <= float(limit)) for limit in ("0.1", "1", "+Inf")
+    }
     return alone(**buckets)
 
 
@@ -61,11 +63,19 @@ CASES = {
     "ZooEnsembleUnavailable": (ensemble(state="disk_hanging"), ensemble(), RED | {"ZooDiskHanging"}),
     "ZooNoLeader": (LOOKING, lambda minute: LOOKING if minute == 3 else ensemble(), NO_QUORUM),
     "ZooVoterMissing": (ensemble({}, synced_followers=1), ensemble({}), ()),
-    "ZooTargetsVanished": ({}, lambda minute: ensemble() if minute < 5 else server("leader", instance="new"), NO_QUORUM - ONE_RED - {"ZooServerDown"}),
+    "ZooTargetsVanished": (
+        {},
+        lambda minute: ensemble() if minute < 5 else server("leader", instance="new"),
+        NO_QUORUM - ONE_RED - {"ZooServerDown"},
+    ),
     "ZooNeverScraped": ({'up{job="other"}': 1}, {'up{job="other"}': 1, 'zoo:ensemble:retired{job="zoo"}': 1}, ()),
     "ZooServerDown": (ensemble(down(3)), ensemble(down("never a zoo-server")), ONE_RED),
     "ZooServerUnavailable": (lambda minute: STARTING if minute % 2 else down(1), lambda minute: STARTING if minute < 4 else alone(), RED),
-    "ZooDiskHanging": (ensemble(server("follower", "disk_hanging", instance=3)), lambda minute: alone("serving" if minute % 2 else "disk_hanging"), ONE_RED),
+    "ZooDiskHanging": (
+        ensemble(server("follower", "disk_hanging", instance=3)),
+        lambda minute: alone("serving" if minute % 2 else "disk_hanging"),
+        ONE_RED,
+    ),
     "ZooWritesRefused": (alone("memory_full"), alone(), RED | {"ZooMemoryHigh"}),
     "ZooMemberDiverged": (ensemble(server("looking", "diverged", instance=3)), ensemble(), ONE_RED),
     "ZooDigestMismatch": (alone(warning="tree_differed"), alone(), ()),
@@ -85,7 +95,11 @@ CASES = {
     "ZooBackupGap": (lambda minute: alone(zoo_backup_gaps=1 + (minute > 60)), lambda minute: alone(zoo_backup_gaps=int(minute != 61)), ()),
     "ZooSlowRequests": (lambda minute: latencies(0.5, minute), lambda minute: latencies(0.05, minute), ()),
     "ZooFileDescriptorsHigh": (*(alone(process_open_fds=used, process_max_fds=100) for used in (81, 80)), ()),
-    "ZooConnectionsRejected": (lambda minute: alone(connection_rejected=minute), lambda minute: alone(connection_rejected=minute // 11), ()),
+    "ZooConnectionsRejected": (
+        lambda minute: alone(connection_rejected=minute),
+        lambda minute: alone(connection_rejected=minute // 11),
+        (),
+    ),
     "ZooCertificateExpiresSoon": (*(alone(zoo_certificate_expiry_timestamp_seconds=days * 86400) for days in (13, 15)), ()),
     "ZooRevocationListExpiresSoon": (alone(warning="revocation_list_expiring"), alone(), ()),
     "ZooTicketExpiresSoon": (alone(warning="ticket_expiring"), alone(), ()),
@@ -116,6 +130,7 @@ def test_each_rule_stays_silent():
 
 def test_alerts_last_as_long_as_the_outage():
     """Each step is six hours, so the outage lasts three days. The alerts resolve when the servers are healthy again."""
+
     def outage(name, before, during, alerts):
         after = ensemble() if "ZooNoLeader" in alerts else alone()
         return scenario(name, [before, *[during] * 12, after], dict.fromkeys(range(2, 13), alerts) | {13: ()}, "6h")
@@ -125,8 +140,13 @@ def test_alerts_last_as_long_as_the_outage():
         outage("the ensemble vanishes", ensemble(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable", "ZooNoLeader", "ZooVoterMissing"}),
         outage("a standalone server vanishes", alone(), {}, {"ZooTargetsVanished", "ZooEnsembleUnavailable"}),
         outage("a disk hangs, and then scrapes fail", alone("disk_hanging"), down(1), RED | {"ZooServerDown", "ZooDiskHanging"}),
-        outage("a server with problems restarts", alone("disk_full", "backup_late"), STARTING,
-               RED | {"ZooWritesRefused", "ZooDiskSpaceLow", "ZooBackupLate"}))
+        outage(
+            "a server with problems restarts",
+            alone("disk_full", "backup_late"),
+            STARTING,
+            RED | {"ZooWritesRefused", "ZooDiskSpaceLow", "ZooBackupLate"},
+        ),
+    )
 
 
 def test_a_retired_ensemble_is_forgotten():

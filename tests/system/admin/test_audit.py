@@ -15,18 +15,40 @@ import pytest
 
 from tests.system.lib import reconfig
 from tests.system.lib.client import OK, Client
-from tests.system.lib.ensemble import APACHE_CLASS_PATH
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import (ALL, OPEN, READ, WRITE, Op, Socket, auth_body, connect_request, create_body, create_ttl_body,
-                              digest_id, frame, multi_body, path_version, set_acl_body, set_data_body)
+from tests.system.lib.ensemble import APACHE_CLASS_PATH
+from tests.system.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    WRITE,
+    Op,
+    Socket,
+    auth_body,
+    connect_request,
+    create_body,
+    create_ttl_body,
+    digest_id,
+    frame,
+    multi_body,
+    path_version,
+    set_acl_body,
+    set_data_body,
+)
 from tests.system.lib.servers import BANNER, JVM_FLAGS, Server
 from tests.system.lib.wait import wait_for
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 SESSION_END = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
 DROPPED = "auditRecordsDropped"
-CONFIG = {"audit.enable": "true", "extendedTypesEnabled": "true", "tickTime": 500, "minSessionTimeout": 1000,
-          "maxSessionTimeout": 120_000, "DigestAuthenticationProvider.superDigest": digest_id("root:secret")}
+CONFIG = {
+    "audit.enable": "true",
+    "extendedTypesEnabled": "true",
+    "tickTime": 500,
+    "minSessionTimeout": 1000,
+    "maxSessionTimeout": 120_000,
+    "DigestAuthenticationProvider.superDigest": digest_id("root:secret"),
+}
 # Otherwise the locale decides how Apache prints a path.
 UTF_8 = [f"-D{name}.encoding=UTF-8" for name in ("file", "stderr")]
 LINE = re.compile(r"(INFO|ERROR) (?:audit:|org\.apache\.zookeeper\.audit\.\w+Logger -) (.*)")
@@ -39,7 +61,7 @@ def read(path):
 
 def parse(text):
     """The complete audit lines of either server. Each is a dictionary with the level and then the fields in order."""
-    matches = filter(None, map(LINE.search, text[:text.rfind("\n") + 1].splitlines()))
+    matches = filter(None, map(LINE.search, text[: text.rfind("\n") + 1].splitlines()))
     return [{"level": match[1], **dict(field.split("=", 1) for field in match[2].split("\t"))} for match in matches]
 
 
@@ -74,6 +96,7 @@ def set_many(client, path, count):
 
 # --- comparison with Apache ----------------------------------------------------------------------------
 
+
 def scenario(server, base):
     """Sends every audited kind of request with and without success, and some that are not audited."""
     anonymous, bob = connect(server), connect(server, "bob:password", "eve:password")
@@ -97,10 +120,18 @@ def scenario(server, base):
         (bob, (Op.SET_DATA, set_data_body(f"{base}/private", b"x", 77))),
         (anonymous, (Op.SET_DATA, set_data_body(f"{base}/private", b"x", -1))),
         (anonymous, (Op.SET_ACL, set_acl_body(f"{base}/private", [(READ | WRITE, "ip", "10.0.0.0/8")], -1))),
-        (bob, multi((Op.CHECK, path_version(base, -1)), create(f"{base}/m"), (Op.SET_DATA, set_data_body(base, b"", -1)),
-                    create(f"{base}/c", CONTAINER, Op.CREATE_CONTAINER), create(f"{base}/m-", SEQUENTIAL),
-                    (Op.CREATE_TTL, create_ttl_body(f"{base}/t", b"", OPEN, TTL, 600_000)),
-                    (Op.DELETE, path_version(f"{base}/m", -1)))),
+        (
+            bob,
+            multi(
+                (Op.CHECK, path_version(base, -1)),
+                create(f"{base}/m"),
+                (Op.SET_DATA, set_data_body(base, b"", -1)),
+                create(f"{base}/c", CONTAINER, Op.CREATE_CONTAINER),
+                create(f"{base}/m-", SEQUENTIAL),
+                (Op.CREATE_TTL, create_ttl_body(f"{base}/t", b"", OPEN, TTL, 600_000)),
+                (Op.DELETE, path_version(f"{base}/m", -1)),
+            ),
+        ),
         (bob, multi(create(f"{base}/rolled-back"), (Op.DELETE, path_version(f"{base}/missing", -1)))),
         (bob, multi((Op.CHECK, path_version(base, -1)))),
         (bob, multi((Op.CHECK, path_version(base, 77)))),
@@ -140,6 +171,7 @@ def wait_started(server):
 @pytest.mark.apache
 def test_standalone(start_server):
     """A standalone server logs the same lines as Apache, including an expiry, its stop and a failed start."""
+
     def run(kind):
         kind = f"apache@{APACHE_CLASS_PATH}" if kind == "apache" else kind
         server = start_server(CONFIG, kind, jvm_flags=JVM_FLAGS + UTF_8)
@@ -149,14 +181,15 @@ def test_standalone(start_server):
         assert client.create("/expires", flags=EPHEMERAL)[0] == OK
         connect(server, **{**client.ticket(), "timeout_ms": 1000}).drop()
         # The scenario also ends with a SESSION_END line, so check the znode too.
-        wait_for("the expiry", lambda: any((record["operation"], record.get("znode")) == (SESSION_END, "/expires")
-                                           for record in logged(server)))
+        wait_for(
+            "the expiry", lambda: any((record["operation"], record.get("znode")) == (SESSION_END, "/expires") for record in logged(server))
+        )
         server.stop()
         first_run = logged(server)
         with socket.create_server((server.host, server.port)):
             server.spawn()
             assert server.wait_ended() > 0
-        return first_run + logged(server)[len(first_run):]
+        return first_run + logged(server)[len(first_run) :]
 
     compare(*on_both(run), least=32)
 
@@ -165,6 +198,7 @@ def test_standalone(start_server):
 @pytest.mark.full
 def test_ensemble(new_ensemble):
     """A leader, a follower and an observer each log the same lines as Apache in that role."""
+
     def run(kind):
         config = {**CONFIG, "reconfigEnabled": "true", "syncLimit": 60}
         servers = new_ensemble([kind] * 3, observers={3}, config=config, jvm_flags=UTF_8)
@@ -188,6 +222,7 @@ def test_ensemble(new_ensemble):
 
 
 # --- completeness --------------------------------------------------------------------------------------
+
 
 def test_unanswered_writes(new_ensemble):
     """A follower logs applied writes whose client has disconnected, or has resumed its session on a new connection."""
@@ -234,6 +269,7 @@ def test_many_ephemerals(new_ensemble):
 
 # --- outputs -------------------------------------------------------------------------------------------
 
+
 def test_json_lines(start_server, tmp_path):
     """Apache's JVM flags select the file. JSON has the same fields as text. TTL znodes and malformed requests appear."""
     flags = f"-Dzookeeper.audit.enable=true -Dzookeeper.log.dir={tmp_path}/logs -Dzookeeper.auditlog.file=a.json"
@@ -255,7 +291,10 @@ def test_json_lines(start_server, tmp_path):
         is_change = record["result"] == "success" and "znode" in record
         assert ("zxid" in record) == is_change and (not is_change or json.dumps(record["znode"]) in logs[record.pop("zxid")]), record
     assert [record.get("znode_type") or record["result"] for record in records[-4:-1]] == [
-        "persistent_with_ttl", "persistent_sequential_with_ttl", "failure"], records[-4:]
+        "persistent_with_ttl",
+        "persistent_sequential_with_ttl",
+        "failure",
+    ], records[-4:]
     assert not logged(server) and os.stat(f"{tmp_path}/logs/a.json").st_mode & 0o137 == 0
     compare(logged(plain), records, least=32)
 
@@ -275,14 +314,14 @@ def test_rotation(start_server, tmp_path):
     assert sorted(f"{tmp_path}/{name}" for name in os.listdir(tmp_path)) == sorted(files)
     assert all(os.path.getsize(file) <= 16 << 10 for file in files)
     znodes = [record.get("znode") for file in files for record in parse(read(file))]
-    assert 250 < len(znodes) < 1000 and znodes == [f"/{number}" for number in range(1001)][1 - len(znodes):] + [None]
+    assert 250 < len(znodes) < 1000 and znodes == [f"/{number}" for number in range(1001)][1 - len(znodes) :] + [None]
     assert len(parse(read(path))) == 2
 
 
 def flood_until_dropped(server):
     """One session floods an output that takes no more, then another writes. Returns the number of all records."""
     attacker, victim = connect(server), connect(server)
-    sent = 1    # serverStart
+    sent = 1  # serverStart
     while counts(server)[1] < 500:
         assert sent < 50_000, "nothing is dropped"
         set_many(attacker, "/", 200)
@@ -367,6 +406,7 @@ def test_unusable_file(new_server):
 
 
 # --- hostile clients -----------------------------------------------------------------------------------
+
 
 def test_cve_2026_84439_forged_lines(start_server, tmp_path):
     """User names, paths and ACL ids cannot add fields or lines. Long names are not repeated."""

@@ -103,8 +103,13 @@ def test_authorization(start_admin):
 
 def test_certificates(start_admin):
     subjects = dict(line.rstrip("\n").split("\t") for line in open(store("subjects.txt")))
-    keys = {"admin.portUnification": "true", "admin.needClientAuth": "true", "ssl.quorum.keyStore.location": store("server.pem"),
-            "ssl.quorum.trustStore.location": store("trust.pem"), "X509AuthenticationProvider.superUser": subjects["client_self.pem"]}
+    keys = {
+        "admin.portUnification": "true",
+        "admin.needClientAuth": "true",
+        "ssl.quorum.keyStore.location": store("server.pem"),
+        "ssl.quorum.trustStore.location": store("trust.pem"),
+        "X509AuthenticationProvider.superUser": subjects["client_self.pem"],
+    }
     # The admin port trusts both certificates. Only the trust store of the client port gives them an identity.
     for client_port, statuses in ({}, (401, 401)), (tls_keys(trust="ca.pem"), (403, 401)), (tls_keys(trust="trust.pem"), (403, 200)):
         server = start_admin(keys | client_port)
@@ -144,7 +149,7 @@ def test_round_trip(start_admin):
     later = tree(server)
 
     flipped = body[:5000] + bytes([body[5000] ^ 1]) + body[5001:]
-    invalid = [b"", b"no snapshot" * 100_000, body[:len(body) // 2], flipped]
+    invalid = [b"", b"no snapshot" * 100_000, body[: len(body) // 2], flipped]
     for wrong in invalid:
         response = restore(server, wrong)
         assert response.status == 500 and "unchanged" in response.json()["error"], response
@@ -196,7 +201,9 @@ def test_files_that_no_client_could_write(start_admin):
     server = start_admin(KEYS | {"znode.container.checkIntervalMs": 50, "znode.container.maxNeverUsedIntervalMs": 1})
     # The deletion of the long znodes would not fit into a log record. /zookeeper is missing.
     container, long = -1 << 63, "a" * 9_000_000
-    restored(server, crafted({"": 0, "/a": 0, f"/a/{long}": 7, f"/a/{long}a": container, "/b\0": 0, "/c": 7, "/c/d": 0, "/z": container}), 1)
+    restored(
+        server, crafted({"": 0, "/a": 0, f"/a/{long}": 7, f"/a/{long}a": container, "/b\0": 0, "/c": 7, "/c/d": 0, "/z": container}), 1
+    )
     client = connect(server)
     wait_for("the other container is deleted", lambda: not client.exists("/z"))
     server.kill()
@@ -225,8 +232,12 @@ def test_session_key_and_descriptors(start_admin):
 
 def fill_memory(server, size):
     client, count = connect(server), 0
-    while all(answer.err == 0 for answer in client.ask_all(Op.CREATE, [
-            create_body(f"/{count}-{number}", bytes(size), OPEN, 0) for number in range(1_000_000 // size)])):
+    while all(
+        answer.err == 0
+        for answer in client.ask_all(
+            Op.CREATE, [create_body(f"/{count}-{number}", bytes(size), OPEN, 0) for number in range(1_000_000 // size)]
+        )
+    ):
         count += 1
 
 
@@ -265,7 +276,7 @@ def start_upload(server, body):
     """Sends half of a restore request."""
     sock = socket.create_connection((server.host, server.keys["admin.serverPort"]))
     head = f"POST /commands/restore HTTP/1.1\r\nAuthorization: {SUPER['Authorization']}\r\nContent-Length: {len(body)}\r\n\r\n"
-    sock.sendall(head.encode() + body[:len(body) // 2])
+    sock.sendall(head.encode() + body[: len(body) // 2])
     return sock
 
 

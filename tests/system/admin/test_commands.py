@@ -21,22 +21,43 @@ NAMES = """configuration conf config connections cons dirs dump environment env 
     server_stats srvr set_trace_mask stmk snapshot snap stats stat system_properties sysp voting_view watch_summary wchs
     watches wchc watches_by_path wchp zabstate connection_stat_reset crst observer_connection_stat_reset orst stat_reset srst
     """.split()
-ODD_REQUESTS = ["nosuch", "RUOK", "ruok/", "ruok?unknown=1", "stmk?traceMask=abc", "stmk?traceMask=",
-                "stmk?traceMask=-7&traceMask=8", "gtmk", "stmk?traceMask=306"]
+ODD_REQUESTS = [
+    "nosuch",
+    "RUOK",
+    "ruok/",
+    "ruok?unknown=1",
+    "stmk?traceMask=abc",
+    "stmk?traceMask=",
+    "stmk?traceMask=-7&traceMask=8",
+    "gtmk",
+    "stmk?traceMask=306",
+]
 BACKUP_NAMES = {"snapshot", "snap", "restore", "rest"}
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests"
 # Secret session passwords would cost our ensemble one more transaction, and its zxids would differ from Apache's.
 KEYS = {"tickTime": 500, "maxSessionTimeout": 600_000, "syncLimit": 60, "preAllocSize": 64, "zoo.sessionPasswords": "apache"}
 
 # Numbers that depend on the time, the ports, the disk format or the way of counting. Only their type is compared.
-VARYING = re.compile(r".*(_port|_ports|_size|_latency|_time|packets_\w+|established|timestamp|uptime|digest|interest_ops"
-                     r"|fsync_threshold_exceed_count|queued_packets|zab_epoch|num_alive_client_connections|outstanding_requests)")
+VARYING = re.compile(
+    r".*(_port|_ports|_size|_latency|_time|packets_\w+|established|timestamp|uptime|digest|interest_ops"
+    r"|fsync_threshold_exceed_count|queued_packets|zab_epoch|num_alive_client_connections|outstanding_requests)"
+)
 # Free text: paths, versions and the properties of the machine.
-FREE_TEXT = re.compile(r"data_dir|data_log_dir|version|zookeeper\.version|(java|host|user)\..*|os\.(arch|version)"
-                       r"|initial_configuration|last_operation")
+FREE_TEXT = re.compile(
+    r"data_dir|data_log_dir|version|zookeeper\.version|(java|host|user)\..*|os\.(arch|version)"
+    r"|initial_configuration|last_operation"
+)
 # Java prints these objects in hash order, or in the order of reflection.
-UNORDERED = {"server_stats", "client_response_stats", "client_response", "proposal_stats", "quorum_address",
-             "election_address", "path_to_session_ids", "monitor"}
+UNORDERED = {
+    "server_stats",
+    "client_response_stats",
+    "client_response",
+    "proposal_stats",
+    "quorum_address",
+    "election_address",
+    "path_to_session_ids",
+    "monitor",
+}
 
 
 class Float(str):
@@ -71,7 +92,7 @@ def shape(value, key, session):
         return "float"
     if key.endswith("zxid") and value not in (-1, "hex"):
         # On a loaded machine, an ensemble may need a second epoch to start.
-        return value & 0xffffffff if type(value) is int else re.sub("^0x[0-9a-f]+(?=[0-9a-f]{8}$)", "0xE", value)
+        return value & 0xFFFFFFFF if type(value) is int else re.sub("^0x[0-9a-f]+(?=[0-9a-f]{8}$)", "0xE", value)
     if isinstance(value, str):
         return "text" if FREE_TEXT.fullmatch(key) else re.sub(r"(?<=:)\d+$|^\d+(?=MB$)", "N", value)
     if type(value) is int:
@@ -128,8 +149,10 @@ def compare(release, role, apache, ours):
         else:
             values = parse(theirs), parse(mine)
             explain(*values)
-            one, other = ((response.status, response.headers["Content-Type"], shape(value, value["command"], session))
-                          for response, value, (_, session) in zip((theirs, mine), values, (apache, ours)))
+            one, other = (
+                (response.status, response.headers["Content-Type"], shape(value, value["command"], session))
+                for response, value, (_, session) in zip((theirs, mine), values, (apache, ours))
+            )
             if one != other:
                 only = [[pair for pair in a[2]["object"] if pair not in b[2]["object"]] for a, b in ((one, other), (other, one))]
                 only = only if any(only) else (one, other)
@@ -150,8 +173,19 @@ def connect(server, writes=0):
 
 
 def compare_http(release, apache, ours):
-    for method, path in [("GET", ""), ("GET", "/"), ("POST", ""), ("HEAD", "/ruok"), ("POST", "/nosuch"), ("OPTIONS", ""),
-                         ("OPTIONS", "/ruok"), ("PUT", "/ruok"), ("DELETE", "/ruok"), ("TRACE", "/ruok"), ("GET", "//ruok")]:
+    for method, path in [
+        ("GET", ""),
+        ("GET", "/"),
+        ("POST", ""),
+        ("HEAD", "/ruok"),
+        ("POST", "/nosuch"),
+        ("OPTIONS", ""),
+        ("OPTIONS", "/ruok"),
+        ("PUT", "/ruok"),
+        ("DELETE", "/ruok"),
+        ("TRACE", "/ruok"),
+        ("GET", "//ruok"),
+    ]:
         if method == "POST" and not has_backup_commands(release):
             continue
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
@@ -207,8 +241,15 @@ def test_ensemble_roles(new_ensemble, release):
 
 
 def test_secrets(start_admin):
-    lines = ["# the old password was hunter1", "ssl.keyStore.password = hunter2\\", "  hunter3", "hunter4", "my.key=hunter5",
-             "DigestAuthenticationProvider.superDigest=super:hunter6", "ssl.trustStore.pass\\u0077ord hunter7"]
+    lines = [
+        "# the old password was hunter1",
+        "ssl.keyStore.password = hunter2\\",
+        "  hunter3",
+        "hunter4",
+        "my.key=hunter5",
+        "DigestAuthenticationProvider.superDigest=super:hunter6",
+        "ssl.trustStore.pass\\u0077ord hunter7",
+    ]
     server = start_admin({"admin.commandURL": "/x/y"}, extra_lines=lines)
     for name in "initial_configuration", "system_properties":
         body = fetch(server, f"/x/y/{name}").body.decode()
@@ -221,8 +262,15 @@ def test_cross_site(start_admin):
     own = f"http://{server.host}:{server.keys['admin.serverPort']}/commands"
     browser, host = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0"}, {"Host": "zk.test"}
     rebound = host | {"Referer": "http://zk.test/", "Accept-Language": "en"}
-    for headers in [browser, browser | rebound, rebound, {"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"},
-                    {"Origin": "null"}, {"Referer": "http://example.com/"}]:
+    for headers in [
+        browser,
+        browser | rebound,
+        rebound,
+        {"Sec-Fetch-Site": "cross-site"},
+        {"Sec-Fetch-Site": "same-site"},
+        {"Origin": "null"},
+        {"Referer": "http://example.com/"},
+    ]:
         for name in "stmk?traceMask=1", "srst", "crst", "orst", "snapshot", "restore":
             assert command(server, name, headers=headers).status == 403, (name, headers)
         assert command(server, "gtmk", headers=headers).json()["tracemask"] == 306

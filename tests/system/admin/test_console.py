@@ -49,6 +49,7 @@ def start_console(start_admin):
         server = start_admin(KEYS | dict(keys))
         wait_started(server)
         return server
+
     return start
 
 
@@ -150,6 +151,7 @@ def test_top(browser, new_ensemble):
             browser.click("[aria-label=Clients] tbody tr:first-child button", "Limit")
             browser.fill("[name=requests]", rate)
             browser.press("Enter")
+
         limit("5k")
         browser.wait_text("dialog .problem", "Not authorized")
         browser.press("Escape")
@@ -163,7 +165,9 @@ def test_top(browser, new_ensemble):
         browser.fill("[name=requests]", "5k")
         browser.press("Enter")
         browser.wait_text("[aria-label=Limits] tr", "5,000")
-        assert fetch(members[0], "/health/ready").json()["limits"] == [{"server": 1, "client": "ip:127.0.0.2", "requests": 5000, "bytes": None}]
+        assert fetch(members[0], "/health/ready").json()["limits"] == [
+            {"server": 1, "client": "ip:127.0.0.2", "requests": 5000, "bytes": None}
+        ]
         shoot(browser, "top", ("light", "dark"))
         browser.click("[aria-label=Limits] button", "Remove")
         browser.click("dialog button", "Remove")
@@ -283,12 +287,22 @@ def test_tree(browser, start_console):
         client = connect(server)
         create(client, "/many")
         names = [f"/many/n{number * 7919 % CHILDREN:06}" for number in range(CHILDREN)]
-        client.ask_all(Op.MULTI, [multi_body([(Op.CREATE, create_body(name, b"", OPEN, 0)) for name in names[at:at + 1000]])
-                                  for at in range(0, CHILDREN, 1000)], window=4)
+        client.ask_all(
+            Op.MULTI,
+            [
+                multi_body([(Op.CREATE, create_body(name, b"", OPEN, 0)) for name in names[at : at + 1000]])
+                for at in range(0, CHILDREN, 1000)
+            ],
+            window=4,
+        )
         create(client, "/json", b'{"id":12345678901234567890123,"tags":["a"],"empty":{}}')
         create(client, "/binary", bytes(range(256)))
-        create(client, f"/{ATTACK}", f'{{"</pre><script>window.attacked=1</script>":{json.dumps(ATTACK)}}}'.encode(),
-               acls=[*OPEN, (READ, "digest", f"{ATTACK}:x")])
+        create(
+            client,
+            f"/{ATTACK}",
+            f'{{"</pre><script>window.attacked=1</script>":{json.dumps(ATTACK)}}}'.encode(),
+            acls=[*OPEN, (READ, "digest", f"{ATTACK}:x")],
+        )
         create(client, "/secret", b"swordfish", acls=[(READ, "digest", digest_id("bob:right"))])
 
         browser.open(url(server, "#tree"))
@@ -485,10 +499,19 @@ def test_required_sasl(start_console, tmp_path):
 
 def test_required_certificates(new_server):
     """With a TLS-only client port, the tree needs HTTPS and a certificate that the client port trusts."""
-    keys = {**admin_keys(), "clientPort": None, "clientPortAddress": None, "secureClientPort": free_port(),
-            "secureClientPortAddress": "127.0.0.1", "admin.portUnification": "true", "admin.needClientAuth": "true",
-            "ssl.trustStore.location": store("ca.pem"), "ssl.quorum.trustStore.location": store("trust.pem"),
-            "ssl.keyStore.location": store("server.pem"), "ssl.quorum.keyStore.location": store("server.pem")}
+    keys = {
+        **admin_keys(),
+        "clientPort": None,
+        "clientPortAddress": None,
+        "secureClientPort": free_port(),
+        "secureClientPortAddress": "127.0.0.1",
+        "admin.portUnification": "true",
+        "admin.needClientAuth": "true",
+        "ssl.trustStore.location": store("ca.pem"),
+        "ssl.quorum.trustStore.location": store("trust.pem"),
+        "ssl.keyStore.location": store("server.pem"),
+        "ssl.quorum.keyStore.location": store("server.pem"),
+    }
     server = new_server(keys)
     server.spawn()
     wait_for("the server has started", lambda: "server started" in server.log_tail())
@@ -589,7 +612,9 @@ def test_mixed(new_ensemble):
     ensemble = with_consoles(new_ensemble, ["zoo", "apache"], "hosts")
     ensemble.start()
     wait_for("the roles are known", lambda: roles(ensemble[1]) == ensemble.modes())
-    wait_for("the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"]))
+    wait_for(
+        "the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"])
+    )
 
 
 @pytest.mark.chromium

@@ -16,9 +16,15 @@ def test_lost_output_is_a_failure(start_admin):
     server = start_admin()
     assert Client(server).create("/a").err == OK
     wait_for("the admin port answers", lambda: zoo_server("top", admin_address(server)).returncode == 0)
-    for words in (["status", server.address], ["top", admin_address(server)], ["shell", "-server", server.address, "ls", "/"],
-                  ["run", "--check", "-D", "clientPort=0"], ["log", "dump", server.data_folder], ["dashboard", "alerts"],
-                  ["bench", "get", "--hosts", server.address, "--duration", "100ms", "--warm-up", "0s", "--keys", "1"]):
+    for words in (
+        ["status", server.address],
+        ["top", admin_address(server)],
+        ["shell", "-server", server.address, "ls", "/"],
+        ["run", "--check", "-D", "clientPort=0"],
+        ["log", "dump", server.data_folder],
+        ["dashboard", "alerts"],
+        ["bench", "get", "--hosts", server.address, "--duration", "100ms", "--warm-up", "0s", "--keys", "1"],
+    ):
         with open("/dev/full", "w") as full:
             done = zoo_server(*words, capture_output=False, stdout=full, stderr=-1, cwd=server.folder)
         assert done.returncode == 1 and "No space left" in done.stderr, done
@@ -37,7 +43,14 @@ def test_the_shell_ignores_no_argument(server):
     client = Client(server)
     assert client.create("/a", b"old").err == OK
     before = client.get("/a"), client.ask(Op.GET_ACL, string("/a")).body
-    for line in ("delete /a 99", "delete /a /b", "set /a two words", "set /a new 99", "setAcl /a world:anyone:r,digest", "setAcl /a world:anyone:rq"):
+    for line in (
+        "delete /a 99",
+        "delete /a /b",
+        "set /a two words",
+        "set /a new 99",
+        "setAcl /a world:anyone:r,digest",
+        "setAcl /a world:anyone:rq",
+    ):
         assert zoo_server("shell", "-server", server.address, *line.split()).returncode == 1, line
     assert (client.get("/a"), client.ask(Op.GET_ACL, string("/a")).body) == before
     for line in ("set /a new 0", "delete /a 1"):
@@ -47,7 +60,9 @@ def test_the_shell_ignores_no_argument(server):
 def test_a_log_without_its_start_is_not_valid(start_server):
     server = start_server({"snapCount": 100, "preAllocSize": 1024})
     client, files = Client(server), lambda kind: sorted(glob.glob(f"{server.data_folder}/zoo-1/{kind}.*"))
-    wait_for("several segments", lambda: client.ask_all(Op.SET_DATA, [set_data_body("/", bytes(20_000), -1)] * 100) and len(files("log")) > 3)
+    wait_for(
+        "several segments", lambda: client.ask_all(Op.SET_DATA, [set_data_body("/", bytes(20_000), -1)] * 100) and len(files("log")) > 3
+    )
     server.stop()
     assert zoo_server("log", "verify", server.data_folder).returncode == 0
     [os.remove(file) for file in files("snapshot") + files("log")[:1]]

@@ -19,10 +19,18 @@ from tests.system.lib.web import admin_address, admin_keys
 
 pytestmark = [pytest.mark.full, pytest.mark.quiet]
 
-FLOODS = {"one connection": "--connections 1 --outstanding 10000", "32 connections": "--connections 32 --outstanding 1000",
-          **dict.fromkeys(["large values on one member", "large values"], "--connections 32 --outstanding 2 --data 500000 --keys 32")}
-KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "maxClientCnxns": 0, "tickTime": 2000,
-        "minSessionTimeout": 4000, "maxSessionTimeout": 600_000}
+FLOODS = {
+    "one connection": "--connections 1 --outstanding 10000",
+    "32 connections": "--connections 32 --outstanding 1000",
+    **dict.fromkeys(["large values on one member", "large values"], "--connections 32 --outstanding 2 --data 500000 --keys 32"),
+}
+KEYS = {
+    "DigestAuthenticationProvider.superDigest": digest_id("super:secret"),
+    "maxClientCnxns": 0,
+    "tickTime": 2000,
+    "minSessionTimeout": 4000,
+    "maxSessionTimeout": 600_000,
+}
 
 
 def writes(server):
@@ -33,8 +41,22 @@ def writes(server):
 def flooding(servers, options):
     """Pipelines writes from 127.0.0.1."""
     before, hosts = writes(servers[0]), ",".join(server.address for server in servers)
-    process = spawn_child([zoo_binary(), "bench", "set", "--hosts", hosts, "--duration", "3600s", "--quiet", "--root", f"/flood-{time.monotonic_ns()}",
-                           *options.split()], stdout=subprocess.DEVNULL)
+    process = spawn_child(
+        [
+            zoo_binary(),
+            "bench",
+            "set",
+            "--hosts",
+            hosts,
+            "--duration",
+            "3600s",
+            "--quiet",
+            "--root",
+            f"/flood-{time.monotonic_ns()}",
+            *options.split(),
+        ],
+        stdout=subprocess.DEVNULL,
+    )
     try:
         wait_for("the flood", lambda: writes(servers[0]) > before + 100, every=0.2)
         yield
@@ -93,8 +115,11 @@ def test_a_limit_holds_and_ends_no_session(start_server, cleanup, tmp_path):
     """The lock holders have the flood's address, so they share its fair share, and then its limit."""
     server = start_server(KEYS | admin_keys())
     hosts = {"latch": cleanup.enter_context(curator.build(tmp_path)()), "lock": cleanup.enter_context(Host())}
-    holders = [host.hold(recipe, server.address, f"/{recipe}-{is_busy}", 6000, is_busy=is_busy)
-               for recipe, host in hosts.items() for is_busy in (False, True)]
+    holders = [
+        host.hold(recipe, server.address, f"/{recipe}-{is_busy}", 6000, is_busy=is_busy)
+        for recipe, host in hosts.items()
+        for is_busy in (False, True)
+    ]
     [holder.wait_held() for holder in holders]
     other = Client(server, source="127.0.0.2", timeout_ms=600_000)
     with flooding([server], "--connections 32 --outstanding 100"):
@@ -106,12 +131,15 @@ def test_a_limit_holds_and_ends_no_session(start_server, cleanup, tmp_path):
         holds_for("all hold their locks", lambda: all(holder.believes() for holder in holders), 120)
         rate = (writes(server) - before) / (time.monotonic() - begun)
     print(f"\nFIGURE limited to 1000: {rate:.0f} writes/s")
-    assert 900 < rate < 1100 and [len(holder.changes) for holder in holders] == [1] * 4 and server.mntr()["zk_stale_sessions_expired"] == "0"
+    assert (
+        900 < rate < 1100 and [len(holder.changes) for holder in holders] == [1] * 4 and server.mntr()["zk_stale_sessions_expired"] == "0"
+    )
 
 
 @pytest.mark.kazoo
 def test_kazoo_keeps_its_connection_behind_a_backlog(start_server, cleanup):
     from kazoo.client import KazooClient
+
     server = start_server(KEYS | {"zoo.limit.1": "127.0.0.1 requests=2"})
     client, changes = KazooClient(server.address, timeout=6), []
     client.start()

@@ -28,6 +28,7 @@ def wait_state(server, state, probe="/health/ready"):
             response = fetch(server, probe)
             seen[:] = [response.json()]
             return response if seen[0]["state"] == state else None
+
     return wait_for(lambda: f"{server.name} is {state}; its last report was {seen}", reached)
 
 
@@ -53,11 +54,13 @@ def column(output, key):
 @pytest.fixture
 def patient_ensemble(new_ensemble):
     """Creates ensembles with admin ports, whose members do not give up on each other while a test runs."""
+
     def new(kinds, observers=(), **config):
         ensemble = new_ensemble(kinds, observers=observers, config=PATIENT | config)
         for member in ensemble.members.values():
             member.keys.update(admin_keys())
         return ensemble
+
     return new
 
 
@@ -175,9 +178,13 @@ def test_status_finds_the_other_members(patient_ensemble):
     ensemble.kill(other.identity)
     assert [can_stop(member.identity, admin_address(one)) for member in (leader, one, other, ensemble[4])] == [1, 1, 0, 0]
     assert can_stop(one.identity, "--wait", "1s", admin_address(one)) == 1
-    other.keys["4lw.commands.whitelist"] = "srvr"       # so only a session tells its id
-    waiting = spawn_child([zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", admin_address(one)], text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    other.keys["4lw.commands.whitelist"] = "srvr"  # so only a session tells its id
+    waiting = spawn_child(
+        [zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", admin_address(one)],
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
     assert "must not stop" in waiting.stderr.readline()
     ensemble.spawn([other.identity, 4])
     assert "can stop: a quorum remains" in waiting.communicate(timeout=WAIT_SECONDS_MAX)[0] and waiting.returncode == 0
@@ -269,8 +276,11 @@ def test_status_of_the_local_server(tmp_path, has_admin_port, port):
     """Without arguments, `status` finds a server on the default ports, with or without its admin server."""
     if not (prefix := private_loopback()):
         pytest.skip("the default ports need a network namespace")
-    script = 'cd "$1"; "$0" run -D "$2" >/dev/null & trap "kill $!; wait" EXIT; for _ in $(seq 400); do "$0" status && exit; sleep 0.1; done'
-    done = subprocess.run([*prefix, "bash", "-c", script, zoo_binary(), tmp_path, f"admin.enableServer={has_admin_port}"],
-                          capture_output=True, text=True)
+    script = (
+        'cd "$1"; "$0" run -D "$2" >/dev/null & trap "kill $!; wait" EXIT; for _ in $(seq 400); do "$0" status && exit; sleep 0.1; done'
+    )
+    done = subprocess.run(
+        [*prefix, "bash", "-c", script, zoo_binary(), tmp_path, f"admin.enableServer={has_admin_port}"], capture_output=True, text=True
+    )
     row, _, verdict = done.stdout.splitlines()[-3:]
     assert row.startswith(f"127.0.0.1:{port} ") and verdict == "healthy: the server serves clients", done

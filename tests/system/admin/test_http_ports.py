@@ -21,8 +21,12 @@ from tests.system.lib.web import admin_address, admin_keys, fetch
 
 HSTS = "Strict-Transport-Security"
 LIVE = "/health/live"
-STORES = {"ssl.quorum.keyStore.location": store("server_keytool.jks"), "ssl.quorum.keyStore.password": PASSWORD,
-          "ssl.quorum.trustStore.location": store("trust.jks"), "ssl.quorum.trustStore.password": PASSWORD}
+STORES = {
+    "ssl.quorum.keyStore.location": store("server_keytool.jks"),
+    "ssl.quorum.keyStore.password": PASSWORD,
+    "ssl.quorum.trustStore.location": store("trust.jks"),
+    "ssl.quorum.trustStore.password": PASSWORD,
+}
 
 
 def is_rejected(server, context):
@@ -110,6 +114,7 @@ def test_command_url(start_admin, url, path):
 def test_idle_timeout(start_admin):
     """The server closes silent connections, unfinished requests and unfinished handshakes, but not before the timeout."""
     server = start_admin(STORES | {"admin.idleTimeout": 500, "admin.portUnification": "true"})
+
     def lifetime(sent):
         begin = time.monotonic()
         with connect(server) as sock:
@@ -117,6 +122,7 @@ def test_idle_timeout(start_admin):
             while sock.recv(4096):
                 pass
         return time.monotonic() - begin
+
     beginnings = [b"", b"GET /health/live HTT", b"GET /health/live HTTP/1.1\r\n\r\n", b"\x16\x03\x01"]
     with ThreadPoolExecutor(len(beginnings)) as pool:
         seconds = list(pool.map(lifetime, beginnings))
@@ -137,8 +143,13 @@ def test_few_descriptors(start_admin, cleanup):
         cleanup.enter_context(connect(server))
     assert fetch(server, LIVE).status == 200
     before = set(os.listdir(f"{server.data_folder}/zoo-1"))
-    wait_for("a new snapshot", lambda: clients[0].set("/", b"x").err == OK and any(
-        name.startswith("snapshot.") for name in set(os.listdir(f"{server.data_folder}/zoo-1")) - before))
+    wait_for(
+        "a new snapshot",
+        lambda: (
+            clients[0].set("/", b"x").err == OK
+            and any(name.startswith("snapshot.") for name in set(os.listdir(f"{server.data_folder}/zoo-1")) - before)
+        ),
+    )
     assert "ERROR" not in server.log(), server.log()
 
 

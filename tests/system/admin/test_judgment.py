@@ -28,8 +28,10 @@ def overview(server):
 
 def samples(server):
     """The series of one scrape that describe the server's health, as Prometheus would store them."""
-    found = re.findall(r"(?m)^(zoo_(?:health|role|build|voters|backup|scrub)\w*|leader_uptime|synced_followers)(?:\{(.*)\})? (\S+)$",
-                       fetch(server, "/metrics").body.decode())
+    found = re.findall(
+        r"(?m)^(zoo_(?:health|role|build|voters|backup|scrub)\w*|leader_uptime|synced_followers)(?:\{(.*)\})? (\S+)$",
+        fetch(server, "/metrics").body.decode(),
+    )
     return {f'{name}{{{labels}job="zoo",instance="{server.port}"}}': float(value) for name, labels, value in [("up", "", 1), *found]}
 
 
@@ -60,6 +62,7 @@ def expect(server, level, state, alerts, others=(), provoke=lambda: None):
             return None
         scrape = {name: value for each in (server, *others) for name, value in samples(each).items()}
         return fetch(server, "/health/ready").json()["state"] == state and scrape
+
     scrape = wait_for(lambda: f"{server.name} is {level} and {state} everywhere: {seen}", agree, every=0.1)
     check_alerts(scenario(state, [scrape] * 12, {11: alerts}))
     return seen[1]
@@ -78,6 +81,7 @@ def test_a_sync_that_hangs(start_admin):
     def hangs():
         write(client)
         return (probe := fetch(server, "/health/ready")).json()["state"] == "disk_hanging" and probe
+
     assert wait_for("the disk hangs", hangs).status == 503 and fetch(server, "/health/live").status == 200
     wait_for("the server recovers", lambda: fetch(server, "/health/ready").status == 200)
 
@@ -127,6 +131,7 @@ def test_full_memory(start_admin, cgroup):
         while (err := client.create(f"/{created}", bytes(1_000_000)).err) == OK:
             created += 1
         assert err == SYSTEM_ERROR
+
     expect(server, "unavailable", "memory_full", RED | {"ZooWritesRefused", "ZooMemoryHigh"}, provoke=fill_memory)
     assert fetch(server, "/health/ready?allow=memory_full").status == 200
     assert all(client.delete(f"/{count}") == OK for count in range(created))
@@ -153,7 +158,10 @@ def test_hanging_disks_in_an_ensemble(mount, new_ensemble):
         def verdicts():
             colors = [(overview(member) or {}).get("verdict", {}).get("level") for member in members]
             return status(*map(admin_address, members))["verdict"], colors
-        wait_for(lambda: f"the ensemble is {level}: {verdicts()}", lambda: verdicts() == (level, [COLORS[LEVELS.index(level)]] * 3), every=0.1)
+
+        wait_for(
+            lambda: f"the ensemble is {level}: {verdicts()}", lambda: verdicts() == (level, [COLORS[LEVELS.index(level)]] * 3), every=0.1
+        )
 
     with frozen_file_system(disks[one]):
         write(client)
@@ -180,6 +188,7 @@ def test_backup_and_scrub(start_admin, temp_folder):
     def has_figures(health):
         backup, scrub = health["backup"] or {}, health["scrub"] or {}
         return None not in (backup.get("lag_ms"), backup.get("restorable_from_ms"), backup.get("restorable_to_ms"), scrub.get("age_s"))
+
     wait_for("the probe has the figures", lambda: has_figures(fetch(server, "/health/ready").json()))
     expect(server, "healthy", "serving", ())
     assert all(map(has_figures, status(admin_address(server), server.address)["servers"]))

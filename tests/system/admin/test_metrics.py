@@ -25,16 +25,28 @@ QUOTA_EXCEEDED = -125
 SHORT, LONG = ("0.5",), ("0.5", "0.9", "0.99")
 # What Apache's Prometheus provider makes of each registration: the type, whether there is a label `key`, the quantiles.
 SHAPES = {
-    "getCounter": ("counter", False, ()), "getCounterSet": ("counter", True, ()),
-    "registerGauge": ("gauge", False, ()), "registerGaugeSet": ("gauge", True, ()),
-    "getSummary BASIC": ("summary", False, SHORT), "getSummarySet BASIC": ("summary", True, SHORT),
-    "getSummary ADVANCED": ("summary", False, LONG), "getSummarySet ADVANCED": ("summary", True, LONG),
+    "getCounter": ("counter", False, ()),
+    "getCounterSet": ("counter", True, ()),
+    "registerGauge": ("gauge", False, ()),
+    "registerGaugeSet": ("gauge", True, ()),
+    "getSummary BASIC": ("summary", False, SHORT),
+    "getSummarySet BASIC": ("summary", True, SHORT),
+    "getSummary ADVANCED": ("summary", False, LONG),
+    "getSummarySet ADVANCED": ("summary", True, LONG),
 }
 # The families of Apache 3.9.5 that Debian's 3.8.0 lacks.
-LATER = {"restore_time": SHAPES["getSummary BASIC"],
-         **{f"{command}_{event}_count": SHAPES["getCounter"] for command in ("snapshot", "restore") for event in ("error", "rate_limited")}}
-PROCESS = {"process_cpu_seconds_total": "counter", "process_start_time_seconds": "gauge", "process_open_fds": "gauge",
-           "process_max_fds": "gauge", "process_virtual_memory_bytes": "gauge", "process_resident_memory_bytes": "gauge"}
+LATER = {
+    "restore_time": SHAPES["getSummary BASIC"],
+    **{f"{command}_{event}_count": SHAPES["getCounter"] for command in ("snapshot", "restore") for event in ("error", "rate_limited")},
+}
+PROCESS = {
+    "process_cpu_seconds_total": "counter",
+    "process_start_time_seconds": "gauge",
+    "process_open_fds": "gauge",
+    "process_max_fds": "gauge",
+    "process_virtual_memory_bytes": "gauge",
+    "process_resident_memory_bytes": "gauge",
+}
 
 
 def role(server):
@@ -46,19 +58,24 @@ def role(server):
 @pytest.fixture
 def start_metrics(start_server):
     """Starts standalone servers with both HTTP ports."""
+
     def start(keys=()):
         server = start_server(metrics_keys() | dict(keys))
         wait_for("the server has started", lambda: role(server) == "standalone")
         return server
+
     return start
 
 
 def fill_keyed_families(server):
     """Gives a key to each family per namespace."""
     client = Client(server)
-    for path, data in [("/app", b""), ("/zookeeper/quota/app", b""),
-                       ("/zookeeper/quota/app/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=1"),
-                       ("/zookeeper/quota/app/zookeeper_stats", b"count=1,bytes=0")]:
+    for path, data in [
+        ("/app", b""),
+        ("/zookeeper/quota/app", b""),
+        ("/zookeeper/quota/app/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=1"),
+        ("/zookeeper/quota/app/zookeeper_stats", b"count=1,bytes=0"),
+    ]:
         assert client.create(path, data)[0] == OK
     assert client.create("/app/one")[0] == QUOTA_EXCEEDED
     assert client.get("/app")[0] == OK
@@ -67,6 +84,7 @@ def fill_keyed_families(server):
 
 # --- the comparison with Apache ------------------------------------------------------------------------
 
+
 class Oracle:
     """Apache's servers with FamilyRecorder as their provider."""
 
@@ -74,8 +92,21 @@ class Oracle:
         self.release = release
         self.kind = f"apache@{self.release.class_path}:{folder}"
         source = os.path.join(os.path.dirname(__file__), "FamilyRecorder.java")
-        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-implicit:none", "-nowarn",
-                        "-cp", self.release.class_path, "-d", folder, source], check=True)
+        subprocess.run(
+            [
+                "javac",
+                "-J-XX:TieredStopAtLevel=1",
+                "-proc:none",
+                "-implicit:none",
+                "-nowarn",
+                "-cp",
+                self.release.class_path,
+                "-d",
+                folder,
+                source,
+            ],
+            check=True,
+        )
 
     @staticmethod
     def keys():
@@ -170,6 +201,7 @@ def test_ensemble(oracle, new_ensemble):
 
 # --- tests without Apache ------------------------------------------------------------------------------
 
+
 def test_protocol(start_metrics):
     """Methods, ports, the filter and the two formats."""
     server = start_metrics()
@@ -245,15 +277,21 @@ def test_reset(start_metrics):
         while not is_done:
             is_done = all(worker.done() for worker in workers)
             before, last = last.counters(), scrape(server)
-            fallen = {sample: (value, last.samples.get(sample)) for sample, value in before.items()
-                      if last.samples.get(sample, -1) < value}
+            fallen = {sample: (value, last.samples.get(sample)) for sample, value in before.items() if last.samples.get(sample, -1) < value}
             assert not fallen, fallen
         [worker.result() for worker in workers]
-    for name, labels in [("updatelatency_count", {}), ("readlatency_count", {}), ("sync_processor_request_queued", {}),
-                         ("sync_processor_batch_size_sum", {}), ("propagation_latency_count", {}),
-                         ("outstanding_changes_queued", {}), ("prep_processor_queue_size_sum", {}),
-                         ("read_per_namespace_count", {"key": "app"}), ("write_per_namespace_count", {"key": "app"}),
-                         ("zoo_requests_total", {"operation": "getData"})]:
+    for name, labels in [
+        ("updatelatency_count", {}),
+        ("readlatency_count", {}),
+        ("sync_processor_request_queued", {}),
+        ("sync_processor_batch_size_sum", {}),
+        ("propagation_latency_count", {}),
+        ("outstanding_changes_queued", {}),
+        ("prep_processor_queue_size_sum", {}),
+        ("read_per_namespace_count", {"key": "app"}),
+        ("write_per_namespace_count", {"key": "app"}),
+        ("zoo_requests_total", {"operation": "getData"}),
+    ]:
         assert last.value(name, **labels) - first.value(name, **labels) == 2 * rounds * size, name
     assert last.value("quota_exceeded_error_per_namespace", key="app") == 1
     assert last.value("dbinittime_count") == 1 and last.value("fsynctime", quantile="0.5") > 0
@@ -287,6 +325,7 @@ def test_starting(start_metrics):
         def answer():
             with contextlib.suppress(ConnectionRefusedError):
                 return scrape(server)
+
         metrics = wait_for("the port is open", answer)
         assert (role(server), metrics.value("zoo_serving"), metrics.value("commit_count")) == ("starting", 0, 0)
         gauges = {name for name in apache_names(serving) if serving.types[name] == "gauge"} - {"outstanding_tls_handshake"}

@@ -10,8 +10,23 @@ from tests.system.clients.credentials import sasl_keys
 from tests.system.lib import keeper, reconfig
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import (OPEN, Op, auth_body, buffer, create_body, create_ttl_body, i32, i64, multi_body, path_version, path_watch,
-                              set_acl_body, set_data_body, set_watches_body, string)
+from tests.system.lib.frames import (
+    OPEN,
+    Op,
+    auth_body,
+    buffer,
+    create_body,
+    create_ttl_body,
+    i32,
+    i64,
+    multi_body,
+    path_version,
+    path_watch,
+    set_acl_body,
+    set_data_body,
+    set_watches_body,
+    string,
+)
 from tests.system.lib.wait import wait_for
 
 NOT_READ_ONLY = -119
@@ -20,8 +35,15 @@ ROW = re.compile(r'^ +(\w+) += (-?\d+), +"(\w+)", +(\w+), +"\w+", +"(\w*)", +(\w
 ROWS = [Row(*row) for row in ROW.findall(Path(ROOT, "src/core/wire/op.rs").read_text())]
 READS = {"Read", "LongRead", "KeeperRead", "Ping", "SetWatches"}
 UPDATES = {"Write", "Multi", "KeeperWrite", "Reconfig", "CloseSession"}
-AUDITED = {"No": [], "Create": ["create"], "Delete": ["delete"], "SetData": ["setData"], "SetAcl": ["setAcl"], "Reconfig": ["reconfig"],
-           "Multi": ["setData"]}
+AUDITED = {
+    "No": [],
+    "Create": ["create"],
+    "Delete": ["delete"],
+    "SetData": ["setData"],
+    "SetAcl": ["setAcl"],
+    "Reconfig": ["reconfig"],
+    "Multi": ["setData"],
+}
 
 
 def bodies(path, ensemble):
@@ -33,17 +55,26 @@ def bodies(path, ensemble):
         **dict.fromkeys(["EXISTS", "GET_DATA", "GET_CHILDREN", "GET_CHILDREN2"], path_watch(path, False)),
         **dict.fromkeys(["GET_ACL", "SYNC", "GET_EPHEMERALS", "GET_ALL_CHILDREN_NUMBER"], string(path)),
         **dict.fromkeys(["PING", "WHO_AM_I", "CLOSE_SESSION"], b""),
-        "SET_DATA": set_data_body(path, b"x", -1), "SET_ACL": set_acl_body(path, OPEN, -1),
+        "SET_DATA": set_data_body(path, b"x", -1),
+        "SET_ACL": set_acl_body(path, OPEN, -1),
         "MULTI": multi_body([(Op.SET_DATA, set_data_body(path, b"x", -1))]),
         "MULTI_READ": multi_body([(Op.GET_DATA, path_watch(path, False))]),
         "RECONFIG": string(reconfig.line(ensemble, 1, "participant")) + i32(-1) + i32(-1) + i64(-1),
-        "CHECK_WATCHES": watch, "REMOVE_WATCHES": watch, "ADD_WATCH": string(path) + i32(0),
-        "CREATE_CONTAINER": create_body(new, b"", OPEN, 4), "CREATE_TTL": create_ttl_body(new, b"", OPEN, 5, 1_000_000),
-        "AUTH": auth_body("digest", b"a:b"), "SASL": buffer(b""),
-        "SET_WATCHES": set_watches_body(0), "SET_WATCHES2": set_watches_body(0, persistent=[]),
-        "FILTERED_LIST": keeper.filtered_list(path)[1], "CHECK_NOT_EXISTS": keeper.check_not_exists(new)[1],
-        "REMOVE_RECURSIVE": keeper.remove_recursive(path)[1], "CHECK_STAT": keeper.check_stat(path, {})[1],
-        "LIST_WITH_STAT_AND_DATA": keeper.list_with(path)[1], "LIST_RECURSIVE": keeper.list_recursive(path)[1],
+        "CHECK_WATCHES": watch,
+        "REMOVE_WATCHES": watch,
+        "ADD_WATCH": string(path) + i32(0),
+        "CREATE_CONTAINER": create_body(new, b"", OPEN, 4),
+        "CREATE_TTL": create_ttl_body(new, b"", OPEN, 5, 1_000_000),
+        "AUTH": auth_body("digest", b"a:b"),
+        "SASL": buffer(b""),
+        "SET_WATCHES": set_watches_body(0),
+        "SET_WATCHES2": set_watches_body(0, persistent=[]),
+        "FILTERED_LIST": keeper.filtered_list(path)[1],
+        "CHECK_NOT_EXISTS": keeper.check_not_exists(new)[1],
+        "REMOVE_RECURSIVE": keeper.remove_recursive(path)[1],
+        "CHECK_STAT": keeper.check_stat(path, {})[1],
+        "LIST_WITH_STAT_AND_DATA": keeper.list_with(path)[1],
+        "LIST_RECURSIVE": keeper.list_recursive(path)[1],
     }
 
 

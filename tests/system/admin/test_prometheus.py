@@ -30,8 +30,15 @@ from tests.system.lib.wait import wait_for
 WAIT_SECONDS_MAX = 120.0
 SESSION_MS = 600_000
 # A busy machine must cause neither an election nor a disk alert, because the test counts both.
-CONFIG = {"syncLimit": 120, "initLimit": 120, "maxSessionTimeout": SESSION_MS, "fsync.warningthresholdms": 600_000, "snapCount": 100,
-          "zoo.backup.interval": "1s", "zoo.scrub.interval": "5s"}
+CONFIG = {
+    "syncLimit": 120,
+    "initLimit": 120,
+    "maxSessionTimeout": SESSION_MS,
+    "fsync.warningthresholdms": 600_000,
+    "snapCount": 100,
+    "zoo.backup.interval": "1s",
+    "zoo.scrub.interval": "5s",
+}
 # These depend on the machine that runs the test. They keep their minutes of `for`; all others fire at once.
 MACHINE_ALERTS = ("ZooSlowRequests", "ZooDiskSpaceLow", "ZooMemoryHigh")
 VARIABLES = {"$job": "zoo", "$namespace": ".*", "$instance": ".*", "$__rate_interval": "5m"}
@@ -51,20 +58,36 @@ class Prometheus:
         os.mkdir(folder)
         # The rules and the dashboard must work with and without Kubernetes's label.
         labels = {"namespace": "test"} if is_native else {}
-        targets = [{"targets": [f"127.0.0.1:{member.keys['metricsProvider.httpPort']}"], "labels": labels | {"instance": str(identity)}}
-                   for identity, member in ensemble.members.items()]
-        config = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [rules],
-                  "scrape_configs": [{"job_name": "zoo", "static_configs": targets},
-                                     # No alert may mistake a dead target of another kind for ours.
-                                     {"job_name": "other", "static_configs": [{"targets": [f"127.0.0.1:{free_port()}"]}]}]}
+        targets = [
+            {"targets": [f"127.0.0.1:{member.keys['metricsProvider.httpPort']}"], "labels": labels | {"instance": str(identity)}}
+            for identity, member in ensemble.members.items()
+        ]
+        config = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [rules],
+            "scrape_configs": [
+                {"job_name": "zoo", "static_configs": targets},
+                # No alert may mistake a dead target of another kind for ours.
+                {"job_name": "other", "static_configs": [{"targets": [f"127.0.0.1:{free_port()}"]}]},
+            ],
+        }
         with open(os.path.join(folder, "prometheus.yml"), "w") as file:
             json.dump(config, file)
         self.address, self.log = f"127.0.0.1:{free_port()}", os.path.join(folder, "log.txt")
         with open(self.log, "w") as log:
             self.process = subprocess.Popen(
-                [os.path.join(PROGRAMS, "prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data",
-                 f"--web.listen-address={self.address}", *(["--enable-feature=native-histograms"] if is_native else [])],
-                cwd=folder, stdout=log, stderr=log, preexec_fn=die_with_parent)
+                [
+                    os.path.join(PROGRAMS, "prometheus"),
+                    "--config.file=prometheus.yml",
+                    "--storage.tsdb.path=data",
+                    f"--web.listen-address={self.address}",
+                    *(["--enable-feature=native-histograms"] if is_native else []),
+                ],
+                cwd=folder,
+                stdout=log,
+                stderr=log,
+                preexec_fn=die_with_parent,
+            )
 
     def close(self):
         self.process.kill()
@@ -99,6 +122,7 @@ class Prometheus:
             except urllib.error.URLError as error:
                 found[:] = [f"Prometheus is not ready: {error}"]
             return not found
+
         wait_for(lambda: "\n".join([f"{self.name}: {what}:", *found, Path(self.log).read_text()[-1500:]]), is_fine, WAIT_SECONDS_MAX, 0.25)
 
     def wait_values(self, what, expected):
@@ -114,6 +138,7 @@ class Prometheus:
                 else:
                     found.append(f"{query} is {values}, expected {due}")
             return found
+
         self.wait(what, problems)
 
     def wait_data(self, what, queries):
@@ -129,9 +154,13 @@ class Prometheus:
             for text in (text for alert in alerts for text in alert["annotations"].values()):
                 assert not re.search(r"<no value>|<error|\{\{|  ", text), text
             firing = {(alert["labels"]["alertname"], alert["labels"].get("instance")) for alert in alerts if alert["state"] == "firing"}
-            late = [f"{rule['name']} was not evaluated: {rule.get('lastError')}" for rule in rules
-                    if rule["health"] != "ok" or rule["lastEvaluation"] == earlier[rule["name"]]]
+            late = [
+                f"{rule['name']} was not evaluated: {rule.get('lastError')}"
+                for rule in rules
+                if rule["health"] != "ok" or rule["lastEvaluation"] == earlier[rule["name"]]
+            ]
             return late + ([] if firing == expected else [f"firing: {firing}, expected: {expected}"])
+
         self.wait(what, problems)
 
 
@@ -145,25 +174,33 @@ class Load:
     def __init__(self, ensemble):
         self.clients = {identity: self.connect(member) for identity, member in ensemble.members.items()}
         self.rounds, self.stop = dict.fromkeys(ensemble.ids, 0), threading.Event()
-        self.fixed = [("/app", b""), *((f"/app/{identity}", b"") for identity in ensemble.ids), ("/zookeeper/quota/app", b""),
-                      ("/zookeeper/quota/app/zookeeper_limits", b"count=100,bytes=100000"),
-                      ("/zookeeper/quota/app/zookeeper_stats", b"count=4,bytes=0")]
+        self.fixed = [
+            ("/app", b""),
+            *((f"/app/{identity}", b"") for identity in ensemble.ids),
+            ("/zookeeper/quota/app", b""),
+            ("/zookeeper/quota/app/zookeeper_limits", b"count=100,bytes=100000"),
+            ("/zookeeper/quota/app/zookeeper_stats", b"count=4,bytes=0"),
+        ]
         assert all(self.clients[1].create(path, data)[0] == OK for path, data in self.fixed)
         assert all(client.sync() == OK for client in self.clients.values())
 
     @staticmethod
     def connect(member, **options):
-        return Client(member, **{"timeout_ms": SESSION_MS} | options, connect_seconds=WAIT_SECONDS_MAX,
-                      answer_seconds=WAIT_SECONDS_MAX)
+        return Client(member, **{"timeout_ms": SESSION_MS} | options, connect_seconds=WAIT_SECONDS_MAX, answer_seconds=WAIT_SECONDS_MAX)
 
     def run(self):
         while not self.stop.wait(0.05):
             for identity, client in self.clients.items():
                 parent, path = f"/app/{identity}", f"/app/{identity}/n"
-                for op, body in [(Op.GET_CHILDREN, path_watch(parent, True)), (Op.EXISTS, path_watch(path, True)),
-                                 (Op.CREATE, create_body(path, DATA, OPEN, 0)), (Op.GET_DATA, path_watch(path, True)),
-                                 (Op.SET_DATA, set_data_body(path, DATA, -1)), (Op.GET_DATA, path_watch(path, True)),
-                                 (Op.DELETE, path_version(path, -1))]:
+                for op, body in [
+                    (Op.GET_CHILDREN, path_watch(parent, True)),
+                    (Op.EXISTS, path_watch(path, True)),
+                    (Op.CREATE, create_body(path, DATA, OPEN, 0)),
+                    (Op.GET_DATA, path_watch(path, True)),
+                    (Op.SET_DATA, set_data_body(path, DATA, -1)),
+                    (Op.GET_DATA, path_watch(path, True)),
+                    (Op.DELETE, path_version(path, -1)),
+                ]:
                     assert client.ask(op, body)[1] == (NO_NODE if op == Op.EXISTS else OK)
                 self.rounds[identity] += 1
 
@@ -195,38 +232,94 @@ def expected_values(load, leader, follower):
         reads = 4 * own_rounds + 2 + moved
         updates = 3 * own_rounds + 2 + moved + (len(load.fixed) if identity == 1 else 0)
         values = {
-            "znode_count": 5 + len(load.fixed) + 3, "ephemerals_count": 3, "watch_count": 1, "global_sessions": 3,
-            "num_alive_connections": 1, "outstanding_requests": 0, "quorum_size": 3,
-            "readlatency_count": reads, "updatelatency_count": updates,
+            "znode_count": 5 + len(load.fixed) + 3,
+            "ephemerals_count": 3,
+            "watch_count": 1,
+            "global_sessions": 3,
+            "num_alive_connections": 1,
+            "outstanding_requests": 0,
+            "quorum_size": 3,
+            "readlatency_count": reads,
+            "updatelatency_count": updates,
             # The test's own four-letter commands are packets, too.
             "packets_received": lambda value, least=reads + updates: least <= value <= least + 10_000,
             "packets_sent": lambda value, least=reads + updates + 4 * own_rounds: least <= value <= least + 10_000,
             "bytes_received_count": lambda value, least=2 * len(DATA) * own_rounds: value >= least,
-            "max_client_response_size": 16 + 4 + len(DATA) + STAT_BYTES, "min_client_response_size": 16,
-            "connection_request_count": 1 + 2 * moved, "connection_revalidate_count": moved,
+            "max_client_response_size": 16 + 4 + len(DATA) + STAT_BYTES,
+            "min_client_response_size": 16,
+            "connection_request_count": 1 + 2 * moved,
+            "connection_revalidate_count": moved,
             # On a busy machine, the short session can expire before its client drops it.
             "connection_drop_count": lambda value, least=moved: least <= value <= 2 * least,
-            "revalidate_count": int(leads), "stale_sessions_expired": int(leads),
-            **dict.fromkeys(["zoo_transactions_total", "zoo_zxid % 2^32", "sync_processor_request_queued", "propagation_latency_count",
-                             "proposal_ack_creation_latency_count"], all_transactions),
+            "revalidate_count": int(leads),
+            "stale_sessions_expired": int(leads),
+            **dict.fromkeys(
+                [
+                    "zoo_transactions_total",
+                    "zoo_zxid % 2^32",
+                    "sync_processor_request_queued",
+                    "propagation_latency_count",
+                    "proposal_ack_creation_latency_count",
+                ],
+                all_transactions,
+            ),
             **dict.fromkeys(["commit_count", "proposal_count", "quorum_ack_latency_count"], all_transactions if leads else 0),
-            **dict.fromkeys(["learner_commit_received_count", "commit_propagation_latency_count", "proposal_latency_count"],
-                            0 if leads else all_transactions),
-            "fsynctime_count": lambda value: 0 < value <= transactions + 2, "dbinittime_count": 1, "startup_snap_load_time_count": 1,
-            "zoo_leader_id": leader, "zoo_server_id": identity,
+            **dict.fromkeys(
+                ["learner_commit_received_count", "commit_propagation_latency_count", "proposal_latency_count"],
+                0 if leads else all_transactions,
+            ),
+            "fsynctime_count": lambda value: 0 < value <= transactions + 2,
+            "dbinittime_count": 1,
+            "startup_snap_load_time_count": 1,
+            "zoo_leader_id": leader,
+            "zoo_server_id": identity,
             **{f"node_{event}_watch_count_sum": own_rounds for event in ("created", "changed", "deleted", "children")},
-            **dict.fromkeys(["local_sessions", "connection_rejected", "digest_mismatches_count", "ensemble_auth_fail",
-                             "outstanding_tls_handshake", "response_packet_cache_hits", "sessionless_connections_expired",
-                             "unrecoverable_error_count"], 0),
-            **dict.fromkeys(["avg_latency", "fsynctime", "fsynctime_sum", "snapshottime_sum", "readlatency_sum", "updatelatency_sum",
-                             "uptime", "approximate_data_size", "open_file_descriptor_count", "max_file_descriptor_count",
-                             "process_open_fds", "looking_count", "election_time", "election_time_count", "election_time_sum",
-                             "dbinittime", "last_client_response_size"], positive),
+            **dict.fromkeys(
+                [
+                    "local_sessions",
+                    "connection_rejected",
+                    "digest_mismatches_count",
+                    "ensemble_auth_fail",
+                    "outstanding_tls_handshake",
+                    "response_packet_cache_hits",
+                    "sessionless_connections_expired",
+                    "unrecoverable_error_count",
+                ],
+                0,
+            ),
+            **dict.fromkeys(
+                [
+                    "avg_latency",
+                    "fsynctime",
+                    "fsynctime_sum",
+                    "snapshottime_sum",
+                    "readlatency_sum",
+                    "updatelatency_sum",
+                    "uptime",
+                    "approximate_data_size",
+                    "open_file_descriptor_count",
+                    "max_file_descriptor_count",
+                    "process_open_fds",
+                    "looking_count",
+                    "election_time",
+                    "election_time_count",
+                    "election_time_sum",
+                    "dbinittime",
+                    "last_client_response_size",
+                ],
+                positive,
+            ),
         }
         if leads:
-            values |= {"learners": 2, "synced_followers": 2, "synced_observers": 0, "synced_non_voting_followers": 0, "pending_syncs": 0,
-                       **dict.fromkeys(["leader_uptime", "last_proposal_size", "min_proposal_size", "quorum_ack_latency_sum"], positive),
-                       "max_proposal_size": lambda value: value > len(DATA)}
+            values |= {
+                "learners": 2,
+                "synced_followers": 2,
+                "synced_observers": 0,
+                "synced_non_voting_followers": 0,
+                "pending_syncs": 0,
+                **dict.fromkeys(["leader_uptime", "last_proposal_size", "min_proposal_size", "quorum_ack_latency_sum"], positive),
+                "max_proposal_size": lambda value: value > len(DATA),
+            }
         else:
             values["follower_sync_time_sum"] = positive
         own = f'instance="{identity}"'
@@ -236,8 +329,10 @@ def expected_values(load, leader, follower):
         written = rounds * (3 * path_bytes + 2 * len(DATA)) + len("/app") + 3 * len("/app/1") + 3 * path_bytes
         expected[f'write_per_namespace_sum{{{own}, key="app"}}'] = written
     return expected | {
-        "count(min_latency <= avg_latency < max_latency + 1)": 3, "sum(diff_count + snap_count) >= bool 2": 1,
-        'sum(zoo_requests_total{operation="getData"})': 2 * rounds, "sum(zoo_learner_lag_transactions)": 0,
+        "count(min_latency <= avg_latency < max_latency + 1)": 3,
+        "sum(diff_count + snap_count) >= bool 2": 1,
+        'sum(zoo_requests_total{operation="getData"})': 2 * rounds,
+        "sum(zoo_learner_lag_transactions)": 0,
     }
 
 
@@ -295,8 +390,11 @@ def check_failures(ensemble, servers, leader, follower):
 def test_dashboard_and_alerts(new_ensemble, cleanup):
     dashboard = json.loads(printed("grafana"))
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
-    choices = [re.fullmatch(r"label_values\((.*), \w+\)", variable["query"])[1]
-               for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
+    choices = [
+        re.fullmatch(r"label_values\((.*), \w+\)", variable["query"])[1]
+        for variable in dashboard["templating"]["list"]
+        if variable["type"] == "query"
+    ]
     ensemble = new_ensemble(config=CONFIG)
     for member in ensemble.members.values():
         member.keys.update(metrics_keys() | {"zoo.backup.store": os.path.join(ensemble.folder, "archive")})
@@ -324,8 +422,9 @@ def test_dashboard_and_alerts(new_ensemble, cleanup):
     load.finish(ensemble[follower])
     expected = expected_values(load, leader, follower)
     for prometheus in servers:
-        prometheus.wait_values("the end of the load", {"count(ephemerals_count == 3 and global_sessions == 3)": 3,
-                                                       "sum(stale_sessions_expired)": 1})
+        prometheus.wait_values(
+            "the end of the load", {"count(ephemerals_count == 3 and global_sessions == 3)": 3, "sum(stale_sessions_expired)": 1}
+        )
         prometheus.wait_values("values that differ from the load's", expected)
         check_histograms(prometheus, ensemble, load)
     print(f"{len(expected)} values match the load of {7 * sum(load.rounds.values())} requests")

@@ -110,8 +110,15 @@ def test_an_empty_bucket_refills_and_raises_the_drop_probability(start_server):
 
 
 def test_the_other_keys_are_explained(new_server):
-    keys = ["globalOutstandingLimit", "largeRequestThreshold", "leader.maxConcurrentSnapSyncs", "connectionMaxTokens",
-            "requestThrottleLimit", "request_throttle_max_requests", "observerMaster.sizeLimit"]
+    keys = [
+        "globalOutstandingLimit",
+        "largeRequestThreshold",
+        "leader.maxConcurrentSnapSyncs",
+        "connectionMaxTokens",
+        "requestThrottleLimit",
+        "request_throttle_max_requests",
+        "observerMaster.sizeLimit",
+    ]
     server = new_server(dict.fromkeys(keys, 5))
     server.write_config()
     done = zoo_server("run", server.config_file, "--check")

@@ -14,8 +14,11 @@ from tests.system.lib.servers import spawn_child, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_address, admin_keys, command, fetch
 
-KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "maxSessionTimeout": 600_000,
-        "fsync.warningthresholdms": 600_000}
+KEYS = {
+    "DigestAuthenticationProvider.superDigest": digest_id("super:secret"),
+    "maxSessionTimeout": 600_000,
+    "fsync.warningthresholdms": 600_000,
+}
 SUPER = ("--auth", "digest:super:secret")
 PRIVATE = [(ALL, "digest", digest_id("bob:pw"))]
 
@@ -52,7 +55,11 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
         found = top(server, "--sort", sort)
         assert tuple(found["details"][0][key] for key in ("client", "operation", "path")) == expected, found
         assert (found["clients"][0]["client"], found["operations"][0]["operation"], found["paths"][0]["path"]) == expected, found
-    assert found["addresses"][0]["client"] == "ip:127.0.0.3" and found["subtrees"][0] == {"path": "/app/blob", "znodes": 1, "bytes": 100_000}
+    assert found["addresses"][0]["client"] == "ip:127.0.0.3" and found["subtrees"][0] == {
+        "path": "/app/blob",
+        "znodes": 1,
+        "bytes": 100_000,
+    }
     assert 14_000 < found["total"]["requests"] * found["seconds"] < 28_000, found
     assert top(server)["subtrees"][0] == {"path": "/app/queue/*", "znodes": 300, "bytes": 0}
     # These events outweigh the earlier requests, so the sample cannot miss them.
@@ -82,12 +89,21 @@ def test_names_are_as_private_as_in_the_tree(start_admin):
     assert bob.create("/private", acls=PRIVATE).err == bob.create("/private/hidden").err == OK
     bob.ask_all(Op.CREATE, [create_body(f"/private/hidden/{key:01000}", b"", OPEN, 0) for key in range(800)])
     wait_for("the warning", lambda: "list_long" in fetch(server, "/health/ready").json()["warning_names"])
-    public = [run("top", admin_address(server)), run("status", admin_address(server), code=1), fetch(server, "/metrics").body.decode(),
-              fetch(server, "/health/live").body.decode()]
+    public = [
+        run("top", admin_address(server)),
+        run("status", admin_address(server), code=1),
+        fetch(server, "/metrics").body.decode(),
+        fetch(server, "/health/live").body.decode(),
+    ]
     assert all("/private/*" in text and "hidden" not in text for text in public), public
-    assert top(server, "--auth", "digest:bob:pw")["nearly_full"] == [{"warning": "list_long", "path": "/private/hidden", "used": 803_200, "max": 0xf_ffff}]
+    assert top(server, "--auth", "digest:bob:pw")["nearly_full"] == [
+        {"warning": "list_long", "path": "/private/hidden", "used": 803_200, "max": 0xF_FFFF}
+    ]
     assert command(server, "top", headers={"Origin": "http://evil.test"}).status == 403
-    for keys, advice in [({"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}, "Log in"), ({"admin.console.browse": "false"}, "browse=false")]:
+    for keys, advice in [
+        ({"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"}, "Log in"),
+        ({"admin.console.browse": "false"}, "browse=false"),
+    ]:
         server.stop()
         server.keys.update(keys)
         server.start()
@@ -116,15 +132,27 @@ def test_a_limit_on_all_members(new_ensemble):
     found = top(members[0])
     assert (found["servers"], found["clients"][0]["client"], found["clients"][0]["servers"]) == ([1, 2, 3], "ip:127.0.0.2", [2, 3]), found
 
-    for words, code, error in [(["127.0.0.2", "--requests", "9"], 1, "-server 127.0.0.1:2181 setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
-                               (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "check the credentials"),
-                               (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"), (["bob", "--requests", "9"], 2, "not the name of a client"),
-                               (["127.0.0.2", "--requests", "0"], 2, "not a rate"), (["127.0.0.2"], 2, "--requests"),
-                               (["127.0.0.2", "--remove", *SUPER], 2, "has no limit")]:
+    for words, code, error in [
+        (["127.0.0.2", "--requests", "9"], 1, "-server 127.0.0.1:2181 setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
+        (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "check the credentials"),
+        (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"),
+        (["bob", "--requests", "9"], 2, "not the name of a client"),
+        (["127.0.0.2", "--requests", "0"], 2, "not a rate"),
+        (["127.0.0.2"], 2, "--requests"),
+        (["127.0.0.2", "--remove", *SUPER], 2, "has no limit"),
+    ]:
         assert error in run("limit", words[0], first, *words[1:], code=code), words
-    for body in [{"client": "ip:127.0.0.9", "requests": 5}, {"client": "ip:127.0.0.2"}, {"client": "ip:127.0.0.2", "request": 5},
-                 {"client": "ip:127.0.0.2", "requests": -1}, {"client": "ip:127.0.0.2", "remove": True}, []]:
-        assert command(members[1], "limit", "POST", body=json.dumps(body), headers={"Authorization": "digest super:secret"}).status == 400, body
+    for body in [
+        {"client": "ip:127.0.0.9", "requests": 5},
+        {"client": "ip:127.0.0.2"},
+        {"client": "ip:127.0.0.2", "request": 5},
+        {"client": "ip:127.0.0.2", "requests": -1},
+        {"client": "ip:127.0.0.2", "remove": True},
+        [],
+    ]:
+        assert (
+            command(members[1], "limit", "POST", body=json.dumps(body), headers={"Authorization": "digest super:secret"}).status == 400
+        ), body
     assert [limits(member) for member in members] == [[]] * 3
 
     assert zoo_server("shell", "-server", members[0].address, "setAcl", "/", "world:anyone:cdrwa,ip:127.0.0.1:cdrwa").returncode == 0
@@ -145,7 +173,9 @@ def test_a_limit_on_all_members(new_ensemble):
 
 
 def test_a_removed_limit_frees_the_backlog(start_admin):
-    server = start_admin(KEYS | {"zoo.limit.1": "127.0.0.2 requests=1", "zoo.limit.b": "x509:CN=a b bytes=5k", "admin.commandURL": "/other"})
+    server = start_admin(
+        KEYS | {"zoo.limit.1": "127.0.0.2 requests=1", "zoo.limit.b": "x509:CN=a b bytes=5k", "admin.commandURL": "/other"}
+    )
     assert limits(server) == [("ip:127.0.0.2", 1, None), ("x509:CN=a b", None, 5000)]
     slow = connect(server, "127.0.0.2")
     slow.send(b"".join(slow.encode(Op.SET_DATA, set_data_body("/", b"", -1)) for _ in range(5000)))
@@ -154,8 +184,17 @@ def test_a_removed_limit_frees_the_backlog(start_admin):
     assert {slow.take().err for _ in range(4998)} == {OK}
 
 
-@pytest.mark.parametrize("setting", ["zoo.limit.1=bob requests=5", "zoo.limit.1=sasl:bob", "zoo.limit.1=sasl:bob request=5 bytes=5",
-                                     "zoo.limit.1=::1 bytes=5MiB", "zoo.fairShare=-1", "zoo.clientMaxBuffer=1M"])
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "zoo.limit.1=bob requests=5",
+        "zoo.limit.1=sasl:bob",
+        "zoo.limit.1=sasl:bob request=5 bytes=5",
+        "zoo.limit.1=::1 bytes=5MiB",
+        "zoo.fairShare=-1",
+        "zoo.clientMaxBuffer=1M",
+    ],
+)
 def test_invalid_settings_are_refused(tmp_path, setting):
     done = zoo_server("run", "--check", "-D", setting, cwd=tmp_path)
     assert done.returncode == 2 and setting.split("=")[0] in done.stderr, done

@@ -48,11 +48,21 @@ def interfaces(member, health):
     trust, reason, remedy, waits_for = (health[key] for key in ("trust", "reason", "remedy", "waits_for"))
     keys = ("state", "wait", "trust", "reason", "remedy", "waits_for")
     addresses = admin_address(member), member.address
-    mntr = [NOT_SERVING, "zk_health_level\t2", f"zk_health_state\t{health['state']}", f"zk_trust_state\t{trust}",
-            f"zk_wait_kind\t{health['wait']}", f"zk_wait_reason\t{reason}", f"zk_wait_remedy\t{remedy}"]
+    mntr = [
+        NOT_SERVING,
+        "zk_health_level\t2",
+        f"zk_health_state\t{health['state']}",
+        f"zk_trust_state\t{trust}",
+        f"zk_wait_kind\t{health['wait']}",
+        f"zk_wait_reason\t{reason}",
+        f"zk_wait_remedy\t{remedy}",
+    ]
     mntr[4:4] = [f"zk_waits_for\t{','.join(map(str, waits_for))}"] * bool(waits_for)
-    metrics = [f'zoo_trust_state{{state="{trust}"', f'zoo_wait_info{{reason="{reason}"',
-               *(f'zoo_waits_for{{server="{voter}"' for voter in waits_for)]
+    metrics = [
+        f'zoo_trust_state{{state="{trust}"',
+        f'zoo_wait_info{{reason="{reason}"',
+        *(f'zoo_waits_for{{server="{voter}"' for voter in waits_for),
+    ]
     scraped = [line for line in fetch(member, "/metrics").body.decode().splitlines() if line.endswith((" 1", " 1.0"))]
     table = zoo_server("status", "--timeout", "30000", addresses[0]).stdout
     console = fetch(member, "/console/api/overview", headers={"X-Zoo-Console": "1"}).json().get("state", {})
@@ -79,6 +89,7 @@ def expect(ensemble, identity, reason, remedy, **fields):
         assert health["live"] and remedy in health["remedy"], health
         seen.append(interfaces(member, health))
         return all(seen[1].values())
+
     ensemble.wait(lambda: f"{member.name} says '{reason}' with {fields}; it last said {seen}", is_shown)
 
 
@@ -107,6 +118,7 @@ def test_a_member_of_another_history_declines_and_then_diverges(ensemble):
 
     def decliner():
         return next((each for each in (1, 3) if "has declined" in ensemble[each].figures().get("zk_wait_reason", "")), None)
+
     expect(ensemble, ensemble.wait("a member declines the other", decliner), "lacks some", "discard", trust="complete")
     ensemble.spawn([2])
     expect(ensemble, 3, "has diverged", "zoo-server discard", state="diverged", trust="diverged")

@@ -71,9 +71,11 @@ def restore(store, server, *arguments, **options):
 @contextlib.contextmanager
 def away(link):
     """Makes every request fail. `link` is a symbolic link to the archive."""
+
     def point(target):
         link.with_suffix(".new").symlink_to(target)
         link.with_suffix(".new").replace(link)
+
     target = link.readlink()
     point("/dev/null")
     yield
@@ -82,9 +84,11 @@ def away(link):
 
 def log_bytes(server):
     """The size of the log segments on the disk, including those that are being purged."""
+
     def size(path):
         try:
             return path.stat().st_blocks * 512
         except FileNotFoundError:
             return 0
+
     return sum(map(size, Path(server.data_folder, "zoo-1").glob("log.0*")))

@@ -23,8 +23,11 @@ FAULTS = ("delay", "500", "503", "unsent", "lost", "cut")
 class S3:
     def __init__(self):
         self.port = free_port()
-        self.process = spawn_child([sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(self.port)],
-                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.process = spawn_child(
+            [sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(self.port)],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         # moto checks the condition of a write and writes in two steps.
         self.lock = threading.Lock()
         wait_for("moto has created the bucket", self._creates_bucket, every=0.2)
@@ -55,19 +58,23 @@ class S3:
 class Proxy(http.server.ThreadingHTTPServer):
     """Forwards requests. The test may change the fields below at any time."""
 
-    fault_rate = 0.0            # the share of requests that get one of FAULTS
-    is_away = False             # requests get no response until this changes
+    fault_rate = 0.0  # the share of requests that get one of FAULTS
+    is_away = False  # requests get no response until this changes
     drops_conditions = False
-    gate = None                 # is called with the path before each write
+    gate = None  # is called with the path before each write
 
     def __init__(self, s3, seed=0, tls=False):
         super().__init__(("127.0.0.1", 0), Handler)
         self.s3, self.chance = s3, random.Random(seed)
-        self.seen = collections.Counter()       # faults by name, "log" for new log objects, and (method, KMS key)
+        self.seen = collections.Counter()  # faults by name, "log" for new log objects, and (method, KMS key)
         self.changed = threading.Condition()
         self.environment = {
-            "AWS_ENDPOINT_URL": f"http{'s' * tls}://127.0.0.1:{self.server_port}", "AWS_ALLOW_HTTP": str(not tls).lower(),
-            "AWS_REGION": "us-east-1", "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "hidden-secret"}
+            "AWS_ENDPOINT_URL": f"http{'s' * tls}://127.0.0.1:{self.server_port}",
+            "AWS_ALLOW_HTTP": str(not tls).lower(),
+            "AWS_REGION": "us-east-1",
+            "AWS_ACCESS_KEY_ID": "test",
+            "AWS_SECRET_ACCESS_KEY": "hidden-secret",
+        }
         if tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(store("server.pem"))
@@ -109,8 +116,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if fault in ("500", "503"):
             return self.respond(int(fault), [], b"<Error><Code>SlowDown</Code></Error>")
         if fault != "unsent":
-            headers = {name: value for name, value in self.headers.items()
-                       if not (proxy.drops_conditions and name.lower() == "if-none-match")}
+            headers = {
+                name: value for name, value in self.headers.items() if not (proxy.drops_conditions and name.lower() == "if-none-match")
+            }
             status, headers, body = proxy.s3.send(self.command, self.path, body, headers)
             proxy.seen[self.command, self.headers.get("x-amz-server-side-encryption-aws-kms-key-id")] += 1
             proxy.seen["log"] += (self.command, status) == ("PUT", 200) and "/log/" in self.path

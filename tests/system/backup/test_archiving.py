@@ -129,10 +129,12 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
 
     def write_until(what, condition, data):
         zxid = 0
+
         def is_met():
             nonlocal zxid
             zxid = client.set("/large", data).stat["mzxid"]
             return condition()
+
         wait_for(what, is_met)
         return zxid
 

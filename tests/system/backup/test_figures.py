@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.backup.helpers import archiving, backup, figure, log_bytes, spans, wait_archived
+from tests.system.backup.helpers import backup, figure, log_bytes, spans, wait_archived
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import zoo_binary
@@ -33,8 +33,18 @@ def scaled(number):
 def bench(server, *words, seconds):
     """Runs a load without any error, and returns its figures."""
     result = Path(server.folder, "bench.json")
-    done = zoo_server("bench", *map(str, words), "--hosts", server.address, "--duration", f"{seconds}s", "--quiet",
-                      "--json", result, timeout=seconds + 600)
+    done = zoo_server(
+        "bench",
+        *map(str, words),
+        "--hosts",
+        server.address,
+        "--duration",
+        f"{seconds}s",
+        "--quiet",
+        "--json",
+        result,
+        timeout=seconds + 600,
+    )
     assert done.returncode == 0, done
     return json.loads(result.read_text())
 
@@ -91,8 +101,10 @@ def test_a_restore_costs_little_more_than_a_start(start_server, new_server, tmp_
         restores.append((time.monotonic() - begin, usage.ru_maxrss / 1024))
         copy.close()
     (start_s, start_mb), (restore_s, restore_mb) = (map(statistics.median, zip(*runs)) for runs in (starts, restores))
-    print(f"\nFIGURE {count} znodes and {replayed} transactions: the restore takes {restore_s:.2f} s and {restore_mb:.0f} MiB, "
-          f"{restore_s / start_s:.2f} and {restore_mb / start_mb:.2f} times a start (at most 3 and 1.5)")
+    print(
+        f"\nFIGURE {count} znodes and {replayed} transactions: the restore takes {restore_s:.2f} s and {restore_mb:.0f} MiB, "
+        f"{restore_s / start_s:.2f} and {restore_mb / start_mb:.2f} times a start (at most 3 and 1.5)"
+    )
     assert restore_s <= 3 * start_s and restore_mb <= 1.5 * start_mb
 
 
@@ -112,6 +124,7 @@ def test_clients_do_not_notice_that_the_store_is_away(start_server, new_proxy, s
         def measure():
             while not done.wait(0.2):
                 sizes.append(log_bytes(server))
+
         watcher = threading.Thread(target=measure)
         watcher.start()
         try:
@@ -123,8 +136,10 @@ def test_clients_do_not_notice_that_the_store_is_away(start_server, new_proxy, s
         if not is_away:
             server.close()
     extra = log_max[True] - log_max[False]
-    print(f"\nFIGURE store away for {seconds} s: 0 client errors, {extra // MIB} MiB more log (at most {(hold + 2 * segment) // MIB}), "
-          f"p99 {p99[True] / p99[False]:.2f} times (at most 1.05)")
+    print(
+        f"\nFIGURE store away for {seconds} s: 0 client errors, {extra // MIB} MiB more log (at most {(hold + 2 * segment) // MIB}), "
+        f"p99 {p99[True] / p99[False]:.2f} times (at most 1.05)"
+    )
     proxy.come_back()
     wait_archived(server, Client(server).set("/", b"").stat["mzxid"], seconds_max=600)
     assert SCALE < 1 or len(spans(s3_store, environment=proxy.environment)) == 2, "the load has exceeded the hold"

@@ -18,10 +18,12 @@ from tests.system.lib.wait import wait_for
 
 def add_snapshots(server, store, count):
     """Each `backup create` adds one, as a day would. The server needs a low `snapCount`."""
+
     def has_enough():
         write(server, 12)
         backup("create", server.config_file, "--to", store)
         return len(timelines(store)[-1]["snapshots"]) >= count
+
     wait_for(f"the archive has {count} snapshots", has_enough)
 
 

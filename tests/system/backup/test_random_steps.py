@@ -29,10 +29,10 @@ class Site:
     def __init__(self, ensemble, trial, disk, store, clocks, chance):
         self.ensemble, self.trial, self.disk, self.store, self.clocks, self.chance = ensemble, trial, disk, store, clocks, chance
         self.fault, self.stack = None, contextlib.ExitStack()
-        self.states = {}        # by zxid: the value of /data, the queue's items, and the highest number given out
-        self.targets = set()    # the zxids of transactions after which the queue exists
+        self.states = {}  # by zxid: the value of /data, the queue's items, and the highest number given out
+        self.targets = set()  # the zxids of transactions after which the queue exists
         self.value, self.items, self.highest = b"", frozenset(), -1
-        self.contenders = {}    # the ticket of each session that has asked for the lock, by its znode
+        self.contenders = {}  # the ticket of each session that has asked for the lock, by its znode
         with self.client() as client:
             for path in "/data", "/queue", "/lock":
                 client.create(path)
@@ -64,7 +64,7 @@ class Site:
                 assert int(path[-10:]) > self.highest, f"the number of {path} was given out before"
                 self.items, self.highest = self.items | {path}, int(path[-10:])
                 self.note(client)
-            for path in sorted(self.items)[:self.chance.randint(0, 8)]:
+            for path in sorted(self.items)[: self.chance.randint(0, 8)]:
                 assert client.delete(path) == OK
                 self.items -= {path}
                 self.note(client)
@@ -148,10 +148,13 @@ class Site:
         def is_settled():
             reports = self.reports()
             is_complete = all(zxid >= last for _, zxid in reports)
-            settled = {None: is_complete and not any(warns for warns, _ in reports),
-                       "full": is_complete or any(warns for warns, _ in reports) and all(zxid >= 0 for _, zxid in reports),
-                       "away": reports == [(True, -1)] * len(reports)}
+            settled = {
+                None: is_complete and not any(warns for warns, _ in reports),
+                "full": is_complete or any(warns for warns, _ in reports) and all(zxid >= 0 for _, zxid in reports),
+                "away": reports == [(True, -1)] * len(reports),
+            }
             return settled[self.fault] and reports
+
         promised = max(zxid for _, zxid in wait_for(f"the health reports fit a store that is {self.fault or 'well'}", is_settled))
         is_whole = zoo_server("backup", "verify", str(self.store)).returncode == 0
         shutil.rmtree(self.trial.data_folder, ignore_errors=True)
@@ -159,8 +162,11 @@ class Site:
         assert is_whole == (promised >= 0), backup("verify", self.store, code=int(not is_whole))
         if is_whole:
             zxid = int(re.search(r"as of (0x\w+)", printed)[1], 16)
-            tree = {item["path"]: base64.b64decode(item["data"] or "") for item in dump("snapshot", self.trial.data_folder, "--data")
-                    if item["item"] == "znode"}
+            tree = {
+                item["path"]: base64.b64decode(item["data"] or "")
+                for item in dump("snapshot", self.trial.data_folder, "--data")
+                if item["item"] == "znode"
+            }
             found = tree["/data"], {path for path in tree if path.startswith("/queue/")}
             assert zxid >= promised and found == self.state_at(zxid)[:2]
 

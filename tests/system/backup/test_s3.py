@@ -23,6 +23,7 @@ def test_a_faulty_store_gets_a_whole_archive(new_proxy, s3_store, start_server, 
         nonlocal last
         wait_archived(server, last := write(server, 15))
         return all(proxy.seen[fault] for fault in FAULTS) and proxy.seen["log"] >= 4
+
     wait_for("every fault has occurred", has_met_every_fault, seconds_max=300)
     server.stop()
     # A command gives up if one request fails six times in a row.
@@ -98,6 +99,7 @@ def test_create_outlasts_the_purges_of_a_busy_server(new_proxy, s3_store, start_
             client.create("/large")
             wait_for("the files are purged", lambda: client.set("/large", bytes(1_000_000)) and not any(map(Path.exists, files)))
         proxy.gate = None
+
     proxy.gate = wait_for_purge
     backup("create", server.config_file, "--to", s3_store, environment=proxy.environment)
     assert proxy.gate is None and spans(s3_store, environment=proxy.environment)[0][1] == last

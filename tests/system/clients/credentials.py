@@ -10,8 +10,10 @@ CLIENT_SUBJECT = "CN=caf\u00e9 \\#1,1.2.840.113549.1.9.1=#16056140622e63,OU=keep
 def sasl_keys(folder, jaas=JAAS):
     """The zoo.cfg keys for SASL. Writes the JAAS file into `folder`."""
     (folder / "jaas.conf").write_text(jaas)
-    return {"java.security.auth.login.config": folder / "jaas.conf",
-            "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
+    return {
+        "java.security.auth.login.config": folder / "jaas.conf",
+        "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+    }
 
 
 def digest_md5(challenge, user, password, authzid=None, uri=b"zookeeper/zk-sasl-md5"):
@@ -28,5 +30,7 @@ def digest_md5(challenge, user, password, authzid=None, uri=b"zookeeper/zk-sasl-
     a2 = b"AUTHENTICATE:" + uri
     response = h(b":".join([h(a1).hex().encode(), nonce, count, cnonce, b"auth", h(a2).hex().encode()])).hex()
     extra = f',authzid="{authzid}"' if authzid is not None else ""
-    return (f'charset=utf-8,username="{user}",realm="{realm.decode()}",nonce="{nonce.decode()}",nc={count.decode()},'
-            f'cnonce="{cnonce.decode()}",digest-uri="{uri.decode()}",maxbuf=65536,response={response},qop=auth{extra}').encode()
+    return (
+        f'charset=utf-8,username="{user}",realm="{realm.decode()}",nonce="{nonce.decode()}",nc={count.decode()},'
+        f'cnonce="{cnonce.decode()}",digest-uri="{uri.decode()}",maxbuf=65536,response={response},qop=auth{extra}'
+    ).encode()

@@ -74,9 +74,17 @@ def test_reload_follows_a_secret_and_survives_a_broken_file(start_server, tmp_pa
     (broken / "member.pem").write_text((broken / "member.pem").read_text()[:100])
     as_old, as_new = (context(each / "ca.pem", each / "member.pem") for each in (old, new))
     secret = Secret(tmp_path / "secret", old)
-    server = start_server({"secureClientPort": free_port(), "client.certReload": "true", "sslQuorumReloadCertFiles": "true",
-                           **admin_keys(), "admin.portUnification": "true",
-                           **stores("ssl", secret.folder), **stores("ssl.quorum", secret.folder)})
+    server = start_server(
+        {
+            "secureClientPort": free_port(),
+            "client.certReload": "true",
+            "sslQuorumReloadCertFiles": "true",
+            **admin_keys(),
+            "admin.portUnification": "true",
+            **stores("ssl", secret.folder),
+            **stores("ssl.quorum", secret.folder),
+        }
+    )
     session = Client(server, tls=as_old, timeout_ms=40_000)
     assert days_left(server) == {"client": 10, "admin": 10}
 
@@ -94,8 +102,15 @@ def test_all_certificates_are_rotated_under_load(new_ensemble, tmp_path):
     old, new = certs(tmp_path, "old"), certs(tmp_path, "new")
     live, both = shutil.copytree(old, tmp_path / "live"), tmp_path / "both.pem"
     both.write_text((old / "ca.pem").read_text() + (new / "ca.pem").read_text())
-    ensemble = new_ensemble(config={"sslQuorum": "true", "sslQuorumReloadCertFiles": "true", "client.certReload": "true",
-                                    **stores("ssl", live), **stores("ssl.quorum", live)})
+    ensemble = new_ensemble(
+        config={
+            "sslQuorum": "true",
+            "sslQuorumReloadCertFiles": "true",
+            "client.certReload": "true",
+            **stores("ssl", live),
+            **stores("ssl.quorum", live),
+        }
+    )
     members = list(ensemble.members.values())
     ports = {member: free_port() for member in members}
     for member in members:
@@ -127,8 +142,9 @@ def test_all_certificates_are_rotated_under_load(new_ensemble, tmp_path):
     ensemble.kill(term[0])
     ensemble.start([term[0]])
     for member, client in zip(members, clients):
-        resumed = Client(member, ports[member], tls=context(new / "ca.pem", new / "member.pem"), session=client.session,
-                         password=client.password)
+        resumed = Client(
+            member, ports[member], tls=context(new / "ca.pem", new / "member.pem"), session=client.session, password=client.password
+        )
         assert resumed.get(f"/{client.session}")[0] == OK
         with pytest.raises(Gone):
             Client(member, ports[member], tls=context(both, old / "member.pem"))
@@ -140,9 +156,18 @@ def test_client_host_names(start_server, tmp_path):
     # A single name would keep the further names of the host's earlier certificate.
     run(zoo_binary(), "certs", *(f"{host},{host}" for host in hosts), "--out", "ca", cwd=tmp_path)
     for reverse, expected in (("false", [True, False, False]), ("true", [True, True, False])):
-        server = start_server({"secureClientPort": free_port(), "ssl.clientHostnameVerification": "true",
-                               "ssl.allowReverseDnsLookup": reverse, **stores("ssl", own), **stores("ssl.quorum", own),
-                               **admin_keys(), "admin.portUnification": "true", "admin.needClientAuth": "true"})
+        server = start_server(
+            {
+                "secureClientPort": free_port(),
+                "ssl.clientHostnameVerification": "true",
+                "ssl.allowReverseDnsLookup": reverse,
+                **stores("ssl", own),
+                **stores("ssl.quorum", own),
+                **admin_keys(),
+                "admin.portUnification": "true",
+                "admin.needClientAuth": "true",
+            }
+        )
         clients = [context(own / "ca.pem", tmp_path / "ca" / host / "member.pem") for host in hosts]
         assert [is_served(server, tls) for tls in clients] == expected
         # The admin port grants an identity to the same certificates. That identity is no super user, hence 403.
@@ -156,9 +181,34 @@ def test_client_host_names(start_server, tmp_path):
 def issue(ca, name, serial, url):
     """The certificate has the CA flag if its serial number is odd. That is the default of `openssl req -x509`."""
     point = ["-addext", f"crlDistributionPoints=URI:{url}"] if url else []
-    run("openssl", "req", "-x509", "-CA", "ca.pem", "-CAkey", "ca.key", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-        "-nodes", "-subj", f"/CN={name}", "-set_serial", str(serial), "-addext", f"basicConstraints=CA:{'TRUE' if serial % 2 else 'FALSE'}", *point,
-        "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key", "-out", "crt", cwd=ca)
+    run(
+        "openssl",
+        "req",
+        "-x509",
+        "-CA",
+        "ca.pem",
+        "-CAkey",
+        "ca.key",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-subj",
+        f"/CN={name}",
+        "-set_serial",
+        str(serial),
+        "-addext",
+        f"basicConstraints=CA:{'TRUE' if serial % 2 else 'FALSE'}",
+        *point,
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        "key",
+        "-out",
+        "crt",
+        cwd=ca,
+    )
     (ca / f"{name}.pem").write_text((ca / "key").read_text() + (ca / "crt").read_text())
     return context(ca / "ca.pem", ca / f"{name}.pem")
 
@@ -167,8 +217,23 @@ def revoke(ca, *serials, options=()):
     """Publishes a list of version 1."""
     (ca / "index").write_text("".join(f"R\t491231000000Z\t200101000000Z\t{each:02X}\tunknown\t/CN={each}\n" for each in serials))
     (ca / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\n")
-    run("openssl", "ca", "-config", "ca.cnf", "-gencrl", "-crldays", "1", "-cert", "ca.pem", "-keyfile", "ca.key", "-out", "new",
-        *options, cwd=ca)
+    run(
+        "openssl",
+        "ca",
+        "-config",
+        "ca.cnf",
+        "-gencrl",
+        "-crldays",
+        "1",
+        "-cert",
+        "ca.pem",
+        "-keyfile",
+        "ca.key",
+        "-out",
+        "new",
+        *options,
+        cwd=ca,
+    )
     (ca / "new").rename(ca / "list")
 
 
@@ -223,8 +288,14 @@ def test_forged_and_older_lists_are_ignored_across_a_reload(start_server, tmp_pa
 def test_a_revoked_member_cannot_join(new_ensemble, tmp_path, client_auth):
     """With `none`, only the dialers check certificates. The revoked member has the lowest id, so it must be dialed."""
     ca = certs(tmp_path, "ca").parent
-    ensemble = new_ensemble(config={"sslQuorum": "true", "ssl.quorum.crl": "true", "ssl.quorum.clientAuth": client_auth,
-                                    "ssl.quorum.trustStore.location": ca / "ca.pem"})
+    ensemble = new_ensemble(
+        config={
+            "sslQuorum": "true",
+            "ssl.quorum.crl": "true",
+            "ssl.quorum.clientAuth": client_auth,
+            "ssl.quorum.trustStore.location": ca / "ca.pem",
+        }
+    )
     for identity, member in ensemble.members.items():
         issue(ca, f"member{identity}", identity, f"file:{ca}/list")
         member.keys["ssl.quorum.keyStore.location"] = ca / f"member{identity}.pem"
@@ -240,8 +311,13 @@ def test_a_revoked_member_cannot_join(new_ensemble, tmp_path, client_auth):
 def test_check_reports_what_is_unprotected(tmp_path):
     own = certs(tmp_path, "ca")
     (tmp_path / "myid").write_text("1")
-    base = {"dataDir": tmp_path, "initLimit": 10, "syncLimit": 5, "quorumListenOnAllIPs": "true",
-            **{f"server.{number}": f"localhost:288{number}:388{number}" for number in (1, 2, 3)}}
+    base = {
+        "dataDir": tmp_path,
+        "initLimit": 10,
+        "syncLimit": 5,
+        "quorumListenOnAllIPs": "true",
+        **{f"server.{number}": f"localhost:288{number}:388{number}" for number in (1, 2, 3)},
+    }
 
     def risks(keys):
         (tmp_path / "zoo.cfg").write_text("".join(f"{key}={value}\n" for key, value in (base | keys).items()))
@@ -249,10 +325,23 @@ def test_check_reports_what_is_unprotected(tmp_path):
 
     between_servers = ["anybody can pose as a member", "servers may talk in plaintext"]
     assert risks({"clientPort": 2181, "skipACL": "yes"}) == [
-        *between_servers, "clients may talk in plaintext", "clients need no login", "ACLs are not checked", "anybody can read the admin port",
-        "the admin port shows znode data to anybody, as far as ACLs allow", "a client that can change the ACL of / can run admin commands"]
-    secure = {"secureClientPort": 2281, "sslQuorum": "true", "admin.forceHttps": "true", "admin.needClientAuth": "true",
-              **stores("ssl", clients := certs(tmp_path, "clients")), **stores("admin.ssl", clients), **stores("ssl.quorum", own)}
+        *between_servers,
+        "clients may talk in plaintext",
+        "clients need no login",
+        "ACLs are not checked",
+        "anybody can read the admin port",
+        "the admin port shows znode data to anybody, as far as ACLs allow",
+        "a client that can change the ACL of / can run admin commands",
+    ]
+    secure = {
+        "secureClientPort": 2281,
+        "sslQuorum": "true",
+        "admin.forceHttps": "true",
+        "admin.needClientAuth": "true",
+        **stores("ssl", clients := certs(tmp_path, "clients")),
+        **stores("admin.ssl", clients),
+        **stores("ssl.quorum", own),
+    }
     assert risks(secure) == []
     assert risks(secure | {"portUnification": "true"}) == between_servers
     assert risks(secure | {"ssl.quorum.clientAuth": "want", "ssl.clientAuth": "want"}) == [between_servers[0], "clients need no login"]

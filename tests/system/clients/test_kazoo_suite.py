@@ -79,9 +79,15 @@ def run(folder, servers, arguments):
     deaths = folder / "deaths.txt"
     # With CI, the suite adds delays.
     environment = {key: value for key, value in os.environ.items() if key != "CI" and not key.startswith("PYTEST_")} | {
-        "ZOO_SERVER": zoo_binary(), "ZOOKEEPER_CLASSPATH": NETTY_CLASS_PATH, "ZOOKEEPER_VERSION": "3.8.0",
-        "ZOOKEEPER_CLUSTER_SIZE": str(servers), "ZOOKEEPER_PORT_OFFSET": str(port_offset(servers)), "TMPDIR": str(folder),
-        "PYTHONDONTWRITEBYTECODE": "1", "JAVA_TOOL_OPTIONS": "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"}
+        "ZOO_SERVER": zoo_binary(),
+        "ZOOKEEPER_CLASSPATH": NETTY_CLASS_PATH,
+        "ZOOKEEPER_VERSION": "3.8.0",
+        "ZOOKEEPER_CLUSTER_SIZE": str(servers),
+        "ZOOKEEPER_PORT_OFFSET": str(port_offset(servers)),
+        "TMPDIR": str(folder),
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "JAVA_TOOL_OPTIONS": "-Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1",
+    }
     if not IS_RECORDING:
         (folder / "java").write_text(SHIM)
         (folder / "java").chmod(0o755)
@@ -89,8 +95,23 @@ def run(folder, servers, arguments):
         environment |= {"PYTEST_PLUGINS": "tests.system.clients.kazoo_deaths", "ZOO_KAZOO_DEATHS": str(deaths)}
     report = folder / "report.xml"
     report.unlink(missing_ok=True)
-    command = [sys.executable, "-W", "ignore", "-m", "pytest", "-p", "no:cacheprovider", "-o", "log_cli=false", "--color=no",
-               "--tb=short", "--show-capture=no", "--timeout=60", f"--junitxml={report}", *arguments]
+    command = [
+        sys.executable,
+        "-W",
+        "ignore",
+        "-m",
+        "pytest",
+        "-p",
+        "no:cacheprovider",
+        "-o",
+        "log_cli=false",
+        "--color=no",
+        "--tb=short",
+        "--show-capture=no",
+        "--timeout=60",
+        f"--junitxml={report}",
+        *arguments,
+    ]
     process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, cwd=SUITE, start_new_session=True)
     try:
         process.wait()
@@ -125,9 +146,14 @@ def test_kazoo_baseline_has_all_files():
     assert set(map(file_of, baseline(1))) == set(map(file_of, baseline(3))) == present
 
 
-@pytest.mark.parametrize("servers, file", [
-    pytest.param(servers, file, id=f"{name}-{file.removeprefix('test_')}", marks=() if (servers, file) in DEFAULT else pytest.mark.full)
-    for servers, name in ((1, "standalone"), (3, "cluster")) for file in sorted(set(map(file_of, passing(servers))))])
+@pytest.mark.parametrize(
+    "servers, file",
+    [
+        pytest.param(servers, file, id=f"{name}-{file.removeprefix('test_')}", marks=() if (servers, file) in DEFAULT else pytest.mark.full)
+        for servers, name in ((1, "standalone"), (3, "cluster"))
+        for file in sorted(set(map(file_of, passing(servers))))
+    ],
+)
 def test_kazoo_suite(tmp_path, servers, file, note_repeat):
     target = f"kazoo/tests/{file}.py"
     if IS_RECORDING:

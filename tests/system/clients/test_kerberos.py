@@ -36,24 +36,35 @@ def kdc(tmp_path_factory):
 @pytest.fixture
 def kerberized(kdc, start_server, tmp_path):
     """Starts a server that gets its files from JVM flags, one of them through a property in the JAAS file."""
+
     def start(config=(), kind="zoo"):
         keys = sasl_keys(tmp_path, kdc.section("Server", SERVICE).replace(str(kdc.folder), "${key.tabs}"))
-        flags = [f"-Djava.security.auth.login.config={keys.pop('java.security.auth.login.config')}",
-                 f"-Djava.security.krb5.conf={kdc.config}", f"-Dkey.tabs={kdc.folder}"]
-        return start_server(keys | dict(config), kind, jvm_flags=[*JVM_FLAGS, *flags],
-                            environment={"SERVER_JVMFLAGS": " ".join(flags), "KRB5RCACHEDIR": str(tmp_path)})
+        flags = [
+            f"-Djava.security.auth.login.config={keys.pop('java.security.auth.login.config')}",
+            f"-Djava.security.krb5.conf={kdc.config}",
+            f"-Dkey.tabs={kdc.folder}",
+        ]
+        return start_server(
+            keys | dict(config),
+            kind,
+            jvm_flags=[*JVM_FLAGS, *flags],
+            environment={"SERVER_JVMFLAGS": " ".join(flags), "KRB5RCACHEDIR": str(tmp_path)},
+        )
+
     return start
 
 
 @pytest.fixture
 def log_in(kdc, monkeypatch):
     """Returns the response to `whoAmI` after a login, or None if it fails. The sent tokens are added to `tokens`."""
+
     def log_in(server, principal, authzid="", service="zookeeper@localhost", tokens=None):
         for name, value in kdc.kinit(principal).items():
             monkeypatch.setenv(name, value)
         client, tokens = Client(server), [] if tokens is None else tokens
         if gssapi_exchange(lambda token: tokens.append(token) or ask(client, token), service, authzid):
             return identities(client)
+
     return log_in
 
 
@@ -71,8 +82,9 @@ def identities(client):
 
 
 def run(command, environment=(), **options):
-    return subprocess.run(command, env=os.environ | dict(environment), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, timeout=60, **options).stdout
+    return subprocess.run(
+        command, env=os.environ | dict(environment), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, **options
+    ).stdout
 
 
 @pytest.mark.kdc
@@ -92,10 +104,22 @@ def test_kazoo_and_the_shell_log_in_with_a_ticket(kdc, kerberized):
 def test_the_java_client_logs_in_with_a_keytab(kdc, kerberized, tmp_path):
     server = kerberized(REMOVE_BOTH | {"sessionRequireClientSASLAuth": "true"})
     (tmp_path / "client.conf").write_text(kdc.section("Client", "hbase/node1"))
-    said = run(["java", *JVM_FLAGS, f"-Djava.security.auth.login.config={tmp_path}/client.conf",
-                f"-Djava.security.krb5.conf={kdc.config}", f"-Dzookeeper.server.principal={SERVICE}", "-cp", APACHE_CLASS_PATH,
-                "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"localhost:{server.port}"],
-               input="whoami\ncreate /java x sasl:hbase:cdrwa\nquit\n")
+    said = run(
+        [
+            "java",
+            *JVM_FLAGS,
+            f"-Djava.security.auth.login.config={tmp_path}/client.conf",
+            f"-Djava.security.krb5.conf={kdc.config}",
+            f"-Dzookeeper.server.principal={SERVICE}",
+            "-cp",
+            APACHE_CLASS_PATH,
+            "org.apache.zookeeper.ZooKeeperMain",
+            "-waitforconnection",
+            "-server",
+            f"localhost:{server.port}",
+        ],
+        input="whoami\ncreate /java x sasl:hbase:cdrwa\nquit\n",
+    )
     assert "sasl: hbase\n" in said and "Created /java" in said, said[-3000:]
 
 
@@ -118,10 +142,16 @@ def test_cve_2026_100252_authzid_never_selects_the_identity(kerberized, log_in):
 @pytest.mark.kdc
 @pytest.mark.apache
 @pytest.mark.full
-@pytest.mark.parametrize("config", [
-    {}, REMOVE_BOTH, {"kerberos.removeHostFromPrincipal": "TRUE", "kerberos.removeRealmFromPrincipal": "true"},
-    REMOVE_BOTH | {"security.auth_to_local": "RULE:[2:$1@$0](hb.*)s/(.*)@.*/$1_x/"},
-    {"security.auth_to_local": "RULE:[2:$1/$2] RULE:[1:$1$1]s/[ai]/_/g DEFAULT"}])
+@pytest.mark.parametrize(
+    "config",
+    [
+        {},
+        REMOVE_BOTH,
+        {"kerberos.removeHostFromPrincipal": "TRUE", "kerberos.removeRealmFromPrincipal": "true"},
+        REMOVE_BOTH | {"security.auth_to_local": "RULE:[2:$1@$0](hb.*)s/(.*)@.*/$1_x/"},
+        {"security.auth_to_local": "RULE:[2:$1/$2] RULE:[1:$1$1]s/[ai]/_/g DEFAULT"},
+    ],
+)
 def test_the_ids_are_those_of_apache(kerberized, log_in, config):
     ours, theirs = kerberized(config), kerberized(config, "apache")
     for principal in ("alice", "hbase/node1"):
@@ -142,6 +172,7 @@ def test_ids_that_depend_on_the_default_realm_need_the_library(new_server, tmp_p
 
     def start(config):
         return new_server(keys | config, environment={"LD_LIBRARY_PATH": str(tmp_path)})
+
     code, output = start(REMOVE_BOTH).fails_to_start()
     assert code == 2 and "bob@A depends on the default realm" in output and "libgssapi-krb5-2" in output, output
     for config, expected in ({}, "bob@A"), (REMOVE_BOTH | {"security.auth_to_local": "RULE:[1:$1] DEFAULT"}, "bob"):

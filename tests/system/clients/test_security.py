@@ -32,14 +32,19 @@ AUTH_XID = -4
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 # The settings of Apache's Java client.
 JAVA_TLS = [
-    "zookeeper.client.secure=true", "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
-    f"zookeeper.ssl.keyStore.location={store('server_keytool.jks')}", f"zookeeper.ssl.keyStore.password={PASSWORD}",
-    f"zookeeper.ssl.trustStore.location={store('trust.jks')}", f"zookeeper.ssl.trustStore.password={PASSWORD}"]
+    "zookeeper.client.secure=true",
+    "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+    f"zookeeper.ssl.keyStore.location={store('server_keytool.jks')}",
+    f"zookeeper.ssl.keyStore.password={PASSWORD}",
+    f"zookeeper.ssl.trustStore.location={store('trust.jks')}",
+    f"zookeeper.ssl.trustStore.password={PASSWORD}",
+]
 QUICK_HANDSHAKE_TIMEOUT = {"nio.sessionlessCnxnTimeout": "2000"}
 only_ours = pytest.mark.parametrize("kind", ["zoo"])
 
 
 # --- servers -------------------------------------------------------------------------------------------
+
 
 @pytest.fixture
 def start(kind, start_server):
@@ -50,6 +55,7 @@ def start(kind, start_server):
         flags = [f"-D{key}={value}" for key, value in config.items() if key.startswith("java.")]
         servers.append(start_server(config, kind if kind == "zoo" else f"apache@{NETTY_CLASS_PATH}", jvm_flags=JVM_FLAGS + flags))
         return servers[-1]
+
     yield start
     assert all(server.alive() for server in servers)
 
@@ -66,6 +72,7 @@ def sasl_server(start, tmp_path):
 
 
 # --- clients -------------------------------------------------------------------------------------------
+
 
 def connect(server, certificate="client.pem", version=None):
     """A session over TLS."""
@@ -113,9 +120,26 @@ def login(client, user, password, **changes):
 def s_client(port, *words):
     """Sends `srvr` with openssl s_client and a certificate. Returns the response and the connection details."""
     done = subprocess.run(
-        ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", store("ca.pem"), "-verify_return_error", "-ign_eof",
-         "-cert", store("client.pem"), "-key", store("client.pem"), *words],
-        input=b"srvr", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE)
+        [
+            "openssl",
+            "s_client",
+            "-connect",
+            f"127.0.0.1:{port}",
+            "-CAfile",
+            store("ca.pem"),
+            "-verify_return_error",
+            "-ign_eof",
+            "-cert",
+            store("client.pem"),
+            "-key",
+            store("client.pem"),
+            *words,
+        ],
+        input=b"srvr",
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=PATIENCE,
+    )
     return done.stdout.decode(errors="replace")
 
 
@@ -137,6 +161,7 @@ def is_closed_soon(sock, seconds=PATIENCE):
 @contextlib.contextmanager
 def kazoo_client(port, **options):
     from kazoo.client import KazooClient
+
     client = KazooClient(f"127.0.0.1:{port}", **options)
     try:
         client.start(PATIENCE)
@@ -147,20 +172,44 @@ def kazoo_client(port, **options):
 
 
 def kazoo_over_tls(server, **options):
-    return kazoo_client(server.secure_port, use_ssl=True, certfile=store("client.pem"), keyfile=store("client.pem"),
-                        ca=store("ca.pem"), verify_certs=False, **options)
+    return kazoo_client(
+        server.secure_port,
+        use_ssl=True,
+        certfile=store("client.pem"),
+        keyfile=store("client.pem"),
+        ca=store("ca.pem"),
+        verify_certs=False,
+        **options,
+    )
 
 
 def zkcli(port, lines, *properties):
     """What zkCli prints for these lines."""
-    command = ["java", *JVM_FLAGS, *(f"-D{each}" for each in properties), "-cp", NETTY_CLASS_PATH,
-               "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"localhost:{port}"]
-    done = subprocess.run(command, input="\n".join([*lines, "quit", ""]), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          timeout=60, text=True, errors="replace")
+    command = [
+        "java",
+        *JVM_FLAGS,
+        *(f"-D{each}" for each in properties),
+        "-cp",
+        NETTY_CLASS_PATH,
+        "org.apache.zookeeper.ZooKeeperMain",
+        "-waitforconnection",
+        "-server",
+        f"localhost:{port}",
+    ]
+    done = subprocess.run(
+        command,
+        input="\n".join([*lines, "quit", ""]),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=60,
+        text=True,
+        errors="replace",
+    )
     return done.stdout
 
 
 # --- TLS -----------------------------------------------------------------------------------------------
+
 
 def test_tls_identities(tls_server):
     """The certificate's subject is the client's identity in ACLs, in whoAmI and as superuser."""
@@ -183,8 +232,9 @@ def test_tls_identities(tls_server):
 
 
 @pytest.mark.openssl
-@pytest.mark.parametrize("keys, trust", [("server_keytool.jks", "trust.p12"), ("server.p12", "trust.jks"),
-                                         ("server_encrypted.pem", "trust.pem")])
+@pytest.mark.parametrize(
+    "keys, trust", [("server_keytool.jks", "trust.p12"), ("server.p12", "trust.jks"), ("server_encrypted.pem", "trust.pem")]
+)
 def test_tls_stores_and_versions(kind, tls_server, keys, trust):
     """Every store type and both TLS versions, checked with openssl's client."""
     # Java 17 cannot decrypt PEM keys from openssl 3, and Debian's server does not support TLS 1.3.
@@ -227,8 +277,16 @@ def test_tls_neighbours(tls_server):
     """Plain text on the TLS port and TLS on the plain port close only those connections."""
     server = tls_server(QUICK_HANDSHAKE_TIMEOUT)
     good = connect(server)
-    for junk in [b"ruok", b"stat", frames.frame(frames.connect_request()), b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\xff\xff" * 9,
-                 b"\x16\x03\x01\x00\x05hello", bytes(5000), b"\x80\x2e\x01\x03\x01"]:
+    for junk in [
+        b"ruok",
+        b"stat",
+        frames.frame(frames.connect_request()),
+        b"GET / HTTP/1.1\r\n\r\n",
+        b"\x16\x03\x01\xff\xff" * 9,
+        b"\x16\x03\x01\x00\x05hello",
+        bytes(5000),
+        b"\x80\x2e\x01\x03\x01",
+    ]:
         with socket.create_connection((server.host, server.secure_port)) as sock:
             sock.sendall(junk)
             assert is_closed_soon(sock), f"{junk[:20]!r} is still connected"
@@ -323,11 +381,19 @@ def test_tls_real_clients(tls_server):
 def put_load(tls_server):
     """Runs a client's load on a server: large pipelined responses, with watch events among them. The session timeout is
     a minute. So no ping rescues a client that waits for bytes that its TLS library has already buffered."""
+
     def run(program, *arguments):
         server = tls_server()
-        done = subprocess.run([*program, f"localhost:{server.secure_port}", *arguments], stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, timeout=60, text=True, errors="replace")
+        done = subprocess.run(
+            [*program, f"localhost:{server.secure_port}", *arguments],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=60,
+            text=True,
+            errors="replace",
+        )
         assert done.returncode == 0 and "answers, 20 events" in done.stdout, done.stdout[-3000:]
+
     return run
 
 
@@ -389,6 +455,7 @@ def test_tls_load_rust(put_load):
 
 def test_tls_shell(kind, tls_server, tmp_path):
     """Our shell and load generator with PEM files and zkCli's properties, and their error for an untrusted server."""
+
     def ours(*words):
         done = zoo_server(*words, stdin=subprocess.DEVNULL)
         return done.returncode, done.stdout, done.stderr
@@ -401,20 +468,38 @@ def test_tls_shell(kind, tls_server, tmp_path):
     said = ours("shell", "-q", "-client-configuration", properties, "-server", address, "get", "/shell")
     assert said == (0, "x" * 100_000 + "\n", ""), (said[0], said[1][:100], said[2])
     for words, complaint in [
-        (["--cacert", store("ca.pem"), "-server", address],
-         "BadCertificate" if kind == "apache" else "the server requires a client certificate"),
+        (
+            ["--cacert", store("ca.pem"), "-server", address],
+            "BadCertificate" if kind == "apache" else "the server requires a client certificate",
+        ),
         (["--cacert", store("untrusted.pem"), "-server", address], "the server's certificate is not trusted"),
         (["-server", address], "or expect TLS on this port"),
         ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
     ]:
         code, _, error = ours("shell", "-q", *words, "ls", "/")
         assert code == 1 and complaint in error, (words, code, error)
-    code, out, error = ours("bench", "mix", "--hosts", address, *pem, "--duration", "500ms", "--warm-up", "0", "--data", "20000",
-                            "--connections", "4", "--quiet", "--server-stages")
+    code, out, error = ours(
+        "bench",
+        "mix",
+        "--hosts",
+        address,
+        *pem,
+        "--duration",
+        "500ms",
+        "--warm-up",
+        "0",
+        "--data",
+        "20000",
+        "--connections",
+        "4",
+        "--quiet",
+        "--server-stages",
+    )
     assert code == 0, (out, error)
 
 
 # --- SASL ----------------------------------------------------------------------------------------------
+
 
 def test_sasl_identities(sasl_server):
     """A client with the right password gets the user's identity, also in ACLs. A user can be superuser."""
@@ -487,10 +572,13 @@ def test_sasl_in_order(sasl_server):
         err, challenge = sasl(client, b"")
         assert err == OK
         requests = [
-            (Op.CREATE, frames.create_body(path, b"", OPEN, 0)), *[(Op.SET_DATA, frames.set_data_body(path, b"x", -1))] * 5,
-            (Op.GET_DATA, frames.path_watch(path, False)), (Op.SASL, frames.buffer(digest_md5(challenge, "jack", "secret"))),
+            (Op.CREATE, frames.create_body(path, b"", OPEN, 0)),
+            *[(Op.SET_DATA, frames.set_data_body(path, b"x", -1))] * 5,
+            (Op.GET_DATA, frames.path_watch(path, False)),
+            (Op.SASL, frames.buffer(digest_md5(challenge, "jack", "secret"))),
             (Op.CREATE, frames.create_body(f"{path}/own", b"", [(ALL, "auth", "")], 0)),
-            (Op.GET_DATA, frames.path_watch(f"{path}/own", False))]
+            (Op.GET_DATA, frames.path_watch(f"{path}/own", False)),
+        ]
         for request in requests:
             client.push(*request)
         assert [client.take().err for _ in requests] == [OK] * len(requests)
@@ -509,6 +597,7 @@ def test_sasl_in_order(sasl_server):
 def test_sasl_real_clients(sasl_server, tmp_path, caplog):
     """kazoo both ways, and zkCli."""
     from kazoo.client import KazooClient
+
     server, jack = sasl_server(), {"mechanism": "DIGEST-MD5", "username": "jack", "password": "secret"}
     for options in ({"sasl_options": jack}, {"auth_data": [("sasl", "jack:secret")]}):
         with kazoo_client(server.port, **options) as client:

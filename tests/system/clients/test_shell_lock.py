@@ -16,8 +16,13 @@ from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 # A command whose children leave its process group, and lose their parent or their environment. It prints a line once all
 # run, and its output ends with them.
-FAMILY = ["timeout", "600", "sh", "-c",
-          "tail -f /dev/null & (setsid tail -f /dev/null &); setsid env -i sh -c \"echo $ZOO_LOCK_PATH; exec tail -f /dev/null\" & wait"]
+FAMILY = [
+    "timeout",
+    "600",
+    "sh",
+    "-c",
+    'tail -f /dev/null & (setsid tail -f /dev/null &); setsid env -i sh -c "echo $ZOO_LOCK_PATH; exec tail -f /dev/null" & wait',
+]
 
 
 @pytest.fixture
@@ -29,10 +34,12 @@ def server(kind, start_server):
 def hold(server, cleanup):
     def start(command, timeout_ms=30_000):
         words = [zoo_binary(), "shell", "-q", "-timeout", str(timeout_ms), "-server", server.address, "lock", "/locks/a", "--", *command]
-        process = cleanup.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                                                         start_new_session=True))
+        process = cleanup.enter_context(
+            subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True)
+        )
         cleanup.callback(process.kill)
         return process, process.stdout.readline().strip()
+
     return start
 
 
@@ -53,7 +60,9 @@ def test_exit_codes(server, hold):
     assert lock(server, "-wait", "0.2", "--", "echo", "ran").returncode == 124
     holder.terminate()
     assert ended(holder) == (143, "")
-    tokens = zoo_server("shell", "-q", "-server", server.address, input="lock /locks/a -wait 0 -- printenv ZOO_LOCK_TOKEN\n" * 2, check=True)
+    tokens = zoo_server(
+        "shell", "-q", "-server", server.address, input="lock /locks/a -wait 0 -- printenv ZOO_LOCK_TOKEN\n" * 2, check=True
+    )
     first, second = map(int, tokens.stdout.split())
     assert first < second
 
@@ -106,14 +115,30 @@ def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup)
     ensemble = new_ensemble([kind] * 3, network="namespaces", config={"tickTime": 2000, "syncLimit": 10})
     leader = ensemble.start()
     others = [identity for identity in ensemble.ids if identity != leader]
-    words = lambda identity, *command: ["shell", "-q", "-timeout", "6000", "-server", ensemble[identity].address, "lock", "/a", "--", *command]
-    holder = cleanup.enter_context(subprocess.Popen([zoo_binary(), *words(leader, "sh", "-c", "trap '' TERM; echo $$; exec tail -f /dev/null")],
-                                                    stdout=subprocess.PIPE, text=True))
+    words = lambda identity, *command: [
+        "shell",
+        "-q",
+        "-timeout",
+        "6000",
+        "-server",
+        ensemble[identity].address,
+        "lock",
+        "/a",
+        "--",
+        *command,
+    ]
+    holder = cleanup.enter_context(
+        subprocess.Popen(
+            [zoo_binary(), *words(leader, "sh", "-c", "trap '' TERM; echo $$; exec tail -f /dev/null")], stdout=subprocess.PIPE, text=True
+        )
+    )
     cleanup.callback(holder.kill)
     first = holder.stdout.readline().strip()
     ensemble.cut([leader], others)
     for identity in others:
-        subprocess.run(ensemble.network.wrap(identity, ["ss", "--kill", "--tcp", "dst", ensemble[leader].host]), check=True, capture_output=True)
+        subprocess.run(
+            ensemble.network.wrap(identity, ["ss", "--kill", "--tcp", "dst", ensemble[leader].host]), check=True, capture_output=True
+        )
     ensemble.wait("a new leader", lambda: "leader" in [ensemble[identity].mode() for identity in others])
     assert zoo_server("shell", "-waitforconnection", *words(others[0], "test", "!", "-e", f"/proc/{first}/cwd")[1:]).returncode == 0
 

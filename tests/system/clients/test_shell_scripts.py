@@ -60,8 +60,13 @@ def test_find_and_du(server):
     script(server, "create -p /t/a/conf.json needle", "create /t/a/x 12", "create -p /t/b/c/deep.json 123")
     with Client(server) as owner:
         assert owner.create("/t/b/e", flags=EPHEMERAL).err == OK
-        for words, paths in [("-name *.json", "/t/a/conf.json /t/b/c/deep.json"), ("-data eed", "/t/a/conf.json"), ("-type e", "/t/b/e"),
-                             ("-depth 1", "/t /t/a /t/b"), ("-name ? -type p -depth 2", "/t /t/a /t/b /t/a/x /t/b/c")]:
+        for words, paths in [
+            ("-name *.json", "/t/a/conf.json /t/b/c/deep.json"),
+            ("-data eed", "/t/a/conf.json"),
+            ("-type e", "/t/b/e"),
+            ("-depth 1", "/t /t/a /t/b"),
+            ("-name ? -type p -depth 2", "/t /t/a /t/b /t/a/x /t/b/c"),
+        ]:
             assert shell(server, "find", "/t", *words.split()).stdout.split() == paths.split(), words
         assert shell(server, "du", "/t").stdout == "3\t4\t/t/b\n8\t3\t/t/a\n11\t8\t/t\n"
         assert shell(server, "du", "/", "-depth", "2").stdout.count("\t/t") == 3
@@ -83,8 +88,12 @@ def test_watch(server, cleanup):
     subtree, one, unread = watch("-R", "-d", "--json", "/w"), watch("/w", "-n", "2"), watch("/w")
     unread.stdout.close()
     event = lambda *keys: [json.loads(line).get(key) for line in [subtree.stdout.readline()] for key in keys]
-    for line, expected in [("create /w 1", ["NodeCreated", "/w", "1"]), ("create /w/x 2", ["NodeCreated", "/w/x", "2"]),
-                           ("set /w/x 3", ["NodeDataChanged", "/w/x", "3"]), ("delete /w/x", ["NodeDeleted", "/w/x", None])]:
+    for line, expected in [
+        ("create /w 1", ["NodeCreated", "/w", "1"]),
+        ("create /w/x 2", ["NodeCreated", "/w/x", "2"]),
+        ("set /w/x 3", ["NodeDataChanged", "/w/x", "3"]),
+        ("delete /w/x", ["NodeDeleted", "/w/x", None]),
+    ]:
         script(server, line)
         assert event("event", "path", "data") == expected
     assert (one.stdout.read(), one.wait(), unread.wait(WAIT_SECONDS_MAX)) == ("NodeCreated /w\nNodeChildrenChanged /w\n", 0, 0)
@@ -100,9 +109,17 @@ def test_watch(server, cleanup):
 def test_a_copy_keeps_data_acls_and_counters(server, start_server, tmp_path):
     other, file, alice = start_server(), tmp_path / "tree.json", ("--auth", "digest:alice:secret")
     client = Client(server)
-    script(server, "create -p /app/null", "create /app/empty ''", "create /app/queue", *["create -s /app/queue/n"] * 3,
-           "delete /app/queue/n0000000000", "create -p /app/fixed/below", "setAcl -R /app/fixed world:anyone:r",
-           f"create /app/secret s {ALICE}:cdrwa,world:anyone:r")
+    script(
+        server,
+        "create -p /app/null",
+        "create /app/empty ''",
+        "create /app/queue",
+        *["create -s /app/queue/n"] * 3,
+        "delete /app/queue/n0000000000",
+        "create -p /app/fixed/below",
+        "setAcl -R /app/fixed world:anyone:r",
+        f"create /app/secret s {ALICE}:cdrwa,world:anyone:r",
+    )
     assert client.create("/app/binary", BINARY).err == client.create("/app/session", flags=EPHEMERAL).err == OK
     assert "hides the digests in the ACL of /app/secret" in shell(server, "savetree", "/app", file, code=1).stderr
     shell(server, *alice, "savetree", "--dry-run", "/app", file)
@@ -141,10 +158,13 @@ def document(*znodes):
 
 def test_a_bad_file_writes_nothing(server):
     acl = lambda scheme, name: [{"scheme": scheme, "id": name, "perms": "r"}]
-    for text, problem in [(document()[:-3], "line 1"), (document({"path": "/z/orphan"}), "parent /z"),
-                          (document({"path": "/z", "acl": acl("ip", "nonsense")}), "Acl is not valid : /top/z"),
-                          (document({"path": "/z", "acl": acl("unknown", "x")}), "Acl is not valid : /top/z"),
-                          (document({"path": "/z", "data": "x" * (1 << 20)}), "jute.maxbuffer")]:
+    for text, problem in [
+        (document()[:-3], "line 1"),
+        (document({"path": "/z/orphan"}), "parent /z"),
+        (document({"path": "/z", "acl": acl("ip", "nonsense")}), "Acl is not valid : /top/z"),
+        (document({"path": "/z", "acl": acl("unknown", "x")}), "Acl is not valid : /top/z"),
+        (document({"path": "/z", "data": "x" * (1 << 20)}), "jute.maxbuffer"),
+    ]:
         assert problem in shell(server, "loadtree", "-", "/top", input=text, code=1).stderr
         assert not Client(server).exists("/top")
     assert "belong to the servers" in shell(server, "loadtree", "-", "/zookeeper/x", input=document(), code=1).stderr

@@ -29,9 +29,19 @@ DATE = r"\w{3} \w{3} \d\d \d\d:\d\d:\d\d UTC \d{4}"
 
 def stat(version=0, cversion=0, acl=0, owner="0x0", length=0, children=0):
     """The block that zkCli prints for a stat."""
-    return [rf"^cZxid = {ZXID}$", rf"^ctime = {DATE}$", rf"^mZxid = {ZXID}$", rf"^mtime = {DATE}$", rf"^pZxid = {ZXID}$",
-            rf"^cversion = {cversion}$", rf"^dataVersion = {version}$", rf"^aclVersion = {acl}$",
-            rf"^ephemeralOwner = {owner}$", rf"^dataLength = {length}$", rf"^numChildren = {children}$"]
+    return [
+        rf"^cZxid = {ZXID}$",
+        rf"^ctime = {DATE}$",
+        rf"^mZxid = {ZXID}$",
+        rf"^mtime = {DATE}$",
+        rf"^pZxid = {ZXID}$",
+        rf"^cversion = {cversion}$",
+        rf"^dataVersion = {version}$",
+        rf"^aclVersion = {acl}$",
+        rf"^ephemeralOwner = {owner}$",
+        rf"^dataLength = {length}$",
+        rf"^numChildren = {children}$",
+    ]
 
 
 def event(kind, path):
@@ -114,8 +124,14 @@ ZKCLI_SCRIPT = [
     ("listquota /a", ["^absolute path is /zookeeper/quota/a/zookeeper_limits$", "^quota for /a does not exist.$"]),
     ("setquota -n 3 /a", ["the count quota you create is less than the existing count:4"]),
     ("setquota -B 1000 /a", []),
-    ("listquota /a", ["^absolute path is ", "^Output quota for /a count=3,bytes=-1=;byteHardLimit=1000;countHardLimit=-1$",
-                      "^Output stat for /a count=4,bytes=6$"]),
+    (
+        "listquota /a",
+        [
+            "^absolute path is ",
+            "^Output quota for /a count=3,bytes=-1=;byteHardLimit=1000;countHardLimit=-1$",
+            "^Output stat for /a count=4,bytes=6$",
+        ],
+    ),
     ("setquota -n 3 /a/new", ["^/a/new has a parent /a which has a quota$"]),
     ("delquota -n /a", []),
     ("listquota /a", ["^Output quota for /a count=-1,bytes=-1=;byteHardLimit=1000;countHardLimit=-1$"]),
@@ -131,7 +147,10 @@ ZKCLI_SCRIPT = [
     ("history", [r"^\d+ - version$", r"^\d+ - history$"]),
     ("redo 1", ["^Node already exists: /a$"]),
     ("redo 9999", ["^Command index out of range$"]),
-    ("nonsense", [r"^\tcreate \[-s\] \[-e\] \[-c\] (\[-i\] \[-p\] )?\[-t ttl\] path \[data(\|-f file)?\] \[acl\]$", r"Command not found nonsense$"]),
+    (
+        "nonsense",
+        [r"^\tcreate \[-s\] \[-e\] \[-c\] (\[-i\] \[-p\] )?\[-t ttl\] path \[data(\|-f file)?\] \[acl\]$", r"Command not found nonsense$"],
+    ),
     ("deleteall /a", []),
     ("get /a", ["^Node does not exist: /a$"]),
     ("deleteall /box -b 1", []),
@@ -188,8 +207,13 @@ CLI_MT_SCRIPT = [
 
 
 def both_shells(*zkcli_marks):
-    return pytest.mark.parametrize("shell", [pytest.param([ZKCLI], id="zkcli", marks=[pytest.mark.apache, *zkcli_marks]),
-                                             pytest.param([zoo_binary(), "shell", "--keep-going"], id="shell")])
+    return pytest.mark.parametrize(
+        "shell",
+        [
+            pytest.param([ZKCLI], id="zkcli", marks=[pytest.mark.apache, *zkcli_marks]),
+            pytest.param([zoo_binary(), "shell", "--keep-going"], id="shell"),
+        ],
+    )
 
 
 @pytest.fixture
@@ -202,11 +226,13 @@ def address(kind, start_server):
 @pytest.fixture
 def spawn(cleanup):
     """Starts clients, which end with the test."""
+
     def start(command, **options):
         process = subprocess.Popen(command, env=os.environ | ENVIRONMENT, start_new_session=True, **options)
         # zkCli.sh runs Java as a child.
         cleanup.callback(lambda: process.poll() is None and os.killpg(process.pid, signal.SIGKILL))
         return process
+
     return start
 
 
@@ -295,7 +321,13 @@ def test_output_for_scripts(address):
         (address, ["--json", "-q", "get", "/none"], 1, '"code":-101,"message":"Node does not exist: /none","name":"NONODE"', "^Node does"),
         (address, ["-q", "delete", "/script"], 0, "^$", "^$"),
         (refused, ["-q", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
-        (refused, ["-q", "-timeout", "1000", "-waitforconnection", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
+        (
+            refused,
+            ["-q", "-timeout", "1000", "-waitforconnection", "ls", "/"],
+            1,
+            "^$",
+            f"^cannot connect to {refused}: connection refused\n$",
+        ),
     ]:
         done = zoo_server("shell", "-server", server, *words, stdin=subprocess.DEVNULL)
         assert done.returncode == code and re.search(out, done.stdout) and re.search(err, done.stderr), done

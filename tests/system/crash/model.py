@@ -28,7 +28,7 @@ class Model:
 
     def children(self, path):
         prefix = path + "/"
-        return [other for other in self.nodes if other.startswith(prefix) and "/" not in other[len(prefix):]]
+        return [other for other in self.nodes if other.startswith(prefix) and "/" not in other[len(prefix) :]]
 
     def apply(self, request, session, zxid=None):
         """Applies `request` and returns (error, result). The result is a path for create, a version for set, and a list
@@ -109,10 +109,14 @@ class Model:
                 return f"{path} is missing, it should hold {node[VALUE]!r}"
             value, stat = actual[path]
             children = len(self.children(path))
-            checks = [("value", value, node[VALUE]), ("version", stat["version"], node[VERSION]),
-                      ("aversion", stat["aversion"], node[AVERSION]), ("ephemeralOwner", stat["ephemeralOwner"], node[OWNER]),
-                      ("numChildren", stat["numChildren"], children),
-                      ("cversion", stat["cversion"], 2 * node[CREATES] - children)]
+            checks = [
+                ("value", value, node[VALUE]),
+                ("version", stat["version"], node[VERSION]),
+                ("aversion", stat["aversion"], node[AVERSION]),
+                ("ephemeralOwner", stat["ephemeralOwner"], node[OWNER]),
+                ("numChildren", stat["numChildren"], children),
+                ("cversion", stat["cversion"], 2 * node[CREATES] - children),
+            ]
             for name, number in (("czxid", CZXID), ("mzxid", MZXID)):
                 if node[number] is None:
                     checks.append((name + " newer", stat[name] > zxid_floor, True))

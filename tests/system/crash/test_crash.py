@@ -28,25 +28,43 @@ import pytest
 from tests.system.crash.model import VERSION, Model
 from tests.system.lib.client import OK, SESSION_MS, STAT, Client, Refused, read_data, read_stat, read_strings
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import (OPEN, SILENT, Op, acl, create_body, multi_body, path_version, path_watch, set_acl_body,
-                              set_data_body, string, vector)
+from tests.system.lib.frames import (
+    OPEN,
+    SILENT,
+    Op,
+    acl,
+    create_body,
+    multi_body,
+    path_version,
+    path_watch,
+    set_acl_body,
+    set_data_body,
+    string,
+    vector,
+)
 
 TOP = "/crash"
 SHARED = "/crash/shared"
-NAMES = 24                   # the number of znode names that a writer uses
-WINDOW = 32                  # requests in flight per writer
-SHARED_MAX = 400             # above this size, a round first empties the shared folder
-HASH_EVERY = 128             # a server records its digest at multiples of this zxid
+NAMES = 24  # the number of znode names that a writer uses
+WINDOW = 32  # requests in flight per writer
+SHARED_MAX = 400  # above this size, a round first empties the shared folder
+HASH_EVERY = 128  # a server records its digest at multiples of this zxid
 OTHER_ACL = [(31, "world", "anyone"), (1, "ip", "10.0.0.0/8")]
 WRITERS = 6
 LOAD_SECONDS_MAX = 0.6
-CONFIG = {"maxSessionTimeout": SESSION_MS, "snapCount": 500, "preAllocSize": 64, "autopurge.snapRetainCount": 3,
-          "autopurge.purgeInterval": 1}
+CONFIG = {
+    "maxSessionTimeout": SESSION_MS,
+    "snapCount": 500,
+    "preAllocSize": 64,
+    "autopurge.snapRetainCount": 3,
+    "autopurge.purgeInterval": 1,
+}
 
 pytestmark = pytest.mark.usefixtures("two_shards")
 
 
 # --- one writer ----------------------------------------------------------------------------------------
+
 
 class Writer:
     """Sends random requests within its folder, and predicts the result of each."""
@@ -55,9 +73,9 @@ class Writer:
         self.number = number
         self.chance = chance
         self.folder = f"{TOP}/w{number}"
-        self.acked = Model(self.folder)       # the state after the acknowledged requests
-        self.planned = None                   # the same, including the requests in flight
-        self.on_its_way = deque()             # (request, expected error, expected response)
+        self.acked = Model(self.folder)  # the state after the acknowledged requests
+        self.planned = None  # the same, including the requests in flight
+        self.on_its_way = deque()  # (request, expected error, expected response)
         self.client, self.session = None, 0
         self.may_be_closed = False
         self.values = 0
@@ -187,9 +205,11 @@ class Writer:
             if difference is None:
                 break
         if difference is not None:
-            raise AssertionError(f"writer {self.number}, with {len(self.on_its_way)} requests in flight: no prefix of them explains "
-                                 f"the state. With none: {first_difference}. With all: {difference}. In flight: "
-                                 f"{[what for what, _, _ in self.on_its_way][:8]}")
+            raise AssertionError(
+                f"writer {self.number}, with {len(self.on_its_way)} requests in flight: no prefix of them explains "
+                f"the state. With none: {first_difference}. With all: {difference}. In flight: "
+                f"{[what for what, _, _ in self.on_its_way][:8]}"
+            )
         state.learn(actual, shared)
         self.acked = state
         if closed:
@@ -228,7 +248,7 @@ def read_multi(err, body):
             at += 4
         elif kind == Op.CREATE:
             length = struct.unpack_from(">i", body, at)[0]
-            answers.append(body[at + 4:at + 4 + length].decode())
+            answers.append(body[at + 4 : at + 4 + length].decode())
             at += 4 + length
         elif kind == Op.SET_DATA:
             answers.append(read_stat(body, at)["version"])
@@ -241,6 +261,7 @@ def read_multi(err, body):
 
 
 # --- the whole tree ------------------------------------------------------------------------------------
+
 
 def read_tree(client):
     """Returns a map from path to (value, stat) for all znodes."""
@@ -271,8 +292,21 @@ def digest(tree):
         creates = (stat["cversion"] + stat["numChildren"]) // 2
         crc = zlib.crc32(b"" if path == "/" else path.encode())
         crc = zlib.crc32(value or b"", crc)
-        crc = zlib.crc32(struct.pack(">qqqqqiiiq", stat["czxid"], stat["mzxid"], stat["pzxid"], stat["ctime"], stat["mtime"],
-                                     stat["version"], creates, stat["aversion"], stat["ephemeralOwner"]), crc)
+        crc = zlib.crc32(
+            struct.pack(
+                ">qqqqqiiiq",
+                stat["czxid"],
+                stat["mzxid"],
+                stat["pzxid"],
+                stat["ctime"],
+                stat["mtime"],
+                stat["version"],
+                creates,
+                stat["aversion"],
+                stat["ephemeralOwner"],
+            ),
+            crc,
+        )
         total += crc
     return total & ((1 << 64) - 1)
 
@@ -291,6 +325,7 @@ def check_digest(server, client, tree):
 
 
 # --- rounds --------------------------------------------------------------------------------------------
+
 
 class Crash:
     def __init__(self, server, seed):
@@ -343,7 +378,7 @@ class Crash:
             writer.on_its_way.clear()
         changed = [path for path, (_, stat) in tree.items() if stat["aversion"] and path.startswith(TOP)]
         for path, (_, err, body) in zip(changed, client.ask_all(Op.GET_ACL, [string(path) for path in changed])):
-            assert err == OK and body[:-STAT.size] == vector(OTHER_ACL, acl), path
+            assert err == OK and body[: -STAT.size] == vector(OTHER_ACL, acl), path
         newest = client.ask(Op.EXISTS, path_watch("/", False)).zxid
         assert newest >= floor, f"the server is at zxid 0x{newest:x}, and had acknowledged 0x{floor:x}"
         check_digest(self.server, client, tree)
@@ -396,7 +431,7 @@ class Crash:
     @staticmethod
     def send(writer, data):
         try:
-            return data[writer.client.socket.sock.send(data):]
+            return data[writer.client.socket.sock.send(data) :]
         except BlockingIOError:
             return data
         except OSError:
@@ -416,12 +451,15 @@ def new_crash(new_server, tmp_path, seed):
     return lambda kind="zoo": Crash(new_server(CONFIG, kind, folder=str(tmp_path)), seed)
 
 
-@pytest.mark.parametrize("kind, rounds", [
-    pytest.param("zoo", 15, id="short", marks=pytest.mark.fallback),
-    pytest.param("zoo", int(os.environ.get("ZOO_CRASH_ROUNDS", "40")), id="long", marks=[pytest.mark.full, pytest.mark.timeout(0)]),
-    # Validates the checker.
-    pytest.param("apache", 10, id="apache", marks=[pytest.mark.full, pytest.mark.apache]),
-])
+@pytest.mark.parametrize(
+    "kind, rounds",
+    [
+        pytest.param("zoo", 15, id="short", marks=pytest.mark.fallback),
+        pytest.param("zoo", int(os.environ.get("ZOO_CRASH_ROUNDS", "40")), id="long", marks=[pytest.mark.full, pytest.mark.timeout(0)]),
+        # Validates the checker.
+        pytest.param("apache", 10, id="apache", marks=[pytest.mark.full, pytest.mark.apache]),
+    ],
+)
 def test_crash(new_crash, kind, rounds):
     crash = new_crash(kind)
     for _ in range(rounds):

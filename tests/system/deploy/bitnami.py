@@ -32,38 +32,62 @@ def make_chart(node, namespace, count, has_log_volume):
     for claim, folder in shared.items():
         node.share(namespace, claim, folder)
 
-    config = ["dataDir=/bitnami/zookeeper/data", "clientPort=2181", "tickTime=2000", "initLimit=10", "syncLimit=5",
-              "admin.enableServer=false", "quorumListenOnAllIPs=true"]
+    config = [
+        "dataDir=/bitnami/zookeeper/data",
+        "clientPort=2181",
+        "tickTime=2000",
+        "initLimit=10",
+        "syncLimit=5",
+        "admin.enableServer=false",
+        "quorumListenOnAllIPs=true",
+    ]
     config += [f"dataLogDir={claims['data-log']}"] if has_log_volume else []
     hosts = [f"{NAME}-{ordinal}.{NAME}-headless.{namespace}.svc.cluster.local" for ordinal in range(count)]
     config += [f"server.{id}={host}:2888:3888;2181" for id, host in enumerate(hosts, 1) if count > 1]
     env = {"CONFIG": "\n".join(config), "JAVA": str(java), "CLASSPATH": f"{APACHE_CLASS_PATH}:/usr/share/java/slf4j-simple.jar"}
     container = {
-        "name": "zookeeper", "image": image.NAME, "imagePullPolicy": "Never", "command": ["bash", "-ec", START],
+        "name": "zookeeper",
+        "image": image.NAME,
+        "imagePullPolicy": "Never",
+        "command": ["bash", "-ec", START],
         "env": [{"name": name, "value": value} for name, value in env.items()],
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-        "readinessProbe": {"exec": {"command": ["sh", "-c", "echo srvr | nc -w 2 127.0.0.1 2181 | grep Mode:"]},
-                           "periodSeconds": 3, "timeoutSeconds": 5},
-        "volumeMounts": [{"name": name, "mountPath": path, "readOnly": name in shared}
-                         for name, path in ({"conf": "/conf"} | claims | shared).items()],
+        "readinessProbe": {
+            "exec": {"command": ["sh", "-c", "echo srvr | nc -w 2 127.0.0.1 2181 | grep Mode:"]},
+            "periodSeconds": 3,
+            "timeoutSeconds": 5,
+        },
+        "volumeMounts": [
+            {"name": name, "mountPath": path, "readOnly": name in shared} for name, path in ({"conf": "/conf"} | claims | shared).items()
+        ],
     }
     pod = {
         "containers": [container],
-        "securityContext": {"runAsNonRoot": True, "runAsUser": USER, "runAsGroup": USER,
-                            "seccompProfile": {"type": "RuntimeDefault"}},
-        "volumes": [{"name": "conf", "emptyDir": {}},
-                    *({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in shared)],
+        "securityContext": {"runAsNonRoot": True, "runAsUser": USER, "runAsGroup": USER, "seccompProfile": {"type": "RuntimeDefault"}},
+        "volumes": [{"name": "conf", "emptyDir": {}}, *({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in shared)],
     }
     labels = {"app.kubernetes.io/instance": "zk", "app.kubernetes.io/component": "zookeeper"}
     storage = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "8Gi"}}}
-    objects = [("apps/v1", "StatefulSet", NAME, {
-        "replicas": count, "serviceName": f"{NAME}-headless", "podManagementPolicy": "Parallel",
-        "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod},
-        "volumeClaimTemplates": [{"metadata": {"name": name}, "spec": storage} for name in claims],
-    })]
+    objects = [
+        (
+            "apps/v1",
+            "StatefulSet",
+            NAME,
+            {
+                "replicas": count,
+                "serviceName": f"{NAME}-headless",
+                "podManagementPolicy": "Parallel",
+                "selector": {"matchLabels": labels},
+                "template": {"metadata": {"labels": labels}, "spec": pod},
+                "volumeClaimTemplates": [{"metadata": {"name": name}, "spec": storage} for name in claims],
+            },
+        )
+    ]
     service = {"selector": labels, "ports": [{"name": "tcp-client", "port": 2181}]}
-    objects += [("v1", "Service", NAME, service),
-                ("v1", "Service", f"{NAME}-headless", service | {"clusterIP": "None", "publishNotReadyAddresses": True})]
+    objects += [
+        ("v1", "Service", NAME, service),
+        ("v1", "Service", f"{NAME}-headless", service | {"clusterIP": "None", "publishNotReadyAddresses": True}),
+    ]
     for version, kind, name, spec in objects:
         text = json.dumps({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec})
         node.box.write(f"{namespace}/bitnami/templates/{kind}-{name}.yaml", text)

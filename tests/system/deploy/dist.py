@@ -23,8 +23,12 @@ def build(folder, *arguments, **variables):
     if "ZOO_RELEASE" in os.environ:
         return Path(os.environ["ZOO_RELEASE"]).resolve()
     # With a mount namespace of its own, an interrupted build of the image leaves no mounts.
-    subprocess.run(["unshare", "--mount", COMMAND, "--install-tools", "--output", folder, *arguments],
-                   env=os.environ | variables, stdin=subprocess.DEVNULL, check=True)
+    subprocess.run(
+        ["unshare", "--mount", COMMAND, "--install-tools", "--output", folder, *arguments],
+        env=os.environ | variables,
+        stdin=subprocess.DEVNULL,
+        check=True,
+    )
     return folder
 
 
@@ -75,6 +79,7 @@ def use(client, value=b"green"):
 def serves_kazoo(server):
     """Starts a `Server`, whose data must then survive a crash."""
     from kazoo.client import KazooClient
+
     with server:
         client = KazooClient(server.address, timeout=30, command_retry={"max_tries": 10})
         client.start(60)

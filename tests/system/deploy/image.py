@@ -93,8 +93,19 @@ def build(compiles=False, source=ROOT):
     with locked_store(), tempfile.TemporaryDirectory(dir=STORE) as folder:
         options = (compiler if compiles else given_binary)(Path(folder))
         options.append(f"--build-arg=RUNTIME_IMAGE={debian_image(BASE)}")
-        buildah("build", "--isolation=chroot", "--format=docker", "--layers", "--pull-never", *options,
-                "-t", NAME, "-f", f"{source}/src/deploy/container/Dockerfile", source)
+        buildah(
+            "build",
+            "--isolation=chroot",
+            "--format=docker",
+            "--layers",
+            "--pull-never",
+            *options,
+            "-t",
+            NAME,
+            "-f",
+            f"{source}/src/deploy/container/Dockerfile",
+            source,
+        )
         # Another test may be reading the old archive.
         new = archive.with_suffix(".new")
         new.unlink(missing_ok=True)

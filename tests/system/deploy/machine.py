@@ -44,15 +44,26 @@ class Machine:
 
     def boot(self):
         self.nspawn = self.box.spawn(
-            "systemd-nspawn", "--quiet", "--boot", "--directory", self.box.path("root"),
-            f"--bind-ro={self.packages}:/packages", "--register=no", "--keep-unit", "--console=pipe", "--link-journal=no",
-            "--resolv-conf=off", "--system-call-filter=io_uring_setup io_uring_enter io_uring_register", log="nspawn.log",
+            "systemd-nspawn",
+            "--quiet",
+            "--boot",
+            "--directory",
+            self.box.path("root"),
+            f"--bind-ro={self.packages}:/packages",
+            "--register=no",
+            "--keep-unit",
+            "--console=pipe",
+            "--link-journal=no",
+            "--resolv-conf=off",
+            "--system-call-filter=io_uring_setup io_uring_enter io_uring_register",
+            log="nspawn.log",
         )
 
         def has_booted():
             assert self.nspawn.poll() is None, read(self.box.path("nspawn.log"))
             self.pid = self.box.attempt("pgrep", "--exact", "--oldest", "systemd").stdout.strip()
             return self.pid and self.attempt("systemctl is-system-running").stdout.strip() in ("running", "degraded")
+
         self.box.wait_for("systemd", has_booted)
 
     def reboot(self):

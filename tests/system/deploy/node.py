@@ -73,15 +73,18 @@ class Node:
         """Creates volumes that any claim without a storage class may take. Each is used only once."""
         volumes = []
         for name in (f"volume-{number}" for number in range(count)):
-            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"],
-                    "hostPath": {"path": self.new_folder(name, owner)}}
+            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": self.new_folder(name, owner)}}
             volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
         self.create(*volumes)
 
     def add_folder(self, namespace, claim, folder):
         """Creates a volume with this folder for one claim."""
-        spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": str(folder)},
-                "claimRef": {"namespace": namespace, "name": claim}}
+        spec = {
+            "capacity": {"storage": "8Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "hostPath": {"path": str(folder)},
+            "claimRef": {"namespace": namespace, "name": claim},
+        }
         self.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": f"{namespace}-{claim}"}, "spec": spec})
 
     def share(self, namespace, claim, folder):
@@ -105,39 +108,95 @@ class Node:
 
     def _start_control_plane(self):
         box, cert, key = self.box, self.box.path("cert.pem"), self.box.path("key.pem")
-        box.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=test", "-keyout", key, "-out", cert,
-                "-addext", f"subjectAltName=IP:127.0.0.1,IP:{ADDRESS},IP:{API_ADDRESS}")
+        box.run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=test",
+            "-keyout",
+            key,
+            "-out",
+            cert,
+            "-addext",
+            f"subjectAltName=IP:127.0.0.1,IP:{ADDRESS},IP:{API_ADDRESS}",
+        )
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=cert))
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
-        kubeconfig = box.write("kubeconfig", json.dumps({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test",
-            "clusters": [{"name": "test", "cluster": {"server": "https://127.0.0.1:6443", "certificate-authority": cert}}],
-            "users": [{"name": "test", "user": {"token": TOKEN}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-        }))
+        kubeconfig = box.write(
+            "kubeconfig",
+            json.dumps(
+                {
+                    "apiVersion": "v1",
+                    "kind": "Config",
+                    "current-context": "test",
+                    "clusters": [{"name": "test", "cluster": {"server": "https://127.0.0.1:6443", "certificate-authority": cert}}],
+                    "users": [{"name": "test", "user": {"token": TOKEN}}],
+                    "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+                }
+            ),
+        )
         os.chmod(kubeconfig, 0o600)
         box.spawn("etcd", "--data-dir", box.path("etcd"), "--unsafe-no-fsync", log="etcd.log")
         tokens = box.write("tokens", f"{TOKEN},admin,1,system:masters\n")
-        box.spawn("kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--advertise-address={ADDRESS}",
-                  f"--tls-cert-file={cert}", f"--tls-private-key-file={key}", f"--token-auth-file={tokens}",
-                  f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
-                  "--service-account-issuer=test", "--service-cluster-ip-range=10.89.0.0/24",
-                  "--kubelet-preferred-address-types=InternalIP", "--authorization-mode=RBAC", log="kube-apiserver.log")
-        box.run("iptables", "-t", "nat", "-A", "PREROUTING", "-p", "tcp", "-d", API_ADDRESS, "--dport", "443",
-                "-j", "DNAT", "--to-destination", f"{ADDRESS}:6443")
+        box.spawn(
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379",
+            f"--advertise-address={ADDRESS}",
+            f"--tls-cert-file={cert}",
+            f"--tls-private-key-file={key}",
+            f"--token-auth-file={tokens}",
+            f"--service-account-key-file={key}",
+            f"--service-account-signing-key-file={key}",
+            "--service-account-issuer=test",
+            "--service-cluster-ip-range=10.89.0.0/24",
+            "--kubelet-preferred-address-types=InternalIP",
+            "--authorization-mode=RBAC",
+            log="kube-apiserver.log",
+        )
+        box.run(
+            "iptables",
+            "-t",
+            "nat",
+            "-A",
+            "PREROUTING",
+            "-p",
+            "tcp",
+            "-d",
+            API_ADDRESS,
+            "--dport",
+            "443",
+            "-j",
+            "DNAT",
+            "--to-destination",
+            f"{ADDRESS}:6443",
+        )
         box.wait_for("the API server", lambda: box.succeeds("kubectl", "get", "--raw", "/readyz"), 300, pause=2)
         common = [f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0"]
         box.spawn("kube-scheduler", *common, log="kube-scheduler.log")
-        box.spawn("kube-controller-manager", *common, f"--service-account-private-key-file={key}", f"--root-ca-file={cert}",
-                  log="kube-controller-manager.log")
+        box.spawn(
+            "kube-controller-manager",
+            *common,
+            f"--service-account-private-key-file={key}",
+            f"--root-ca-file={cert}",
+            log="kube-controller-manager.log",
+        )
 
     def _start_containerd(self):
         box = self.box
-        addresses = {"type": "host-local", "routes": [{"dst": "0.0.0.0/0"}],
-                     "ranges": [[{"subnet": f"{ADDRESS.rpartition('.')[0]}.0/24", "rangeStart": POD_RANGE.partition("/")[0]}]]}
+        addresses = {
+            "type": "host-local",
+            "routes": [{"dst": "0.0.0.0/0"}],
+            "ranges": [[{"subnet": f"{ADDRESS.rpartition('.')[0]}.0/24", "rangeStart": POD_RANGE.partition("/")[0]}]],
+        }
         bridge = {"type": "bridge", "bridge": "cni0", "isGateway": True, "ipam": addresses}
         box.write("cni/pods.conflist", json.dumps({"cniVersion": "0.4.0", "name": "pods", "plugins": [bridge]}))
-        config = box.write("containerd.toml", f"""
+        config = box.write(
+            "containerd.toml",
+            f"""
             version = 2
             root = "{box.path("containerd")}"
             [plugins."io.containerd.grpc.v1.cri"]
@@ -147,12 +206,22 @@ class Node:
             cni = {{ bin_dir = "/usr/lib/cni", conf_dir = "{box.path("cni")}" }}
             [plugins."io.containerd.internal.v1.opt"]
             path = "{box.path("opt")}"
-        """)
+        """,
+        )
         box.spawn("containerd", "--config", config, log="containerd.log")
         box.write("pause/Dockerfile", 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n')
         box.run("gcc", "-static", "-o", box.path("pause/pause"), "-x", "c", "-", input=PAUSE_PROGRAM)
-        box.run("buildah", "--storage-driver", "vfs", "bud", "--isolation", "chroot", "-t",
-                f"docker-archive:{box.path('pause.tar')}:{PAUSE_IMAGE}", box.path("pause"))
+        box.run(
+            "buildah",
+            "--storage-driver",
+            "vfs",
+            "bud",
+            "--isolation",
+            "chroot",
+            "-t",
+            f"docker-archive:{box.path('pause.tar')}:{PAUSE_IMAGE}",
+            box.path("pause"),
+        )
         box.wait_for("containerd", lambda: box.succeeds("ctr", "version"))
         self.load_image(box.path("pause.tar"))
 
@@ -161,20 +230,42 @@ class Node:
         forbidden = {"names": ["io_uring_setup", "io_uring_enter", "io_uring_register"], "action": "SCMP_ACT_ERRNO"}
         profile = {"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [forbidden]}
         box.write(f"kubelet/seccomp/{SECCOMP_PROFILE['localhostProfile']}", json.dumps(profile))
-        config = box.write("kubelet.json", json.dumps({
-            "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
-            "cgroupDriver": "cgroupfs", "failCgroupV1": False, "failSwapOn": False, "oomScoreAdj": 0, "maxOpenFiles": 20000,
-            "makeIPTablesUtilChains": False, "imageGCHighThresholdPercent": 100,
-            "evictionHard": {"memory.available": "10Mi", "nodefs.available": "10Mi"},
-            "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local", "resolvConf": "",
-            "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
-            "authorization": {"mode": "AlwaysAllow"},
-        }))
-        box.spawn("kubelet", f"--config={config}", f"--kubeconfig={box.path('kubeconfig')}", f"--node-ip={ADDRESS}",
-                  f"--root-dir={box.path('kubelet')}", f"--cert-dir={box.path('kubelet/pki')}", log="kubelet.log")
+        config = box.write(
+            "kubelet.json",
+            json.dumps(
+                {
+                    "apiVersion": "kubelet.config.k8s.io/v1beta1",
+                    "kind": "KubeletConfiguration",
+                    "cgroupDriver": "cgroupfs",
+                    "failCgroupV1": False,
+                    "failSwapOn": False,
+                    "oomScoreAdj": 0,
+                    "maxOpenFiles": 20000,
+                    "makeIPTablesUtilChains": False,
+                    "imageGCHighThresholdPercent": 100,
+                    "evictionHard": {"memory.available": "10Mi", "nodefs.available": "10Mi"},
+                    "clusterDNS": [ADDRESS],
+                    "clusterDomain": "cluster.local",
+                    "resolvConf": "",
+                    "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+                    "authorization": {"mode": "AlwaysAllow"},
+                }
+            ),
+        )
+        box.spawn(
+            "kubelet",
+            f"--config={config}",
+            f"--kubeconfig={box.path('kubeconfig')}",
+            f"--node-ip={ADDRESS}",
+            f"--root-dir={box.path('kubelet')}",
+            f"--cert-dir={box.path('kubelet/pki')}",
+            log="kubelet.log",
+        )
 
     def _start_dns(self):
-        config = self.box.write("Corefile", f"""
+        config = self.box.write(
+            "Corefile",
+            f"""
             .:53 {{
                 bind {ADDRESS}
                 kubernetes cluster.local {{
@@ -183,5 +274,6 @@ class Node:
                 }}
                 cache 30
             }}
-        """)
+        """,
+        )
         self.box.spawn("coredns", "-conf", config, log="coredns.log")

@@ -30,18 +30,22 @@ def follow(release, page, heading, at=None, values=()):
         "--values values.yaml": " ".join(f"--values {file}" for file in (release.values(), *values)),
     }.items():
         script = script.replace(example, real)
-    in_namespace = "".join(f'{tool}() {{ command {tool} -n {release.namespace} "$@"; }}; export -f {tool}\n'
-                           for tool in ("helm", "kubectl"))
+    in_namespace = "".join(
+        f'{tool}() {{ command {tool} -n {release.namespace} "$@"; }}; export -f {tool}\n' for tool in ("helm", "kubectl")
+    )
     release.box.run("bash", "-euxc", in_namespace + script, timeout=2 * WAIT_SECONDS_MAX)
 
 
 def mount_archive(release, folder):
     """Returns a file with the values that put `folder` at /backup."""
     release.node.share(release.namespace, "backup", folder)
-    return release.box.write(f"{release.namespace}/backup.yaml", """
+    return release.box.write(
+        f"{release.namespace}/backup.yaml",
+        """
         extraVolumes: [{name: backup, persistentVolumeClaim: {claimName: backup}}]
         extraVolumeMounts: [{name: backup, mountPath: /backup}]
-    """)
+    """,
+    )
 
 
 def write_more(release):

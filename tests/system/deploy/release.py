@@ -68,8 +68,9 @@ class Release:
         self.sizes = []  # The replicaCount of each revision.
         self.step_start, self.keeps_quorum = time.monotonic(), True
         self.is_over = threading.Event()
-        self.threads = [threading.Thread(target=self._repeat, args=(work,))
-                        for work in (self._list_pods, self._write, self._compare_leaders)]
+        self.threads = [
+            threading.Thread(target=self._repeat, args=(work,)) for work in (self._list_pods, self._write, self._compare_leaders)
+        ]
 
     def __enter__(self):
         self.box.run("mkdir", "-p", "/var/log/kept")
@@ -113,8 +114,9 @@ class Release:
 
     def upgrade(self, count, *options):
         # After `kubectl scale`, Helm changes the number of pods only by force.
-        self.helm("upgrade", "--install", "zk", CHART, f"--values={self.values()}", f"--set=replicaCount={count}",
-                  "--force-conflicts", *options)
+        self.helm(
+            "upgrade", "--install", "zk", CHART, f"--values={self.values()}", f"--set=replicaCount={count}", "--force-conflicts", *options
+        )
         self.sizes.append(count)
 
     def rollback(self):
@@ -129,7 +131,7 @@ class Release:
     def begin(self, *sizes, keeps_quorum=True):
         """Begins a step. The latest revisions then have these sizes."""
         self.step_start, self.keeps_quorum = time.monotonic(), True
-        if sizes and self.sizes[-len(sizes):] != list(sizes):
+        if sizes and self.sizes[-len(sizes) :] != list(sizes):
             for size in sizes:
                 self.upgrade(size)
                 self.settle(size)

@@ -133,9 +133,7 @@ class Sandbox:
             # PID 1 ends when its standard input is closed. The kernel then kills all other processes of the sandbox.
             unshare = "unshare --mount --net --pid --uts --ipc --cgroup --fork --kill-child --mount-proc".split()
             command = self._in_groups(*unshare, "bash", "-ec", self._init_script())
-            self._init = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=self.env, start_new_session=True
-            )
+            self._init = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=self.env, start_new_session=True)
             undo.callback(self._stop)
             if not self._init.stdout.readline():
                 raise Failed("cannot create the sandbox; see the message above")

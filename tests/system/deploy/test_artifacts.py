@@ -30,17 +30,39 @@ from tests.system.lib.wait import wait_for
 pytestmark = [*SANDBOXED, pytest.mark.cargo, pytest.mark.kazoo, pytest.mark.micromamba]
 
 # The system calls that RHEL 8's kernel lacks, and that a server or its libraries might try.
-AFTER_LINUX_4_18 = ("io_uring_setup", "io_uring_enter", "io_uring_register", "clone3", "close_range", "openat2", "faccessat2",
-                    "epoll_pwait2", "pidfd_open", "pidfd_send_signal", "process_madvise", "futex_waitv")
+AFTER_LINUX_4_18 = (
+    "io_uring_setup",
+    "io_uring_enter",
+    "io_uring_register",
+    "clone3",
+    "close_range",
+    "openat2",
+    "faccessat2",
+    "epoll_pwait2",
+    "pidfd_open",
+    "pidfd_send_signal",
+    "process_madvise",
+    "futex_waitv",
+)
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
     folder = tmp_path_factory.mktemp("release")
     (folder / "storage.conf").write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{folder}/images"\nrunroot = "{folder}/run"\n')
-    return dist.build(folder / "dist", "archive", "deb", "rpm", "wheel", "image", "chart", "--arch=x86_64",
-                      f"--base-image={image.export_base(folder / 'base.tar')}",
-                      PATH=f"{os.path.dirname(install_helm())}:{os.environ['PATH']}", CONTAINERS_STORAGE_CONF=f"{folder}/storage.conf")
+    return dist.build(
+        folder / "dist",
+        "archive",
+        "deb",
+        "rpm",
+        "wheel",
+        "image",
+        "chart",
+        "--arch=x86_64",
+        f"--base-image={image.export_base(folder / 'base.tar')}",
+        PATH=f"{os.path.dirname(install_helm())}:{os.environ['PATH']}",
+        CONTAINERS_STORAGE_CONF=f"{folder}/storage.conf",
+    )
 
 
 @pytest.fixture
@@ -98,7 +120,9 @@ def test_kerberos_on_glibc_2_28(old_root, tmp_path):
 
 
 def test_archive_as_in_the_guide(m):
-    m.run(f"cat >/root/start <<'END'\n{guide_commands('Unpack the archive')}END\nsystemd-run -u guide -p WorkingDirectory=/root sh -e start")
+    m.run(
+        f"cat >/root/start <<'END'\n{guide_commands('Unpack the archive')}END\nsystemd-run -u guide -p WorkingDirectory=/root sh -e start"
+    )
     use(m)
     # The scripts find the server without a PATH.
     m.run("""systemctl stop guide; cd /root/zoo-server-*-linux-x86_64
@@ -109,7 +133,7 @@ def test_archive_as_in_the_guide(m):
 def test_deb(m, release):
     """test_systemd.py has the rest of the package's life."""
     assert run("dpkg-deb", "--field", only(release, "*_amd64.deb"), "Depends").strip() == "passwd, libc6 (>= 2.28)"
-    m.run(f"""echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf; cd /root; {guide_commands('Install the Debian package')}""")
+    m.run(f"""echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf; cd /root; {guide_commands("Install the Debian package")}""")
     use(m)
     check_notices(copy_out(m, "/usr/share/doc/zoo-server"))
     install_debian("lintian")
@@ -157,7 +181,13 @@ def test_rpm_needs_only_glibc_2_28(release, old_root):
     provided = set(run("/usr/lib/rpm/elfdeps", "--provides", *old_root.root.glob("lib64/*-2.28.so")).splitlines())
     assert "libc.so.6(GLIBC_2.28)(64bit)" in needed
     assert {each for each in needed - provided if not each.startswith(("rpmlib(", "config("))} == {
-        "/bin/sh", "/usr/bin/env", "/usr/sbin/groupadd", "/usr/sbin/useradd", "coreutils", "grep"}
+        "/bin/sh",
+        "/usr/bin/env",
+        "/usr/sbin/groupadd",
+        "/usr/sbin/useradd",
+        "coreutils",
+        "grep",
+    }
 
 
 def test_wheel(m):
@@ -172,8 +202,18 @@ def test_image(release):
     file = only(release, "*-image-x86_64.oci.tar")
     assert json.loads(run("tar", "-xOf", file, "oci-layout")) == {"imageLayoutVersion": "1.0.0"}
     with Sandbox() as box:
-        podman = Engine(box, "podman", "--root", box.path("podman"), "--runroot", "/run/podman", "--cgroup-manager", "cgroupfs",
-                        "--events-backend", "none")
+        podman = Engine(
+            box,
+            "podman",
+            "--root",
+            box.path("podman"),
+            "--runroot",
+            "/run/podman",
+            "--cgroup-manager",
+            "cgroupfs",
+            "--events-backend",
+            "none",
+        )
         loaded = podman("load", "-i", file).split()[-1]
         assert loaded.endswith(f"zoo-server:{VERSION}")
         podman("tag", loaded, image.NAME)

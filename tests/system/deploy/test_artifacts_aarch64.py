@@ -54,8 +54,18 @@ def test_rpm(release, root, tmp_path):
 
 
 def test_wheel(release, root, tmp_path):
-    run(sys.executable, "-m", "pip", "install", "--no-index", "--platform=manylinux_2_28_aarch64", "--only-binary=:all:",
-        "--target", tmp_path / "wheel", only(release, "*_aarch64.whl"))
+    run(
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--no-index",
+        "--platform=manylinux_2_28_aarch64",
+        "--only-binary=:all:",
+        "--target",
+        tmp_path / "wheel",
+        only(release, "*_aarch64.whl"),
+    )
     # This is the command that pip has generated, not the server.
     shutil.rmtree(tmp_path / "wheel/bin")
     check(root, tmp_path / "wheel")

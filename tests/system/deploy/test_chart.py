@@ -24,10 +24,22 @@ EVERYTHING = (
     "extraEnv[0].name=A,extraEnv[0].value=b,persistence.logSize=1Gi,persistence.subPath=data",
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
-REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
-           "config.leaderServes=false", "backup.store=bucket", r"config.zoo\.backup\.store=/backup",
-           "clientTls.mode=preferred", "config.clientPortAddress=0.0.0.0,clientTls.mode=required", "image.digest=latest",
-           "maintenance=true", "backup.store=/backup/zk", "backup.store=/backup2,extraVolumeMounts[0].mountPath=/backup")
+REFUSED = (
+    "replicaCount=0",
+    "replicas=5",
+    "podAntiAffinity=hard",
+    "config.reconfigEnabled=false",
+    r"config.server\.4=a:1:2",
+    "config.leaderServes=false",
+    "backup.store=bucket",
+    r"config.zoo\.backup\.store=/backup",
+    "clientTls.mode=preferred",
+    "config.clientPortAddress=0.0.0.0,clientTls.mode=required",
+    "image.digest=latest",
+    "maintenance=true",
+    "backup.store=/backup/zk",
+    "backup.store=/backup2,extraVolumeMounts[0].mountPath=/backup",
+)
 
 
 @pytest.fixture(scope="module")
@@ -51,6 +63,7 @@ def render(helm, tmp_path_factory):
         found = [each for each in objects(*options) if each.startswith(f"zoo-server/templates/{name}.yaml\n")]
         assert found, f"{name}.yaml is empty"
         return "---\n".join(found)
+
     return one
 
 
@@ -94,8 +107,10 @@ def test_tls_between_servers(render):
     assert secrets(render("statefulset", "--set=tls.existingSecret=own")) == {"quorum-tls": "own", "client-tls": "own"}
 
 
-@pytest.mark.parametrize("mode, ports, secret", [("disabled", ["2181"], "zk-tls"), ("accepted", ["2181", "2281"], "zk-client-tls"),
-                                                 ("required", ["2281"], "zk-client-tls")])
+@pytest.mark.parametrize(
+    "mode, ports, secret",
+    [("disabled", ["2181"], "zk-tls"), ("accepted", ["2181", "2281"], "zk-client-tls"), ("required", ["2281"], "zk-client-tls")],
+)
 def test_client_tls(render, mode, ports, secret):
     rendered = lambda name: render(name, f"--set=clientTls.mode={mode},fullnameOverride=zk")
     assert re.findall(r"name: client.*port: (\d+)", rendered("services")) == ports * 2
@@ -135,6 +150,7 @@ def test_the_next_upgrade_finds_the_tls_mode(render):
 def test_archiving(render):
     def rendered(*settings):
         return "".join(render(name, *(f"--set={setting}" for setting in settings)) for name in ("configmap", "statefulset"))
+
     s3 = "backup.s3.existingSecret=keys", "backup.s3.region=north", "backup.s3.endpoint=https://s3.example"
     assert "zoo.backup" not in rendered(*s3)
     text = rendered("backup.store=s3://bucket/zk", "backup.keep=3d", *s3)
@@ -149,9 +165,15 @@ def test_the_init_container_reaches_the_store(render):
     init, _, server = render("statefulset", s3, extra).partition("  containers:")
     variables = [json.loads(line) for line in re.findall(r'- ({"name".*)', init)]
     assert variables[-6:] == [
-        *({"name": key, "valueFrom": {"secretKeyRef": {"name": "keys", "key": key}}} for key in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
-        {"name": "AWS_REGION", "value": "north"}, {"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"},
-        {"name": "AWS_ALLOW_HTTP", "value": "false"}, {"name": "A", "value": "b"}]
+        *(
+            {"name": key, "valueFrom": {"secretKeyRef": {"name": "keys", "key": key}}}
+            for key in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+        ),
+        {"name": "AWS_REGION", "value": "north"},
+        {"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"},
+        {"name": "AWS_ALLOW_HTTP", "value": "false"},
+        {"name": "A", "value": "b"},
+    ]
     names = [variable["name"] for variable in variables]
     assert len(names) == len(set(names))
     assert re.findall(r"- name: ([A-Z_]+)\n", server) == [*names[-6:], "POD_NAME"]

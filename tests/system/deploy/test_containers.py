@@ -74,6 +74,7 @@ class Engine:
 @contextlib.contextmanager
 def kazoo(box, hosts="127.0.0.1:2181"):
     from kazoo.client import KazooClient
+
     client = KazooClient(hosts, timeout=30, connection_retry={"max_tries": -1, "max_delay": 1})
     with box.network():
         client.start(SECONDS_MAX)
@@ -102,8 +103,18 @@ def start_docker(box, archive):
     # On new kernels, Debian 12's runsc mistakes the container's network for the machine's, and refuses its own stack there.
     runsc = box.write("runsc", '#!/bin/sh\nexec runsc --network=host "$@"\n')
     os.chmod(runsc, 0o755)
-    box.spawn("dockerd", "--data-root", box.path("docker"), "--oom-score-adjust", "0", "--seccomp-profile", profile,
-              "--add-runtime", f"runsc={runsc}", log="dockerd.log")
+    box.spawn(
+        "dockerd",
+        "--data-root",
+        box.path("docker"),
+        "--oom-score-adjust",
+        "0",
+        "--seccomp-profile",
+        profile,
+        "--add-runtime",
+        f"runsc={runsc}",
+        log="dockerd.log",
+    )
     box.wait_for("dockerd", lambda: box.succeeds("docker", "info"))
     os.symlink(archive, box.path("image.tar"))
     box.run("docker", "load", "-i", archive)
@@ -127,8 +138,9 @@ def docker():
 
 def test_podman_with_its_defaults(docker):
     box = docker.box
-    podman = Engine(box, "podman", "--root", box.path("podman"), "--runroot", "/run/podman", "--cgroup-manager", "cgroupfs",
-                    "--events-backend", "none")
+    podman = Engine(
+        box, "podman", "--root", box.path("podman"), "--runroot", "/run/podman", "--cgroup-manager", "cgroupfs", "--events-backend", "none"
+    )
     podman("load", "-i", box.path("image.tar"))
     with podman.server("--network=host") as name:
         serves_kazoo(podman, name)
@@ -142,26 +154,40 @@ def test_docker_without_options(docker):
         config = docker.inspect(name)["Config"]
         assert set(config["Volumes"]) == {"/data", "/datalog", "/logs", "/var/lib/zookeeper/data", "/var/lib/zookeeper/log"}
         assert set(config["ExposedPorts"]) == {"2181/tcp", "2888/tcp", "3888/tcp", "8080/tcp"}
-        for check in ("echo ruok | nc localhost 2181 | grep imok", "nc -z localhost 2181", "./bin/zkServer.sh status",
-                      "wget -qO- localhost:8080/commands/ruok", "curl -f localhost:8080/health/ready",
-                      "/apache-zookeeper-*-bin/bin/zkCli.sh ls /", "test -f /conf/zoo.cfg", "zkCleanup.sh -n 3"):
+        for check in (
+            "echo ruok | nc localhost 2181 | grep imok",
+            "nc -z localhost 2181",
+            "./bin/zkServer.sh status",
+            "wget -qO- localhost:8080/commands/ruok",
+            "curl -f localhost:8080/health/ready",
+            "/apache-zookeeper-*-bin/bin/zkCli.sh ls /",
+            "test -f /conf/zoo.cfg",
+            "zkCleanup.sh -n 3",
+        ):
             docker("exec", name, "/bin/sh", "-c", check)
         address = docker.inspect(name)["NetworkSettings"]["IPAddress"]
         assert docker("run", "--rm", image.NAME, "zkCli.sh", "-server", address, "get", "/app/color") == "green"
 
 
 def test_read_only_root_with_any_user(docker):
-    for user, options in (("1000:1000", ["--read-only"]), ("1000:1000", [*LOCKED_DOWN, "--user=zookeeper"]),
-                          ("4711:4712", [*LOCKED_DOWN, "--user=4711:4712"]), ("4711:0", ["--user=4711"])):
+    for user, options in (
+        ("1000:1000", ["--read-only"]),
+        ("1000:1000", [*LOCKED_DOWN, "--user=zookeeper"]),
+        ("4711:4712", [*LOCKED_DOWN, "--user=4711:4712"]),
+        ("4711:0", ["--user=4711"]),
+    ):
         with docker.server("-p", "2181:2181", *options) as name:
             serves_kazoo(docker, name)
             assert docker.user_of_server(name) == user
 
 
 def test_refusals(docker):
-    for options, code, advice in (("-eZOO_ENABLE_AUTH=yes", 2, "ZOO_SERVER_USERS"), ("--cap-drop=ALL", 2, "--user 1000:1000"),
-                                  ("--cap-drop=ALL -eZOO_SERVER_ID=1", 2, "--user 1001:0"),
-                                  ("-vparent:/var/lib/zookeeper -eZOO_DATA_DIR=/var/lib/zookeeper/data", 3, "anonymous volume hides")):
+    for options, code, advice in (
+        ("-eZOO_ENABLE_AUTH=yes", 2, "ZOO_SERVER_USERS"),
+        ("--cap-drop=ALL", 2, "--user 1000:1000"),
+        ("--cap-drop=ALL -eZOO_SERVER_ID=1", 2, "--user 1001:0"),
+        ("-vparent:/var/lib/zookeeper -eZOO_DATA_DIR=/var/lib/zookeeper/data", 3, "anonymous volume hides"),
+    ):
         done = docker.attempt("run", "--rm", *options.split(), image.NAME)
         assert done.returncode == code and advice in done.stderr, done
 
@@ -190,8 +216,11 @@ def test_gvisor(docker):
 
 def test_compose_survives_its_leader(docker):
     from kazoo.exceptions import ConnectionLoss, NodeExistsError
+
     box = docker.box
-    compose = Engine(box, "env", f"ZOO_IMAGE={image.NAME}", "docker-compose", "-p", "zoo", "-f", f"{ROOT}/src/deploy/container/compose.yaml")
+    compose = Engine(
+        box, "env", f"ZOO_IMAGE={image.NAME}", "docker-compose", "-p", "zoo", "-f", f"{ROOT}/src/deploy/container/compose.yaml"
+    )
     numbers = itertools.count()
 
     def leader():
@@ -245,11 +274,15 @@ def test_compose_survives_its_leader(docker):
         compose("down", "-v")
 
 
-@pytest.mark.parametrize("options, data, user", [
-    ("-vnew:/bitnami", "zookeeper/data", "1001:0"),
-    ("-vnew:/bitnami/zookeeper --user=1001 --read-only --cap-drop=ALL -eZOOKEEPER_CLIENT_PORT=2181", "data", "1001:0"),
-    ("-vnew:/var/lib/zookeeper/data --user=appuser -eZOOKEEPER_CLIENT_PORT=2181", ".", "1000:1000"),
-    ("-vnew:/data -eZOOKEEPER_CLIENT_PORT=2181 -eALLOW_ANONYMOUS_LOGIN=yes", ".", "1000:1000")])
+@pytest.mark.parametrize(
+    "options, data, user",
+    [
+        ("-vnew:/bitnami", "zookeeper/data", "1001:0"),
+        ("-vnew:/bitnami/zookeeper --user=1001 --read-only --cap-drop=ALL -eZOOKEEPER_CLIENT_PORT=2181", "data", "1001:0"),
+        ("-vnew:/var/lib/zookeeper/data --user=appuser -eZOOKEEPER_CLIENT_PORT=2181", ".", "1000:1000"),
+        ("-vnew:/data -eZOOKEEPER_CLIENT_PORT=2181 -eALLOW_ANONYMOUS_LOGIN=yes", ".", "1000:1000"),
+    ],
+)
 def test_new_data_goes_to_the_mounted_volume(docker, options, data, user):
     """Variables of another style do not lead it astray."""
     try:
@@ -275,14 +308,25 @@ class Project:
     """A file in the folder `compose`. Its members are zk1, zk2 and so on, and publish the client ports from 2181 on."""
 
     # The user, and the directories of the snapshots and of the log. Each is a volume's name and a path in that volume.
-    STYLES = {"official": ("1000:1000", "data", "log"), "confluent": ("1000:1000", "data", "log"),
-              "bitnami": ("1001:0", "data/zookeeper/data", "data/zookeeper/data")}
+    STYLES = {
+        "official": ("1000:1000", "data", "log"),
+        "confluent": ("1000:1000", "data", "log"),
+        "bitnami": ("1001:0", "data/zookeeper/data", "data/zookeeper/data"),
+    }
 
     def __init__(self, docker, style, size):
         self.docker, self.box, self.members = docker, docker.box, range(1, 2 if size == "single" else 4)
         self.user, *self.folders = self.STYLES[style]
-        self.compose = Engine(self.box, "env", f"IMAGE={image.NAME}", "docker-compose", "-p", "old", "-f",
-                              f"{ROOT}/tests/system/deploy/compose/{style}-{size}.yaml")
+        self.compose = Engine(
+            self.box,
+            "env",
+            f"IMAGE={image.NAME}",
+            "docker-compose",
+            "-p",
+            "old",
+            "-f",
+            f"{ROOT}/tests/system/deploy/compose/{style}-{size}.yaml",
+        )
 
     def __enter__(self):
         self.compose("up", "--no-start")
@@ -310,7 +354,9 @@ class Project:
         """Starts what is missing. Each member must pass the file's health check, and have exactly these znodes below /app."""
         self.compose("up", "-d")
         names = self.compose("ps", "-q").split()
-        self.box.wait_for("healthy members", lambda: all(self.docker.inspect(name)["State"]["Health"]["Status"] == "healthy" for name in names))
+        self.box.wait_for(
+            "healthy members", lambda: all(self.docker.inspect(name)["State"]["Health"]["Status"] == "healthy" for name in names)
+        )
         assert [self.docker.user_of_server(name) for name in names] == [self.user for _ in self.members]
         for member in self.members:
             with kazoo(self.box, f"127.0.0.1:{2180 + member}") as client:
@@ -396,7 +442,9 @@ def test_restore_in_a_container(docker):
     options = ["-varchive:/archive", "-eZOO_BACKUP_STORE=/archive", "-eALLOW_ANONYMOUS_LOGIN=yes"]
     with docker.server(*options, "-vlost:/bitnami") as name:
         docker("exec", name, "zkCli.sh", "create", "/app", "kept")
-        docker.box.wait_for("the archive", lambda: "restorable" in docker.attempt("exec", name, "zoo-server", "backup", "list", "/archive").stdout)
+        docker.box.wait_for(
+            "the archive", lambda: "restorable" in docker.attempt("exec", name, "zoo-server", "backup", "list", "/archive").stdout
+        )
     options.append("-vrestored:/bitnami")
     docker("run", "--rm", *options, image.NAME, "zoo-server", "backup", "restore", "/archive", "/conf/zoo.cfg")
     with docker.server(*options) as name:

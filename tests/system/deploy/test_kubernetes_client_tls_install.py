@@ -34,22 +34,29 @@ def test_own_client_stores(node):
     """The servers and the scripts use a PKCS12 store from extraVolumes."""
     with Release(node, "stores") as release:
         box, folder = node.box, node.box.path("stores")
-        box.run("sh", "-ec", f"""mkdir -p {folder}; cd {folder}
+        box.run(
+            "sh",
+            "-ec",
+            f"""mkdir -p {folder}; cd {folder}
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=zk -keyout zk.key -out zk.crt -CA ca.crt -CAkey ca.key \\
                 -addext basicConstraints=CA:FALSE \\
                 -addext 'subjectAltName=DNS:localhost,DNS:*.{release.name}-headless.stores.svc.cluster.local'
             cat zk.key zk.crt >client.pem
-            openssl pkcs12 -export -in client.pem -passout pass:changeit -out zk.p12""")
+            openssl pkcs12 -export -in client.pem -passout pass:changeit -out zk.p12""",
+        )
         files = (f"--from-file={folder}/{name}" for name in ("ca.crt", "zk.p12", "client.pem"))
         release.kubectl("create", "secret", "generic", "own", *files)
-        values = box.write("stores/own.yaml", """
+        values = box.write(
+            "stores/own.yaml",
+            """
             clientTls: {mode: required}
             config: {ssl.keyStore.location: /own/zk.p12, ssl.keyStore.password: changeit,
                      ssl.trustStore.location: /own/ca.crt, ssl.trustStore.type: PEM}
             extraVolumes: [{name: own, secret: {secretName: own}}]
             extraVolumeMounts: [{name: own, mountPath: /own}]
-        """)
+        """,
+        )
         release.tls = release.tls_from("own")
         for count in (1, 2, 1):
             release.upgrade(count, f"--values={values}")

@@ -105,8 +105,11 @@ def test_without_persistence(node):
         ctr = lambda *args: node.box.run("ctr", "-n", "k8s.io", "images", *args)
         digest = re.search(r"sha256:\w+", ctr("ls", f"name=={image.NAME}"))[0]
         ctr("tag", "--force", image.NAME, f"{image.NAME.rpartition(':')[0]}@{digest}")
-        release.upgrade(3, f"--set=persistence.enabled=false,image.tag=missing,image.digest={digest}",
-                        "--set=extraEnv[0].name=JVMFLAGS,extraEnv[0].value=-Dzookeeper.extendedTypesEnabled=true")
+        release.upgrade(
+            3,
+            f"--set=persistence.enabled=false,image.tag=missing,image.digest={digest}",
+            "--set=extraEnv[0].name=JVMFLAGS,extraEnv[0].value=-Dzookeeper.extendedTypesEnabled=true",
+        )
         release.settle(3)
         assert not release.kubectl("get", "pvc", "-o=name")
         release.kubectl("exec", f"{NAME}-0", "--", "zoo-server", "shell", "create", "-t", "60000", "/needs-the-property")

@@ -5,7 +5,7 @@ The logs go to target/test-logs/kubernetes-restore.
 """
 
 import os
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -39,7 +39,7 @@ def choose_time(release):
     """Returns a time in the archive, the writes before it, and the names of some writes after it."""
     before = list(release.acknowledged)
     write_more(release)
-    at = datetime.now(timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    at = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     write_more(release)
     count = len(release.acknowledged)
     write_more(release)

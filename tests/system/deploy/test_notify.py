@@ -33,9 +33,11 @@ class Manager:
 
     def expect(self, start):
         """Returns the next message that has a line with this start."""
+
         def matching():
             message = self.receive()
             return any(line.startswith(start) for line in message) and message
+
         return wait_for(start, matching, every=0)
 
     def drain(self):
@@ -50,11 +52,13 @@ class Manager:
 @pytest.fixture
 def managed(new_server, cleanup):
     """Creates a server that has not started, and its manager on an abstract socket."""
+
     def new(keys=None, **environment):
         address = f"@zoo-test-{uuid.uuid4()}"
         manager = Manager(address)
         cleanup.enter_context(manager.socket)
         return new_server(keys, environment={"NOTIFY_SOCKET": address, **environment}), manager
+
     return new
 
 

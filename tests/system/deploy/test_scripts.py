@@ -58,8 +58,16 @@ class Site:
         self.env |= {"ZOO_ADMINSERVER_ENABLED": "false", "ZOO_SERVERS": member(1, self.port), **variables}
 
     def run(self, *command, code=0, **variables):
-        done = subprocess.run(command, env=self.env | variables, cwd=self.folder, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, timeout=120, **USER)
+        done = subprocess.run(
+            command,
+            env=self.env | variables,
+            cwd=self.folder,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            **USER,
+        )
         assert code is None or done.returncode == code, done
         return done
 
@@ -189,10 +197,12 @@ def test_paths_can_be_overridden(site, installed):
 def test_flags_reach_the_server(site):
     site.configure(f"clientPort={site.port}")
     # The server's own reader of this file would take only the first line.
-    site.write("conf/java.env", "SERVER_JVMFLAGS=-Xmx1g",
-               'if true; then SERVER_JVMFLAGS+=" -Dzookeeper.4lw.commands.whitelist=*"; fi')
-    site.env |= {"JVMFLAGS": "-Djute.maxbuffer=2000", "JAVA_TOOL_OPTIONS": "-Dzookeeper.extendedTypesEnabled=true",
-                 "ZOO_SERVER_OPTS": "--log-format json"}
+    site.write("conf/java.env", "SERVER_JVMFLAGS=-Xmx1g", 'if true; then SERVER_JVMFLAGS+=" -Dzookeeper.4lw.commands.whitelist=*"; fi')
+    site.env |= {
+        "JVMFLAGS": "-Djute.maxbuffer=2000",
+        "JAVA_TOOL_OPTIONS": "-Dzookeeper.extendedTypesEnabled=true",
+        "ZOO_SERVER_OPTS": "--log-format json",
+    }
     server = site.spawn("zkServer.sh", "start-foreground")
     assert four_letters("127.0.0.1", site.port, b"ruok") == b"imok"
     site.cli("create", "-t", "1000", "/ttl", "x" * 1000)
@@ -226,8 +236,9 @@ def test_status_of_members(new_site):
 
 
 def test_status_with_tls(site):
-    keys, ca, client = (site.write(name, Path(ROOT, "tests/data/stores", name).read_text())
-                        for name in ("server.pem", "ca.pem", "client.pem"))
+    keys, ca, client = (
+        site.write(name, Path(ROOT, "tests/data/stores", name).read_text()) for name in ("server.pem", "ca.pem", "client.pem")
+    )
     secure = free_port()
     tls = [f"secureClientPort={secure}", f"ssl.keyStore.location={keys}", f"ssl.trustStore.location={ca}"]
     site.configure(*tls, f"clientPort={site.port}")
@@ -238,8 +249,9 @@ def test_status_with_tls(site):
     # The user of a health check often cannot read the server's key.
     keys.chmod(0)
     site.run("zkServer.sh", "status", only_tls, code=1)
-    site.env["CLIENT_JVMFLAGS"] = (f"-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location={ca} "
-                                   f"-Dzookeeper.ssl.keyStore.location={client}")
+    site.env["CLIENT_JVMFLAGS"] = (
+        f"-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location={ca} -Dzookeeper.ssl.keyStore.location={client}"
+    )
     site.wait_for_mode("standalone", only_tls)
     site.wait_for_mode("standalone")
     assert site.run("zkCli.sh", "-server", f"localhost:{secure}", "ls", "/").stdout == "[zookeeper]\n"
@@ -275,9 +287,18 @@ def test_entrypoint_writes_missing_files(site):
     assert site.run("docker-entrypoint.sh", "echo", "a  b").stdout == "a  b\n"
     config = site.conf / "zoo.cfg"
     assert config.read_text().splitlines()[1:] == [
-        f"dataDir={site.data}", f"dataLogDir={site.folder}/datalog", "tickTime=2000", "initLimit=5", "syncLimit=2",
-        "autopurge.snapRetainCount=3", "autopurge.purgeInterval=0", "maxClientCnxns=60", "standaloneEnabled=true",
-        "admin.enableServer=true", "server.1=localhost:2888:3888;2181"]
+        f"dataDir={site.data}",
+        f"dataLogDir={site.folder}/datalog",
+        "tickTime=2000",
+        "initLimit=5",
+        "syncLimit=2",
+        "autopurge.snapRetainCount=3",
+        "autopurge.purgeInterval=0",
+        "maxClientCnxns=60",
+        "standaloneEnabled=true",
+        "admin.enableServer=true",
+        "server.1=localhost:2888:3888;2181",
+    ]
     assert (site.data / "myid").read_text() == "1\n"
     site.run("zoo-server", "run", config, "--check")
 
@@ -294,10 +315,21 @@ def test_entrypoint_writes_missing_files(site):
     assert "ZOO_SERVERS" in site.run("docker-entrypoint.sh", "true", code=2, ZOO_SERVERS="server.1=a:2888:3888 b:2888:3888").stderr
     assert not config.exists()
     site.write("x=a file that the pattern matches")
-    site.run("docker-entrypoint.sh", "true", ZOO_MY_ID="7", ZOO_SERVERS=" server.7=a:1:2;3\n server.8=b:1:2;3",
-             ZOO_4LW_COMMANDS_WHITELIST="srvr, ruok", ZOO_CFG_EXTRA="x=* y=1")
+    site.run(
+        "docker-entrypoint.sh",
+        "true",
+        ZOO_MY_ID="7",
+        ZOO_SERVERS=" server.7=a:1:2;3\n server.8=b:1:2;3",
+        ZOO_4LW_COMMANDS_WHITELIST="srvr, ruok",
+        ZOO_CFG_EXTRA="x=* y=1",
+    )
     assert config.read_text().splitlines()[-5:] == [
-        "server.7=a:1:2;3", "server.8=b:1:2;3", "4lw.commands.whitelist=srvr, ruok", "x=*", "y=1"]
+        "server.7=a:1:2;3",
+        "server.8=b:1:2;3",
+        "4lw.commands.whitelist=srvr, ruok",
+        "x=*",
+        "y=1",
+    ]
     assert (site.data / "myid").read_text() == "7\n"
 
 
@@ -390,13 +422,29 @@ def test_variables_of_bitnami(image):
     assert "server.1" not in translated(image, ZOO_SERVERS="0.0.0.0:2888:3888")
 
 
-@pytest.mark.parametrize("variables", [
-    "ZOOKEEPER_SERVERS=a:2181,b:2181", "ZOOKEEPER_SERVERS=a:1:2;b:1:2", "ZOOKEEPER_SERVER_ID=one", "ZOO_SERVERS=a:1:2::1,b:1:2",
-    "ZOO_SERVERS=a:1:2::1,b:1:2::1", "ZOO_MY_ID=1 ZOO_SERVER_ID=2", "ZOOKEEPER_TICK_TIME=1 ZOO_TICK_TIME=2",
-    "ALLOW_ANONYMOUS_LOGIN=no", "ZOO_ENABLE_AUTH=hush", "ZOO_ENABLE_QUORUM_AUTH=yes", "ZOO_SERVER_PASSWORDS_FILE=/none",
-    'ZOO_SERVER_PASSWORDS=hush" ZOO_SERVER_USERS=a ZOO_ENABLE_AUTH=yes', "ZOO_CFG_ssl_keyStore_password_FILE=/hush",
-    "ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=hush ZOO_ENABLE_AUTH=yes", "ZOO_TLS_ENABLE=hush", "ZOOKEEPER_SASL_ENABLED=true",
-    "ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=hush", "ZOOKEEPER_SSL_KEY_PASSWORD=hush"])
+@pytest.mark.parametrize(
+    "variables",
+    [
+        "ZOOKEEPER_SERVERS=a:2181,b:2181",
+        "ZOOKEEPER_SERVERS=a:1:2;b:1:2",
+        "ZOOKEEPER_SERVER_ID=one",
+        "ZOO_SERVERS=a:1:2::1,b:1:2",
+        "ZOO_SERVERS=a:1:2::1,b:1:2::1",
+        "ZOO_MY_ID=1 ZOO_SERVER_ID=2",
+        "ZOOKEEPER_TICK_TIME=1 ZOO_TICK_TIME=2",
+        "ALLOW_ANONYMOUS_LOGIN=no",
+        "ZOO_ENABLE_AUTH=hush",
+        "ZOO_ENABLE_QUORUM_AUTH=yes",
+        "ZOO_SERVER_PASSWORDS_FILE=/none",
+        'ZOO_SERVER_PASSWORDS=hush" ZOO_SERVER_USERS=a ZOO_ENABLE_AUTH=yes',
+        "ZOO_CFG_ssl_keyStore_password_FILE=/hush",
+        "ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=hush ZOO_ENABLE_AUTH=yes",
+        "ZOO_TLS_ENABLE=hush",
+        "ZOOKEEPER_SASL_ENABLED=true",
+        "ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME=hush",
+        "ZOOKEEPER_SSL_KEY_PASSWORD=hush",
+    ],
+)
 def test_entrypoint_refuses(image, variables):
     # A server that starts by mistake ends at once.
     done = image.run(*START, code=2, ZOO_SERVER_OPTS="--version", **words(variables))
@@ -413,8 +461,12 @@ def test_entrypoint_names_variables_without_effect(image):
     (image.conf / "zoo.cfg.generated").unlink()
     said = image.run("docker-entrypoint.sh", "true", ZOOKEEPER_TICK_TIME="7", ZOOKEEPER_INIT_LIMIT="3").stderr
     assert "ZOOKEEPER_INIT_LIMIT" in said and "ZOOKEEPER_TICK_TIME" not in said, said
-    for vital in ("ZOOKEEPER_SERVERS=a:1:2;b:1:2", "ZOO_SERVERS=a:1:2,b:1:2", "ZOO_TLS_QUORUM_ENABLE=yes",
-                  "ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a ZOO_SERVER_PASSWORDS=b"):
+    for vital in (
+        "ZOOKEEPER_SERVERS=a:1:2;b:1:2",
+        "ZOO_SERVERS=a:1:2,b:1:2",
+        "ZOO_TLS_QUORUM_ENABLE=yes",
+        "ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a ZOO_SERVER_PASSWORDS=b",
+    ):
         assert vital.split("=")[0] in image.run("docker-entrypoint.sh", "true", code=2, **words(vital)).stderr
     assert (image.conf / "zoo.cfg").read_text() == own
 
@@ -425,7 +477,9 @@ def test_script_sets_variables_after_the_entrypoint(image, later):
     assert "server.2=b:1:2" in (image.conf / "zoo.cfg").read_text() and (image.data / "myid").read_text() == "2\n"
 
 
-@pytest.mark.parametrize("data, log, other", [(CONFLUENT_DATA, "var/lib/zookeeper/log", "data"), (BITNAMI_DATA, BITNAMI_DATA, CONFLUENT_DATA)])
+@pytest.mark.parametrize(
+    "data, log, other", [(CONFLUENT_DATA, "var/lib/zookeeper/log", "data"), (BITNAMI_DATA, BITNAMI_DATA, CONFLUENT_DATA)]
+)
 def test_entrypoint_finds_the_data(image, data, log, other):
     image.write(f"{data}/version-2/snapshot.0")
     for variables in ({}, {"ZOOKEEPER_CLIENT_PORT": "2181"}, {"ALLOW_ANONYMOUS_LOGIN": "yes"}, {"ZOO_SERVERS": member(1, 1)}):
@@ -444,8 +498,11 @@ def test_entrypoint_finds_the_data(image, data, log, other):
 def test_entrypoint_reports_anonymous_volumes(image):
     def said(*named, code=0, **variables):
         anonymous = [path for path in ("data", "datalog", CONFLUENT_DATA, "var/lib/zookeeper/log") if path not in named]
-        mounts = image.write("mounts", *(f"1 1 0:1 /volumes/{'a' * 64}/_data {image.folder}/{path} rw" for path in anonymous),
-                             *(f"1 1 0:1 /volumes/mine/_data {image.folder}/{path} rw" for path in named))
+        mounts = image.write(
+            "mounts",
+            *(f"1 1 0:1 /volumes/{'a' * 64}/_data {image.folder}/{path} rw" for path in anonymous),
+            *(f"1 1 0:1 /volumes/mine/_data {image.folder}/{path} rw" for path in named),
+        )
         (image.conf / "zoo.cfg").unlink(missing_ok=True)
         return image.run("docker-entrypoint.sh", "true", code=code, ENTRYPOINT_MOUNTS=str(mounts), **variables).stderr
 
@@ -459,9 +516,16 @@ def test_entrypoint_reports_anonymous_volumes(image):
     assert f"{BITNAMI_DATA} is not used" in said("bitnami", ALLOW_ANONYMOUS_LOGIN="yes")
 
 
-@pytest.mark.parametrize("variables, port", [
-    ("ALLOW_ANONYMOUS_LOGIN=yes", "2181"), ("ZOO_PORT=2000", "2000"), ("ZOO_CFG_EXTRA=secureClientPort=2281", None),
-    ("ZOOKEEPER_SECURE_CLIENT_PORT=2281", None), ("JVMFLAGS=-DsecureClientPort=2281", None)])
+@pytest.mark.parametrize(
+    "variables, port",
+    [
+        ("ALLOW_ANONYMOUS_LOGIN=yes", "2181"),
+        ("ZOO_PORT=2000", "2000"),
+        ("ZOO_CFG_EXTRA=secureClientPort=2281", None),
+        ("ZOOKEEPER_SECURE_CLIENT_PORT=2281", None),
+        ("JVMFLAGS=-DsecureClientPort=2281", None),
+    ],
+)
 def test_members_without_a_client_port(image, variables, port):
     assert translated(image, ZOO_SERVERS="server.1=a:1:2 server.2=b:1:2", **words(variables)).get("clientPort") == port
 
@@ -508,11 +572,18 @@ def test_health_checks_of_other_images(new_site):
 
 
 def test_confluent_with_only_tls(image):
-    keys, ca, client = (image.write(name, Path(ROOT, "tests/data/stores", name).read_text()) for name in ("server.pem", "ca.pem", "client.pem"))
+    keys, ca, client = (
+        image.write(name, Path(ROOT, "tests/data/stores", name).read_text()) for name in ("server.pem", "ca.pem", "client.pem")
+    )
     image.env |= words(f"""ZOOKEEPER_SECURE_CLIENT_PORT={image.port} ZOOKEEPER_ADMIN_ENABLE_SERVER=false
         ZOOKEEPER_SSL_KEYSTORE_LOCATION={keys} ZOOKEEPER_SSL_TRUSTSTORE_LOCATION={ca}""")
     image.spawn(*START)
     assert re.findall(r"binding to port .*:(\d+)", image.output()) == [str(image.port)]
-    tls = image.write("kafka.properties", "zookeeper.ssl.client.enable=true", f"zookeeper.ssl.keystore.location={client}",
-                      f"zookeeper.ssl.truststore.location={ca}", "zookeeper.ssl.endpoint.identification.algorithm=HTTPS")
+    tls = image.write(
+        "kafka.properties",
+        "zookeeper.ssl.client.enable=true",
+        f"zookeeper.ssl.keystore.location={client}",
+        f"zookeeper.ssl.truststore.location={ca}",
+        "zookeeper.ssl.endpoint.identification.algorithm=HTTPS",
+    )
     assert image.run("zookeeper-shell", f"localhost:{image.port}", "-zk-tls-config-file", tls, "ls", "/").stdout == "[zookeeper]\n"

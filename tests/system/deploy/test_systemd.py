@@ -38,8 +38,11 @@ def packages():
 @pytest.fixture
 def m(packages):
     """A new machine."""
-    system = make_system("systemd", "--include=adduser,default-jre-headless,libzookeeper-java",
-                         '--customize-hook=chroot "$1" env -C /root apt-get download zookeeper zookeeperd')
+    system = make_system(
+        "systemd",
+        "--include=adduser,default-jre-headless,libzookeeper-java",
+        '--customize-hook=chroot "$1" env -C /root apt-get download zookeeper zookeeperd',
+    )
     with booted(system, packages) as machine:
         yield machine
 

@@ -50,8 +50,15 @@ def test_newest_headers():
 
     def check(variable, cwd):
         cargo = f"{variable} cargo check --locked --manifest-path {shlex.quote(ROOT)}/Cargo.toml -p glommio -p ring"
-        run("unshare", "--mount", "sh", "-c", f"mount --bind {shlex.quote(str(include))} /usr/include && {cargo}",
-            cwd=cwd, env=os.environ | {"CARGO_TARGET_DIR": str(root / "target")})
+        run(
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            f"mount --bind {shlex.quote(str(include))} /usr/include && {cargo}",
+            cwd=cwd,
+            env=os.environ | {"CARGO_TARGET_DIR": str(root / "target")},
+        )
 
     check("", ROOT)
     # cargo reads the folder .cargo only from the working directory and its parents.

@@ -65,6 +65,7 @@ def crash(member):
 
 # --- from the source -----------------------------------------------------------------------------------
 
+
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     """A folder with the package, laid out as in the wheel."""
@@ -185,8 +186,9 @@ with zoo_server.Server() as server:
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT], ids=lambda number: number.name)
 def test_nothing_outlives_python(site, tmpdir_of_servers, number):
     """One forked child leaves the `with` block early, and another outlives its parent."""
-    with subprocess.Popen([sys.executable, "-c", OWNER], cwd=site, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                          start_new_session=True) as owner:
+    with subprocess.Popen(
+        [sys.executable, "-c", OWNER], cwd=site, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+    ) as owner:
         assert owner.stdout.readline() == b"ready\n"
         assert len(processes_in(tmpdir_of_servers)) == 2
         os.killpg(owner.pid, number)
@@ -208,13 +210,19 @@ def test_a_paused_leader_is_replaced(zoo):
 @pytest.mark.full
 @pytest.mark.iproute2
 def test_all_ports_are_on_loopback(zoo):
-    config = {"admin.enableServer": True, "admin.serverPort": 0, "metricsProvider.httpPort": 0,
-              "metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"}
+    config = {
+        "admin.enableServer": True,
+        "admin.serverPort": 0,
+        "metricsProvider.httpPort": 0,
+        "metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+    }
     with zoo.Server(config=config) as server, zoo.Ensemble(1, config=config) as ensemble:
         for member, count in ((server, 3), (ensemble.leader(), 5)):
+
             def hosts():
                 lines = run("ss", "--listening", "--tcp", "--numeric", "--processes").stdout.splitlines()
                 return [line.split()[3].rpartition(":")[0] for line in lines if f"pid={member.pid}," in line]
+
             wait_for(lambda: f"{count} ports on loopback, not {hosts()}", lambda: hosts() == ["127.0.0.1"] * count)
 
 
@@ -245,6 +253,7 @@ def test_a_small_disk(package, mount, monkeypatch):
 
 # --- the wheel -----------------------------------------------------------------------------------------
 
+
 def wheel_test(test):
     return pytest.mark.full(ONE_AT_A_TIME(test))
 
@@ -258,8 +267,21 @@ def notices(tmp_path_factory):
 
 
 def build(notices, output, *options, code=0, **variables):
-    return run(SOURCE / "build", "--binary", zoo_binary(), "--arch", ARCH, "--notices", notices, "--output", output, *options,
-               code=code, SOURCE_DATE_EPOCH="1700000000", **variables)
+    return run(
+        SOURCE / "build",
+        "--binary",
+        zoo_binary(),
+        "--arch",
+        ARCH,
+        "--notices",
+        notices,
+        "--output",
+        output,
+        *options,
+        code=code,
+        SOURCE_DATE_EPOCH="1700000000",
+        **variables,
+    )
 
 
 @pytest.fixture(scope="module")

@@ -37,31 +37,40 @@ SESSIONS_SURVIVE = {"sessions_survive": True, "leave": 0.0, "session_ms": 15_000
 @dataclass
 class Plan:
     """What the fixtures `ensemble` and `load` set up."""
+
     word: str
     network: str = "loopback"
     config: dict = field(default_factory=dict)
-    load: dict = field(default_factory=dict)    # options of `Load`
-    start: tuple = None                         # the servers to start first; the scenario starts the others
-    initial: tuple = None                       # the members of the first configuration
-    small_disk: int = None                      # this server's data is on a file system of 160 MB
+    load: dict = field(default_factory=dict)  # options of `Load`
+    start: tuple = None  # the servers to start first; the scenario starts the others
+    initial: tuple = None  # the members of the first configuration
+    small_disk: int = None  # this server's data is on a file system of 160 MB
 
 
 def layout(word):
     """The arguments of `Ensemble` for these servers."""
-    return {"kinds": [{"Z": "zoo", "A": "apache"}[letter] for letter in word.upper()],
-            "observers": {identity for identity, letter in enumerate(word, 1) if letter.islower()}}
+    return {
+        "kinds": [{"Z": "zoo", "A": "apache"}[letter] for letter in word.upper()],
+        "observers": {identity for identity, letter in enumerate(word, 1) if letter.islower()},
+    }
 
 
 def scenario(words="", *, full="", only_ours=False, **options):
     """Runs a test with each ensemble in `words`, and in the full suite also with those in `full`. `only_ours`: Apache's
     servers would fail, so ZOO_TEST_KINDS does not apply. `options` go to `Plan`."""
+
     def parameter(word, is_full):
         if not only_ours and "A" not in word.upper():
             kinds = itertools.cycle(os.environ.get("ZOO_TEST_KINDS", "Z"))
             word = "".join(kind.lower() if letter.islower() else kind for letter, kind in zip(word, kinds))
         plan = Plan(word, **options)
-        marks = {"full": is_full, "apache": "A" in word.upper(), "namespaces": plan.network != "loopback",
-                 "ext4": plan.small_disk, "kazoo": plan.load.get("sessions_survive")}
+        marks = {
+            "full": is_full,
+            "apache": "A" in word.upper(),
+            "namespaces": plan.network != "loopback",
+            "ext4": plan.small_disk,
+            "kazoo": plan.load.get("sessions_survive"),
+        }
         return pytest.param(plan, id=word, marks=[getattr(pytest.mark, name) for name, applies in marks.items() if applies])
 
     def decorate(inject_faults):
@@ -71,8 +80,10 @@ def scenario(words="", *, full="", only_ours=False, **options):
             load.finish()
             for member in [*ensemble.members.values(), *ensemble.retired]:
                 member.check_no_panic()
+
         plans = [parameter(word, False) for word in words.split()] + [parameter(word, True) for word in full.split()]
         return pytest.mark.parametrize("plan", plans)(test)
+
     return decorate
 
 

@@ -22,9 +22,30 @@ class Authority:
     def _create(self, name, *extensions, signer=()):
         self.count += 1
         certificate, key = (self.folder / f"{self.name}-{self.count}.{kind}" for kind in ("pem", "key"))
-        subprocess.run(["openssl", "req", "-x509", "-config", "/dev/null", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-                        "-nodes", "-subj", f"/CN={name}", "-keyout", key, "-out", certificate, *signer,
-                        *(word for extension in extensions for word in ("-addext", extension))], check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-config",
+                "/dev/null",
+                "-newkey",
+                "ec",
+                "-pkeyopt",
+                "ec_paramgen_curve:P-256",
+                "-nodes",
+                "-subj",
+                f"/CN={name}",
+                "-keyout",
+                key,
+                "-out",
+                certificate,
+                *signer,
+                *(word for extension in extensions for word in ("-addext", extension)),
+            ],
+            check=True,
+            capture_output=True,
+        )
         return certificate, key
 
     def issue(self, names):
@@ -35,8 +56,7 @@ class Authority:
 
     def keys(self, names="IP:127.0.0.1"):
         """The zoo.cfg keys for TLS between servers."""
-        return {"sslQuorum": "true", "ssl.quorum.keyStore.location": self.issue(names),
-                "ssl.quorum.trustStore.location": self.certificate}
+        return {"sslQuorum": "true", "ssl.quorum.keyStore.location": self.issue(names), "ssl.quorum.trustStore.location": self.certificate}
 
 
 def survives_the_loss_of_each_member(ensemble):
@@ -77,5 +97,7 @@ def probe(ensemble, leader, claimed, store, source=None):
     and whether it gets an answer on the quorum port."""
     _, quorum, election = ensemble.network.ports[leader]
     vote = hello(claimed) + buffer(notification(0, claimed, 0, 1, 0))
-    return (is_answered(ensemble[leader], election, vote, store, source),
-            is_answered(ensemble[leader], quorum, packet(FOLLOWERINFO, 0, learner_info(claimed)), store, source))
+    return (
+        is_answered(ensemble[leader], election, vote, store, source),
+        is_answered(ensemble[leader], quorum, packet(FOLLOWERINFO, 0, learner_info(claimed)), store, source),
+    )

@@ -11,7 +11,7 @@ from tests.system.lib.frames import CLOSED, SILENT, Op, i32, set_data_body, stri
 from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 RECURSIVE = 1
-LOAD_SECONDS = 0.15         # before and after a leader change
+LOAD_SECONDS = 0.15  # before and after a leader change
 IN_FLIGHT_MAX = 5000
 
 Round = namedtuple("Round", "closed pause writes seconds")
@@ -76,6 +76,7 @@ def write_during(writers, change, rate):
 def watch_state(member, states, stack):
     """Connects kazoo to one member, and records its later changes of state."""
     from kazoo.client import KazooClient
+
     client = KazooClient(member.address, timeout=40)
     client.start(WAIT_SECONDS_MAX)
     stack.callback(client.close)

@@ -140,8 +140,10 @@ def test_hanging_disk(ensemble, load):
     ensemble[follower].environment["ZOO_FAULT"] = "hang:300"
     back(ensemble, load, follower)
     # The follower receives many batches from the leader, and single requests from many of its own clients.
-    with (writing(ensemble[leader], connections=64, outstanding=1, data=100),
-          writing(ensemble[follower], connections=1500, outstanding=1, data=100, rate=3000)):
+    with (
+        writing(ensemble[leader], connections=64, outstanding=1, data=100),
+        writing(ensemble[follower], connections=1500, outstanding=1, data=100, rate=3000),
+    ):
         wait_for_writes(ensemble, leader, 100_000)
         ensemble.wait("the follower serves", lambda: ensemble[follower].mode() == "follower")
     load.progress()
@@ -197,8 +199,10 @@ def test_wiped_under_full_load(ensemble, load):
         wait_for_writes(ensemble, leader, 2_000)
         known, snapshots = ensemble[follower].log_length(), snapshots_sent(ensemble, leader)
         ensemble.spawn([follower])
-        ensemble.wait("the leader's state", lambda: "installing snapshot from leader" in ensemble[follower].log(known)
-                      or ensemble[follower].mode() == "follower")
+        ensemble.wait(
+            "the leader's state",
+            lambda: "installing snapshot from leader" in ensemble[follower].log(known) or ensemble[follower].mode() == "follower",
+        )
         # Simulates a large state on a slow disk: about 200 MB of writes queue up for the follower.
         ensemble.pause(follower)
         wait_for_writes(ensemble, leader, 20_000)

@@ -59,14 +59,20 @@ def test_a_follower_that_is_cut_off_closes_a_connection_before_its_session_expir
         is_over = is_closed(holder)
         assert is_over or not is_free, "the lock is free, and its holder is still connected"
         return is_over
+
     ensemble.wait("the connection is closed", is_told)
     assert ensemble.term() == term
 
 
 @pytest.mark.kazoo
 @pytest.mark.fallback
-@pytest.mark.parametrize("fault, network", [pytest.param("vanish", "namespaces", id="dead-machine", marks=pytest.mark.namespaces),
-                                            pytest.param("pause", "loopback", id="frozen-process")])
+@pytest.mark.parametrize(
+    "fault, network",
+    [
+        pytest.param("vanish", "namespaces", id="dead-machine", marks=pytest.mark.namespaces),
+        pytest.param("pause", "loopback", id="frozen-process"),
+    ],
+)
 def test_a_silent_leader_is_replaced(cleanup, fault, network):
     ensemble = start(cleanup, config=PATIENT, network=network)
     holder = hold_lock(ensemble[LEADER])
@@ -80,8 +86,9 @@ def test_an_idle_ensemble_replaces_a_dead_leader(cleanup):
     ensemble = start(cleanup, config=PATIENT)
     clients = [Client(ensemble[identity]) for identity in FOLLOWERS]
     ensemble.vanish(LEADER)
-    ensemble.wait("another member leads", lambda: all(client.ask(Op.PING).err == OK for client in clients)
-                  and "leader" in ensemble.modes().values())
+    ensemble.wait(
+        "another member leads", lambda: all(client.ask(Op.PING).err == OK for client in clients) and "leader" in ensemble.modes().values()
+    )
     assert all(client.sync() == OK for client in clients)
 
 

@@ -50,10 +50,12 @@ def hold_locks(ensemble, stack, timeout_ms):
         time.sleep(timeout_ms / 1000)
         ensemble.wait("the holders are connected", lambda: all(holder.believes() or holder.over.is_set() for holder in holders))
         assert not any(holder.over.is_set() for holder in holders), "a session has expired"
+
     return check
 
 
 # --- a disk hangs --------------------------------------------------------------------------------------
+
 
 def write_past_a_frozen_disk(sick, mebibytes):
     """Returns the longest wait of a write. Each round has a new ensemble, because a member backs off after a failure."""
@@ -106,6 +108,7 @@ def test_all_disks_hang(cleanup):
 
 # --- the leader is silent ------------------------------------------------------------------------------
 
+
 def silence_the_leader(fault):
     """Returns the pause. Each round has a new ensemble, because a leader that returns makes the others more patient."""
     with ExitStack() as stack:
@@ -123,8 +126,11 @@ def silence_the_leader(fault):
 
 
 @pytest.mark.namespaces
-@pytest.mark.parametrize("name, fault, median_max, worst_max", [("dead machine", "vanish", 0.6, 1.0), ("SIGSTOP", "pause", 1.8, None)],
-                         ids=["dead-machine", "SIGSTOP"])
+@pytest.mark.parametrize(
+    "name, fault, median_max, worst_max",
+    [("dead machine", "vanish", 0.6, 1.0), ("SIGSTOP", "pause", 1.8, None)],
+    ids=["dead-machine", "SIGSTOP"],
+)
 def test_a_silent_leader(name, fault, median_max, worst_max):
     pauses = [silence_the_leader(fault) for _ in range(scaled(30))]
     print(f"FIGURE {name}, {len(pauses)} rounds at 1000 writes/s: a pause of {describe(pauses)}; no connection or session lost")
@@ -132,6 +138,7 @@ def test_a_silent_leader(name, fault, median_max, worst_max):
 
 
 # --- no election ---------------------------------------------------------------------------------------
+
 
 def stop_for(seconds, ensemble, *ids):
     ensemble.pause(*ids)
@@ -179,8 +186,16 @@ def test_no_election_on_a_busy_machine(cleanup):
         # Each has a session of its own, as the servers have, because Linux may schedule a session as one group.
         loop = cleanup.enter_context(spawn_child(["sh", "-c", "while :; do :; done"], start_new_session=True))
         cleanup.callback(loop.kill)
-    done = zoo_server("bench", "set", "--hosts", ",".join(member.address for member in ensemble.members.values()),
-                      "--duration", f"{seconds}s", "--quiet", timeout=seconds + 600)
+    done = zoo_server(
+        "bench",
+        "set",
+        "--hosts",
+        ",".join(member.address for member in ensemble.members.values()),
+        "--duration",
+        f"{seconds}s",
+        "--quiet",
+        timeout=seconds + 600,
+    )
     assert ensemble.term() == term and done.returncode == 0, done
     print(f"FIGURE {seconds} s of full load beside eight busy loops: no election")
 
@@ -203,11 +218,14 @@ def test_no_election_for_a_long_list(cleanup):
 
     rounds = [under_load(ensemble, FOLLOWERS, lambda: read_list(ensemble[identity])) for identity in [LEADER] * 5 + [*FOLLOWERS]]
     assert ensemble.term() == term and term[0] == LEADER and not any(each.closed for each in rounds)
-    print(f"FIGURE lists of {thousands * 1000} children take {describe(seconds)}: no election, "
-          f"and writes pause for {max(each.pause for each in rounds):.2f} s at worst")
+    print(
+        f"FIGURE lists of {thousands * 1000} children take {describe(seconds)}: no election, "
+        f"and writes pause for {max(each.pause for each in rounds):.2f} s at worst"
+    )
 
 
 # --- planned changes -----------------------------------------------------------------------------------
+
 
 @pytest.mark.fault_injection
 def test_full_epochs_close_no_connection(new_ensemble):
@@ -239,6 +257,7 @@ def test_the_leader_and_its_successor_stop_together(new_ensemble):
         rounds.append(change_under_load(ensemble, others(ensemble, *both), lambda: stop_both(*both)))
         ensemble.start(both)
     pauses, closed = [each.pause for each in rounds], sum(each.closed for each in rounds)
-    print(f"FIGURE SIGTERM to the leader and its successor, {len(rounds)} rounds: a pause of {describe(pauses)}; "
-          f"{closed} connections closed")
+    print(
+        f"FIGURE SIGTERM to the leader and its successor, {len(rounds)} rounds: a pause of {describe(pauses)}; {closed} connections closed"
+    )
     assert max(pauses) <= 0.6 and closed == 0

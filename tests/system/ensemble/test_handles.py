@@ -118,6 +118,7 @@ def check_expiry(first, second, watcher, apply_seconds):
     def expires():
         is_answered(pair.older)
         return pair.is_over(watcher)
+
     until("the session expires although the connection that it has left pings", expires, 4 * SESSION_MS / 1000 + PATIENCE_SECONDS)
     # The watcher asks the leader, and a learner applies the expiry later. As soon as it shows the expiry to any
     # client, it must not answer the session.
@@ -196,8 +197,12 @@ def check_all_pairs(servers, leader, apply_seconds):
         list(pool.map(check, itertools.product(servers, repeat=2)))
 
 
-@pytest.fixture(params=[pytest.param(PATIENCE_SECONDS, id="patient"),
-                        pytest.param(2 * CONFIG["tickTime"] / 1000, id="two_ticks", marks=[pytest.mark.full, pytest.mark.quiet])])
+@pytest.fixture(
+    params=[
+        pytest.param(PATIENCE_SECONDS, id="patient"),
+        pytest.param(2 * CONFIG["tickTime"] / 1000, id="two_ticks", marks=[pytest.mark.full, pytest.mark.quiet]),
+    ]
+)
 def apply_seconds(request):
     """The time that a server has to apply an expiry. Two ticks are enough only on a quiet machine."""
     return request.param

@@ -25,8 +25,20 @@ START = (0, b"")
 
 
 def op(kind, invoked, completed, value, version=None, *, expected=None, outcome=DONE, key="k", session=1, zxid=None, mzxid=None):
-    return Operation(worker=0, session=session, kind=kind, key=key, invoked=invoked, completed=completed, value=value,
-                     version=version, expected=expected, outcome=outcome, zxid=zxid, mzxid=mzxid)
+    return Operation(
+        worker=0,
+        session=session,
+        kind=kind,
+        key=key,
+        invoked=invoked,
+        completed=completed,
+        value=value,
+        version=version,
+        expected=expected,
+        outcome=outcome,
+        zxid=zxid,
+        mzxid=mzxid,
+    )
 
 
 def lost(kind, invoked, value, expected=None):
@@ -39,8 +51,15 @@ def judge(*operations):
 
 class TestRegisters:
     def test_sequential(self):
-        assert judge(op("write", 0, 1, b"a", 1), op("sure read", 2, 3, b"a", 1),
-                     op("cas", 4, 5, b"b", 2, expected=1), op("sure read", 6, 7, b"b", 2)) == []
+        assert (
+            judge(
+                op("write", 0, 1, b"a", 1),
+                op("sure read", 2, 3, b"a", 1),
+                op("cas", 4, 5, b"b", 2, expected=1),
+                op("sure read", 6, 7, b"b", 2),
+            )
+            == []
+        )
 
     def test_stale_read(self):
         assert judge(op("write", 0, 1, b"a", 1), op("sure read", 2, 3, b"", 0))
@@ -72,8 +91,7 @@ class TestRegisters:
         assert judge(lost("write", 0, b"x"), op("sure read", 2, 3, b"", 0), op("sure read", 4, 5, b"x", 1)) == []
 
     def test_a_lost_answer_cannot_take_effect_twice_or_before_it_was_asked(self):
-        assert judge(lost("write", 0, b"x"), op("sure read", 2, 3, b"x", 1), op("write", 4, 5, b"y", 2),
-                     op("sure read", 6, 7, b"x", 3))
+        assert judge(lost("write", 0, b"x"), op("sure read", 2, 3, b"x", 1), op("write", 4, 5, b"y", 2), op("sure read", 6, 7, b"x", 3))
         assert judge(op("sure read", 0, 1, b"x", 1), lost("write", 2, b"x"))
 
     def test_a_lost_cas_that_did_not_match(self):
@@ -107,9 +125,17 @@ class TestRegisters:
                 if kind == "sure read":
                     outcome = DONE
                 value = b"%d" % (number if kind != "sure read" else chance.randrange(5))
-                operations.append(op(kind, invoked + chance.random(), 10 + chance.randrange(3) if outcome == UNKNOWN else
-                                     invoked + 1 + 3 * chance.random(), value, chance.randrange(1, 3),
-                                     expected=chance.randrange(2), outcome=outcome))
+                operations.append(
+                    op(
+                        kind,
+                        invoked + chance.random(),
+                        10 + chance.randrange(3) if outcome == UNKNOWN else invoked + 1 + 3 * chance.random(),
+                        value,
+                        chance.randrange(1, 3),
+                        expected=chance.randrange(2),
+                        outcome=outcome,
+                    )
+                )
             fine = linearise(operations, START) is None
             assert fine == brute_force(operations), f"seed {seed}: {operations}"
             verdicts.add(fine)
@@ -137,9 +163,13 @@ def brute_force(operations):
 
 class TestOrders:
     def good(self):
-        return [op("write", 0, 1, b"a", 1, zxid=11, mzxid=11), op("read", 2, 3, b"a", 1, zxid=12, mzxid=11),
-                op("write", 2, 3, b"b", 2, session=2, zxid=13, mzxid=13), op("read", 4, 5, b"a", 1, zxid=12, mzxid=11),
-                op("read", 6, 7, b"b", 2, zxid=13, mzxid=13)]
+        return [
+            op("write", 0, 1, b"a", 1, zxid=11, mzxid=11),
+            op("read", 2, 3, b"a", 1, zxid=12, mzxid=11),
+            op("write", 2, 3, b"b", 2, session=2, zxid=13, mzxid=13),
+            op("read", 4, 5, b"a", 1, zxid=12, mzxid=11),
+            op("read", 6, 7, b"b", 2, zxid=13, mzxid=13),
+        ]
 
     def test_good(self):
         assert order_complaints(self.good()) == []
@@ -158,8 +188,12 @@ class TestOrders:
         assert order_complaints([*self.good(), op("read", 8, 9, b"c", 3, session=3, zxid=14, mzxid=12)])
 
     def test_a_session_that_has_seen_more_reads_an_old_state_of_another_key(self):
-        bad = [op("write", 0, 1, b"a", 1, session=2, zxid=11, mzxid=11), op("write", 0, 1, b"b", 2, session=2, zxid=12, mzxid=12),
-               op("write", 2, 3, b"x", 1, key="other", zxid=13, mzxid=13), op("read", 4, 5, b"a", 1, zxid=13, mzxid=11)]
+        bad = [
+            op("write", 0, 1, b"a", 1, session=2, zxid=11, mzxid=11),
+            op("write", 0, 1, b"b", 2, session=2, zxid=12, mzxid=12),
+            op("write", 2, 3, b"x", 1, key="other", zxid=13, mzxid=13),
+            op("read", 4, 5, b"a", 1, zxid=13, mzxid=11),
+        ]
         assert order_complaints(bad)
         assert order_complaints(bad[:3] + [op("read", 4, 5, b"b", 2, zxid=13, mzxid=12)]) == []
 
@@ -175,13 +209,21 @@ class TestEnds:
     FOLDERS = ("/adds", "/seq")
 
     def adds(self):
-        return [Add(0, "/adds/a", b"a", outcome=DONE, created="/adds/a"), Add(0, "/adds/b", b"b"),
-                Add(1, "/seq/n-", b"c", True, DONE, "/seq/n-0000000000"), Add(1, "/seq/n-", b"d", True),
-                Add(1, "/adds/e", b"e", outcome=DONE, created="/adds/e", removal=DONE)]
+        return [
+            Add(0, "/adds/a", b"a", outcome=DONE, created="/adds/a"),
+            Add(0, "/adds/b", b"b"),
+            Add(1, "/seq/n-", b"c", True, DONE, "/seq/n-0000000000"),
+            Add(1, "/seq/n-", b"d", True),
+            Add(1, "/adds/e", b"e", outcome=DONE, created="/adds/e", removal=DONE),
+        ]
 
     def tree(self):
-        return {"/adds": (b"", stat()), "/adds/a": (b"a", stat(5)), "/seq/n-0000000000": (b"c", stat(6)),
-                "/seq/n-0000000001": (b"d", stat(7))}
+        return {
+            "/adds": (b"", stat()),
+            "/adds/a": (b"a", stat(5)),
+            "/seq/n-0000000000": (b"c", stat(6)),
+            "/seq/n-0000000001": (b"d", stat(7)),
+        }
 
     def bad(self, change, adds=None):
         tree = self.tree()
@@ -204,8 +246,10 @@ class TestEnds:
         self.bad(lambda tree: tree.update({"/adds/x": (b"x", stat(8))}))
 
     def test_refused_and_there(self):
-        self.bad(lambda tree: tree.update({"/adds/b": (b"b", stat(8))}),
-                 [*self.adds()[:1], Add(0, "/adds/b", b"b", outcome=REFUSED), *self.adds()[2:]])
+        self.bad(
+            lambda tree: tree.update({"/adds/b": (b"b", stat(8))}),
+            [*self.adds()[:1], Add(0, "/adds/b", b"b", outcome=REFUSED), *self.adds()[2:]],
+        )
 
     def test_other_data(self):
         self.bad(lambda tree: tree.update({"/adds/a": (b"c", stat(5))}))
@@ -235,6 +279,7 @@ class TestEnds:
 
         def judge_pair(one, other):
             return pair_complaints([pair], {"/p/a": (one, stat()), "/p/b": (other, stat())})
+
         assert judge_pair(b"4", b"4") == []
         assert judge_pair(b"4", b"5")
         assert judge_pair(b"2", b"2")

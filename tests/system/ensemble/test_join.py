@@ -45,6 +45,7 @@ def test_join(away_seconds, new_ensemble, cleanup):
     def is_back():
         samples.append(leader.memory("RssAnon"))
         return joiner.mode() == "follower"
+
     ensemble.spawn([3])
     ensemble.wait("the follower is back", is_back)
     print(f"back after {time.monotonic() - begin:.1f} s; the leader had {before:.0f} MiB before, and then {max(samples):.0f} MiB")

@@ -21,6 +21,7 @@ def in_background(work, *arguments):
     def run():
         with contextlib.suppress(OSError):
             work(*arguments)
+
     threading.Thread(target=run, daemon=True).start()
 
 

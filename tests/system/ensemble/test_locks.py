@@ -54,6 +54,7 @@ ALL = ("lock", "election", "raw")
 
 # --- holders and their successors ----------------------------------------------------------------------
 
+
 class Successor:
     """Waits for a lock in a kazoo recipe. `since` is when it acquired the lock."""
 
@@ -76,8 +77,8 @@ class Successor:
 
 @dataclass
 class Pair:
-    role: str                   # of the holder's member
-    recipe: str                 # of the holder
+    role: str  # of the holder's member
+    recipe: str  # of the holder
     path: str
     holder: Holder
     successor: Successor = None
@@ -94,8 +95,9 @@ class Trial:
             for recipe in recipes:
                 path = f"/locks-{self.ensemble.sequence()}"
                 self.pairs.append(Pair(role, recipe, path, self.host.hold(recipe, self.address(member), path, timeout_ms)))
-        self.client = KazooClient(hosts=",".join(map(self.address, spared or self.ensemble.ids)),
-                                  timeout=SUCCESSOR_SESSION_SECONDS, connection_retry=PROMPT)
+        self.client = KazooClient(
+            hosts=",".join(map(self.address, spared or self.ensemble.ids)), timeout=SUCCESSOR_SESSION_SECONDS, connection_retry=PROMPT
+        )
         self.client.start(TAKEN_SECONDS_MAX)
         for pair in self.pairs:
             pair.holder.wait_held()
@@ -167,6 +169,7 @@ class Trial:
 
 # --- the cases -----------------------------------------------------------------------------------------
 
+
 class World:
     """An ensemble with its clients."""
 
@@ -192,6 +195,7 @@ class World:
 
     def close_session(self, holder, member):
         """Another client closes the holder's session. It tries again if the holder reconnects first."""
+
         def is_closed():
             try:
                 return self.second_handle(holder, member).end()
@@ -199,10 +203,12 @@ class World:
                 return False
             except Refused:
                 return True
+
         self.ensemble.wait("the session is closed", is_closed)
 
 
 # Each case ends the holders' sessions in a different way and returns the overlaps.
+
 
 def closed_elsewhere(world):
     """A second client closes the session on another member"""
@@ -319,6 +325,7 @@ def member_paused_long(world, places):
     def learners():
         figures = ensemble[leader].figures()
         return sum(int(figures[f"zk_synced_{role}"].split(".")[0]) for role in ("followers", "observers"))
+
     with Trial(world, places, spared=world.others(places)) as trial:
         ensemble.pause(*places.values())
         trial.wait_taken()
@@ -379,12 +386,15 @@ def member_killed(world, places):
 
 # --- the comparison ------------------------------------------------------------------------------------
 
+
 @pytest.fixture
 def worlds(request, new_ensemble, cleanup, seed):
     """Apache's ensemble and ours."""
     network = "namespaces" if request.node.get_closest_marker("namespaces") else "loopback"
-    worlds = [World(new_ensemble([kind] * SIZE, observers={OBSERVER}, config=CONFIG, network=network), cleanup, seed)
-              for kind in ("apache", "zoo")]
+    worlds = [
+        World(new_ensemble([kind] * SIZE, observers={OBSERVER}, config=CONFIG, network=network), cleanup, seed)
+        for kind in ("apache", "zoo")
+    ]
     for world in worlds:
         world.ensemble.start()
     return worlds
@@ -392,7 +402,7 @@ def worlds(request, new_ensemble, cleanup, seed):
 
 def compare(worlds, case, allowance, note_repeat):
     """Runs the case in both worlds at once. Our median may exceed Apache's by `allowance` seconds and the noise."""
-    overlaps = {}                           # role to Apache's overlaps and ours, one for each round
+    overlaps = {}  # role to Apache's overlaps and ours, one for each round
 
     def play(rounds):
         with ThreadPoolExecutor(len(worlds)) as pool:
@@ -406,9 +416,12 @@ def compare(worlds, case, allowance, note_repeat):
         """The roles whose holders overlap for longer with ours: in the median, or too often by more than a tick."""
         noise = max(world.host.late() for world in worlds)
         print(f"a sleeping process woke up {noise:.3f} s late")
-        return {role: (apache, ours) for role, (apache, ours) in overlaps.items()
-                if median(ours) > median(apache) + allowance + noise
-                or sum(overlap > max(apache) + TICK_SECONDS + noise for overlap in ours) > outliers_max}
+        return {
+            role: (apache, ours)
+            for role, (apache, ours) in overlaps.items()
+            if median(ours) > median(apache) + allowance + noise
+            or sum(overlap > max(apache) + TICK_SECONDS + noise for overlap in ours) > outliers_max
+        }
 
     play(ROUNDS)
     # A failure may be noise, so run more rounds. The first ones still count, and the total stays odd.
@@ -418,8 +431,18 @@ def compare(worlds, case, allowance, note_repeat):
         assert not too_long(outliers_max=1)
 
 
-@pytest.mark.parametrize("case", [closed_elsewhere, closed_beside, closed_by_older, moved, taken_over, client_paused,
-                                  pytest.param(client_cut_off, marks=pytest.mark.namespaces)])
+@pytest.mark.parametrize(
+    "case",
+    [
+        closed_elsewhere,
+        closed_beside,
+        closed_by_older,
+        moved,
+        taken_over,
+        client_paused,
+        pytest.param(client_cut_off, marks=pytest.mark.namespaces),
+    ],
+)
 def test_session_ends(worlds, case, note_repeat):
     compare(worlds, case, 2 * READ_SECONDS, note_repeat)
 
@@ -432,12 +455,22 @@ def fault(case, whom):
 
 
 # A leader that cannot receive is left out, because its votes can block the next election, with Apache's servers too.
-@pytest.mark.parametrize("case, whom, allowance", [
-    *(fault(case, whom) for case in (member_paused, member_cut_off, member_killed, machine_paused, member_mute)
-      for whom in ("leader", "learners")),
-    fault(member_paused_long, "learners"), fault(member_deaf, "learners")])
+@pytest.mark.parametrize(
+    "case, whom, allowance",
+    [
+        *(
+            fault(case, whom)
+            for case in (member_paused, member_cut_off, member_killed, machine_paused, member_mute)
+            for whom in ("leader", "learners")
+        ),
+        fault(member_paused_long, "learners"),
+        fault(member_deaf, "learners"),
+    ],
+)
 def test_member_fails(worlds, case, whom, allowance, note_repeat):
     """The fault hits the leader, or a follower and the observer together."""
+
     def hit(world):
         return case(world, {role: member for role, member in world.roles().items() if (role == "leader") == (whom == "leader")})
+
     compare(worlds, hit, allowance, note_repeat)

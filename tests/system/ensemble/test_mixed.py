@@ -9,16 +9,37 @@ import pytest
 from tests.system.ensemble.scenario import MIXED, SESSIONS_SURVIVE, back, scenario
 from tests.system.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
 from tests.system.lib.compare import connect, ttl_owner
-from tests.system.lib.frames import (ALL, OPEN, READ, Op, Reader, create_body, create_ttl_body, multi_body, path_version, path_watch,
-                              session_password, set_acl_body, set_data_body, string)
+from tests.system.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    Op,
+    Reader,
+    create_body,
+    create_ttl_body,
+    multi_body,
+    path_version,
+    path_watch,
+    session_password,
+    set_acl_body,
+    set_data_body,
+    string,
+)
 
-COMMIT_LOG = 2000            # of Apache's leader; more than the load writes while one server starts
+COMMIT_LOG = 2000  # of Apache's leader; more than the load writes while one server starts
 SHORT_MS, LONG_MS = 500, 3_600_000
 # Log patterns of Apache's learner, Apache's leader and our learner. Apache's leader does not log a TRUNC, and our
 # leader logs no sync mode. Between two of our servers, the learner's log is used.
-MODES = {"Getting a diff from the leader": "DIFF", "Getting a snapshot from leader": "SNAP",
-         "Truncating log to get in sync": "TRUNC", "Sending DIFF zxid": "DIFF", "Sending snapshot last zxid": "SNAP",
-         "truncated the log at the leader's request": "TRUNC", 'synchronized_by="SNAP"': "SNAP", 'synchronized_by="DIFF"': "DIFF"}
+MODES = {
+    "Getting a diff from the leader": "DIFF",
+    "Getting a snapshot from leader": "SNAP",
+    "Truncating log to get in sync": "TRUNC",
+    "Sending DIFF zxid": "DIFF",
+    "Sending snapshot last zxid": "SNAP",
+    "truncated the log at the leader's request": "TRUNC",
+    'synchronized_by="SNAP"': "SNAP",
+    'synchronized_by="DIFF"': "DIFF",
+}
 
 
 def leads(ensemble, identity):
@@ -33,6 +54,7 @@ def fence(client):
 
 
 # --- every kind of transaction, through every member -----------------------------------------------------
+
 
 def variety(ensemble):
     """Sends every kind of transaction through each member. Checks the responses, and watches across members."""
@@ -63,6 +85,7 @@ def transactions(ensemble, identity, client, top):
         _, err, answer = client.ask(op, body)
         assert err == due, f"{top} through {identity}: the error of opcode {op}"
         return answer
+
     ask(Op.CREATE, create_body(top, b"top", OPEN, 0))
     ask(Op.CREATE2, create_body(f"{top}/two", None, [(READ, "world", "anyone"), (ALL, "ip", "10.0.0.0/8")], 0))
     ask(Op.CREATE, create_body(f"{top}/n-", b"", OPEN, 2))
@@ -80,10 +103,19 @@ def transactions(ensemble, identity, client, top):
     ask(Op.DELETE, path_version(f"{top}/none", -1), NO_NODE)
     ask(Op.SYNC, string("/"))
     ask(Op.CREATE, create_body(f"{top}/gone", b"", OPEN, 0))
-    ask(Op.MULTI, multi_body([
-        (Op.CREATE, create_body(f"{top}/m", b"m", OPEN, 0)), (Op.SET_DATA, set_data_body(f"{top}/m", b"n", 0)),
-        (Op.CHECK, path_version(top, 1)), (Op.DELETE, path_version(f"{top}/gone", -1)),
-        (Op.CREATE2, create_body(f"{top}/m/n-", b"", OPEN, 2)), (Op.CREATE, create_body(f"{top}/me", b"", OPEN, 1))]))
+    ask(
+        Op.MULTI,
+        multi_body(
+            [
+                (Op.CREATE, create_body(f"{top}/m", b"m", OPEN, 0)),
+                (Op.SET_DATA, set_data_body(f"{top}/m", b"n", 0)),
+                (Op.CHECK, path_version(top, 1)),
+                (Op.DELETE, path_version(f"{top}/gone", -1)),
+                (Op.CREATE2, create_body(f"{top}/m/n-", b"", OPEN, 2)),
+                (Op.CREATE, create_body(f"{top}/me", b"", OPEN, 1)),
+            ]
+        ),
+    )
     client.ask(Op.MULTI, multi_body([(Op.CREATE, create_body(f"{top}/never", b"", OPEN, 0)), (Op.CHECK, path_version(top, 77))]))
     assert client.exists(f"{top}/never") is None, f"{top}: a znode of a multi that failed"
     # When a session ends, its ephemerals are deleted on every member.
@@ -94,7 +126,7 @@ def transactions(ensemble, identity, client, top):
 
 # --- the largest records ----------------------------------------------------------------------------------
 
-REQUEST_MAX = 0xfffff        # `jute.maxbuffer` of every server here
+REQUEST_MAX = 0xFFFFF  # `jute.maxbuffer` of every server here
 
 
 def filled(op, count, bytes_of_one):
@@ -104,9 +136,11 @@ def filled(op, count, bytes_of_one):
 
 def largest_records(ensemble, client, top):
     """The largest record that a request can cause, of each kind."""
+
     def ask(what, op, body, due=OK):
         assert len(body) + 8 <= REQUEST_MAX, f"{what}: a request of {len(body)} bytes is longer than any server accepts"
         assert client.ask(op, body).err == due, f"{top}: the error of {what}"
+
     data = b"x" * (REQUEST_MAX - 200)
     ask("a create with much data", Op.CREATE, create_body(f"{top}/data", data, OPEN, 0))
     ask("a set of much data", Op.SET_DATA, set_data_body(f"{top}/data", data, -1))
@@ -122,7 +156,7 @@ def largest_records(ensemble, client, top):
     while names := [name for name in created if name.startswith("s")]:
         deletes = filled(lambda number: (Op.DELETE, path_version(f"{top}/{names[number]}", -1)), len(names), 60)
         ask(f"a multi of {len(deletes)} deletes", Op.MULTI, multi_body(deletes))
-        created = names[len(deletes):]
+        created = names[len(deletes) :]
     check = path_version(top, -1)
     failing = filled(lambda _: (Op.CHECK, check), 1 << 20, len(check) + 9)[1:] + [(Op.CHECK, path_version(top, 77))]
     ask("a long multi that fails", Op.MULTI, multi_body(failing))
@@ -161,6 +195,7 @@ def test_largest(ensemble, load):
 
 # --- leadership ------------------------------------------------------------------------------------------
 
+
 @scenario(full="AZZ ZAA AAZ ZZA", start=(2, 3), config=MIXED)
 def test_lead(ensemble, load):
     """Server 3 leads by its id, then server 1 by its zxid; all kinds of transactions through each member"""
@@ -180,6 +215,7 @@ def test_lead(ensemble, load):
 
 
 # --- synchronization ---------------------------------------------------------------------------------------
+
 
 def sync_mode(ensemble, learner, since):
     """Returns DIFF, TRUNC or SNAP, according to the logs of both servers. `since` holds the earlier lengths of the
@@ -214,8 +250,12 @@ def write_much(ensemble, identity):
     client.end()
 
 
-@scenario(full="ZZA AAZ ZAA AZZ", start=(2, 3), config=MIXED | {"commitLogCount": COMMIT_LOG},
-          load={"pace": 0.02, "leave": 0.0, "session_ms": 60_000})
+@scenario(
+    full="ZZA AAZ ZAA AZZ",
+    start=(2, 3),
+    config=MIXED | {"commitLogCount": COMMIT_LOG},
+    load={"pace": 0.02, "leave": 0.0, "session_ms": 60_000},
+)
 def test_sync(ensemble, load):
     """Led by 3, server 1 gets a DIFF, a SNAP (far behind) and a SNAP (wiped); led by 2, server 3 gets a TRUNC"""
     leads(ensemble, 3)
@@ -290,12 +330,15 @@ def proposed_alone(ensemble, marker):
 
 # --- closing large sessions -----------------------------------------------------------------------------------
 
+
 def open_with_ephemerals(ensemble, identity, path, count, **more):
     """Opens a session on this member and creates this many ephemerals below the path."""
     client = connect(ensemble[identity], **more)
     assert client.create(path, b"").err == OK
-    bodies = [multi_body([(Op.CREATE, create_body(f"{path}/{number}", b"", OPEN, 1)) for number in range(start, start + 1000)])
-              for start in range(0, count, 1000)]
+    bodies = [
+        multi_body([(Op.CREATE, create_body(f"{path}/{number}", b"", OPEN, 1)) for number in range(start, start + 1000)])
+        for start in range(0, count, 1000)
+    ]
     for _, err, _ in client.ask_all(Op.MULTI, bodies, window=4):
         assert err == OK
     return client
@@ -322,6 +365,7 @@ def test_long_end(ensemble, load):
 
 
 # --- crashes and replacements ------------------------------------------------------------------------------
+
 
 @scenario(full="AZZ AAZ ZAZ ZAA", load=SESSIONS_SURVIVE, config=MIXED)
 def test_kill_each(ensemble, load):

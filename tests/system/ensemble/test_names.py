@@ -55,6 +55,7 @@ def test_dns_late(ensemble, load):
 
     def retries(reason):
         ensemble.wait(f"the member retries because of {reason!r}", lambda: member.log(member.log_start).count(reason) >= 2)
+
     ensemble.spawn([1])
     retries("no such address")
     del network.dns.records[network.host_name(1)]

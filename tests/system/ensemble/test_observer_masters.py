@@ -40,7 +40,7 @@ def test_loss_of_the_master_and_of_the_leader(ensemble, load):
     back(ensemble, load, OBSERVER)
     first = wait_master(ensemble)
     ensemble.kill(first)
-    second, = others(ensemble, first, leader)
+    (second,) = others(ensemble, first, leader)
     ensemble.wait("the observer moves to the other follower", lambda: master(ensemble) == second and ensemble[OBSERVER].mode())
     back(ensemble, load, first)
     ensemble.kill(leader)
@@ -59,6 +59,7 @@ def test_only_observers_pass_and_only_followers_listen(new_ensemble):
         connection.send(packet(kind, 0, learner_info(server)))
         with connection.sock:
             return connection.sock.recv(4)
+
     assert answer(OBSERVERINFO, OBSERVER) == i32(LEADERINFO)
     assert answer(FOLLOWERINFO, OBSERVER) == answer(OBSERVERINFO, other) == b""
     with pytest.raises(ConnectionRefusedError):
@@ -99,7 +100,7 @@ def test_an_observer_that_is_ahead_of_its_master_does_not_diverge(new_ensemble):
     leader = ensemble.start([1, 2, 3])
     ensemble.start([OBSERVER])
     current = wait_master(ensemble)
-    lagging, = others(ensemble, leader, current)
+    (lagging,) = others(ensemble, leader, current)
     ensemble.cut({lagging}, {leader})
     names = write(ensemble, OBSERVER, "ahead")
     ensemble.stop(OBSERVER)

@@ -86,12 +86,14 @@ def short_sessions(ensemble, identity):
 
 def stands_still(pid):
     """Whether SIGSTOP has reached every thread."""
+
     def state(thread):
         try:
             with open(f"/proc/{pid}/task/{thread}/stat") as file:
                 return file.read().rpartition(")")[2].split()[0]
         except (FileNotFoundError, ProcessLookupError):
             return "gone"
+
     return all(state(thread) in ("T", "gone") for thread in os.listdir(f"/proc/{pid}/task"))
 
 

@@ -125,7 +125,7 @@ def test_leader_removed(ensemble, load):
 # server's line.
 REFUSED = [
     (("some thing", None, None, -1), -8),
-    (("server.4=h:1:2:participant", None, None, -1), -8),       # no client port
+    (("server.4=h:1:2:participant", None, None, -1), -8),  # no client port
     (("server.4=h:1;3", None, None, -1), -8),
     (("server.4=h:1:1;3", None, None, -1), -8),
     (("server.4=h:1:2:voter;3", None, None, -1), -8),
@@ -133,13 +133,13 @@ REFUSED = [
     (("server.4=h:1:2=3;3", None, None, -1), -8),
     (("server.x=h:1:2;3", None, None, -1), -5),
     ((None, "x", None, -1), -5),
-    ((None, "2,3", None, -1), -8),                              # one voter
+    ((None, "2,3", None, -1), -8),  # one voter
     ((None, None, "", -1), -8),
     ((None, None, "server.1=h:1:2", -1), -8),
     ((None, None, "server.1=h:1:2:observer", -1), -5),
     ((None, None, "server.1=h:1:2\nserver.2=h:3:4\ntickTime=5", -1), -8),
     ((None, None, "server.x=h:1:2", -1), -5),
-    ((None, "x", None, 7), -103),                               # the version is checked first
+    ((None, "x", None, 7), -103),  # the version is checked first
     (("some thing", None, None, 0), -103),
     # A quorum of the new configuration must be connected.
     (("server.7=10.9.9.7:1:2;3,server.8=10.9.9.8:1:2;3,server.9=10.9.9.9:1:2;3", None, None, -1), -13),

@@ -15,8 +15,15 @@ from tests.system.lib.client import OK, Client
 from tests.system.lib.frames import OPEN, Op, create_body, set_data_body
 from tests.system.lib.servers import zoo_binary
 
-CONFIG = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "preAllocSize": None, "snapCount": None,
-          "minSessionTimeout": DAY_MS, "maxSessionTimeout": DAY_MS}
+CONFIG = {
+    "tickTime": 2000,
+    "initLimit": 10,
+    "syncLimit": 5,
+    "preAllocSize": None,
+    "snapCount": None,
+    "minSessionTimeout": DAY_MS,
+    "maxSessionTimeout": DAY_MS,
+}
 FORCED = CONFIG | {"forceSnapshotSync": "true"}
 VALUE_BYTES = 100_000
 # The leader's ring of 64 MiB holds fewer values.
@@ -42,6 +49,7 @@ def check_values(ensemble, identity, count, version):
     def read(client):
         client.sync()
         return [number for number in range(count) if client.get(f"/{number}").data != value(number, version)]
+
     assert with_client(ensemble, identity, read) == [], f"server {identity} has wrong values"
 
 
@@ -75,9 +83,11 @@ def miss_writes(ensemble, count):
     return leader
 
 
-@pytest.mark.parametrize("observers, restarts", [((), True), pytest.param((), False, marks=pytest.mark.full),
-                                                 pytest.param((3,), True, marks=pytest.mark.full)],
-                         ids=["new_leader", "same_leader", "observer"])
+@pytest.mark.parametrize(
+    "observers, restarts",
+    [((), True), pytest.param((), False, marks=pytest.mark.full), pytest.param((3,), True, marks=pytest.mark.full)],
+    ids=["new_leader", "same_leader", "observer"],
+)
 def test_diff_from_the_log(observers, restarts, new_ensemble):
     ensemble = new_ensemble(config=CONFIG, observers=observers)
     miss_writes(ensemble, 1500)
@@ -103,7 +113,7 @@ def test_a_damaged_segment_leads_to_a_snapshot(new_ensemble):
     ensemble = new_ensemble(config=CONFIG | {"zoo.scrub.interval": 0})
     leader = miss_writes(ensemble, 1500)
     content = value(10, 1)[:40]
-    segment, = (path for path in damage.used_segments(ensemble[leader].data_folder) if content in open(path, "rb").read())
+    (segment,) = (path for path in damage.used_segments(ensemble[leader].data_folder) if content in open(path, "rb").read())
     damage.flip_bit_in(segment, content)
     assert returns_by(ensemble, 3) == "SNAP"
     assert "cannot read the transaction log" in ensemble[leader].log()
@@ -145,9 +155,16 @@ def fill(ensemble, leader, shape):
     put(ensemble, leader, {"few_values": 1500, "values": 7000, "small_znodes": 10}[shape], 0)
 
 
-@pytest.fixture(params=[pytest.param(("few_values", None), id="few_values"),
-                        *(pytest.param((shape, kind), id=f"{shape}-{kind}", marks=[pytest.mark.full, *marks])
-                          for shape in ("values", "small_znodes") for kind, marks in [("group", [pytest.mark.cgroups]), ("AS", [])])])
+@pytest.fixture(
+    params=[
+        pytest.param(("few_values", None), id="few_values"),
+        *(
+            pytest.param((shape, kind), id=f"{shape}-{kind}", marks=[pytest.mark.full, *marks])
+            for shape in ("values", "small_znodes")
+            for kind, marks in [("group", [pytest.mark.cgroups]), ("AS", [])]
+        ),
+    ]
+)
 def tight(request, new_ensemble, cgroup, cleanup):
     """Returns a function that starts an ensemble with a large tree, and gives server 3 a limit of which it uses 70 %. The
     limit applies from that server's next start. Without a limit, only its peak is checked."""
@@ -166,11 +183,12 @@ def tight(request, new_ensemble, cgroup, cleanup):
         if kind:
             # A limit on the address space also counts the stacks, and what the allocator has only reserved.
             member.launch = cgroup(int(used / 0.7 * MIB)) if kind == "group" else limit("AS", int((used / 0.7 + 256) * MIB))
-            cleanup.callback(member.kill)       # before its group is removed
+            cleanup.callback(member.kill)  # before its group is removed
         checks.append(lambda: member.memory("VmHWM") < used / 0.7)
         if kind == "AS":
             checks.append(lambda: member.memory("VmPeak") < used / 0.7 + 128)
         return ensemble, relay
+
     yield start
     assert all(check() for check in checks), "server 3 has needed too much memory"
 
@@ -202,7 +220,7 @@ def test_a_start_without_enough_memory_says_so_and_harms_nothing(cgroup, start_s
     server.stop()
     server.launch = cgroup(260 * MIB)
     server.spawn()
-    server.signals.add(signal.SIGKILL)      # the kernel sends it
+    server.signals.add(signal.SIGKILL)  # the kernel sends it
     server.wait_ended()
     assert "raise its memory limit" in server.log(server.log_start)
     server.launch = ()

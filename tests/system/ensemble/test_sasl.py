@@ -22,8 +22,10 @@ MAGIC = bytes.fromhex("5f2435013501edcc")
 MEMBER = "zkquorum/127.0.0.1"
 STEPS = ("enableSasl", "learnerRequireSasl", "serverRequireSasl")
 MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-DIGEST = (f'QuorumServer {{ {MODULE} user_peer="secret"; }}; Server {{ {MODULE} user_jack="j"; }};'
-          f'QuorumLearner {{ {MODULE} username="peer" password="secret"; }};')
+DIGEST = (
+    f'QuorumServer {{ {MODULE} user_peer="secret"; }}; Server {{ {MODULE} user_jack="j"; }};'
+    f'QuorumLearner {{ {MODULE} username="peer" password="secret"; }};'
+)
 MECHANISMS = ["digest", pytest.param("gssapi", marks=pytest.mark.kdc)]
 MOSTLY_DIGEST = ["digest", pytest.param("gssapi", marks=[pytest.mark.kdc, pytest.mark.full])]
 
@@ -37,12 +39,14 @@ def new_kdc(cleanup, tmp_path):
     def new(**options):
         principals = [MEMBER, "eve", "hbase/127.0.0.1", "zkquorum/elsewhere"]
         return cleanup.enter_context(contextlib.closing(Kdc(tmp_path / "kdc", principals, **options)))
+
     return new
 
 
 @pytest.fixture
 def with_sasl(new_ensemble, new_kdc, tmp_path, monkeypatch):
     """Creates an ensemble in the last step of the upgrade."""
+
     def new(mechanism, kinds=("zoo",) * 3, kdc=None, config=(), **options):
         flags = [f"-Djava.security.auth.login.config={tmp_path}/jaas.conf", "-Dzookeeper.fips-mode=false"]
         jaas = DIGEST
@@ -55,6 +59,7 @@ def with_sasl(new_ensemble, new_kdc, tmp_path, monkeypatch):
         monkeypatch.setenv("KRB5RCACHEDIR", str(tmp_path))
         config = step_keys(3) | {"quorum.auth.kerberos.servicePrincipal": "zkquorum/_HOST"} | dict(config)
         return new_ensemble(kinds, config=config, jvm_flags=flags, **options)
+
     return new
 
 
@@ -106,7 +111,7 @@ def test_cve_2018_8012_a_peer_without_the_password_gets_no_vote_and_no_data(with
 
     assert not joins()
     assert not joins("peer", "wrong") and not joins("jack", "j") and not joins("peer", "secret", "other")
-    logs(ensemble, leader, r'127\.0\.0\.1:\d+.*expected the password of .*peer.*found the user .*jack')
+    logs(ensemble, leader, r"127\.0\.0\.1:\d+.*expected the password of .*peer.*found the user .*jack")
     assert joins("peer", "secret", "peer")
     assert "secret" not in ensemble[leader].log(0)
 
@@ -154,7 +159,7 @@ def test_cve_2023_44981_only_the_principal_of_a_member_joins(with_sasl, new_kdc,
 
     for principal in ("eve", "hbase/127.0.0.1", "zkquorum/elsewhere"):
         assert not joins(principal) and not joins(principal, f"{MEMBER}@{REALM}")
-        logs(ensemble, leader, rf'127\.0\.0\.1:\d+.*expected a principal .*zkquorum/HOST@{REALM}.*found .*{principal}@')
+        logs(ensemble, leader, rf"127\.0\.0\.1:\d+.*expected a principal .*zkquorum/HOST@{REALM}.*found .*{principal}@")
     assert not Probe(ensemble, leader, port).is_answered()
     assert joins(MEMBER)
 
@@ -192,8 +197,9 @@ def test_members_start_without_the_kdc_and_elect_after_their_tickets_have_expire
     assert Client(ensemble[ensemble.wait_settled()]).create("/after").err == 0
 
 
-@pytest.mark.parametrize("kinds", [("zoo",) * 3, pytest.param(("zoo", "apache", "zoo"), marks=[pytest.mark.apache, pytest.mark.full])],
-                         ids="-".join)
+@pytest.mark.parametrize(
+    "kinds", [("zoo",) * 3, pytest.param(("zoo", "apache", "zoo"), marks=[pytest.mark.apache, pytest.mark.full])], ids="-".join
+)
 @pytest.mark.parametrize("mechanism", MOSTLY_DIGEST)
 def test_the_rolling_upgrade(with_sasl, mechanism, kinds):
     ensemble = with_sasl(mechanism, kinds, config=step_keys(0))
@@ -221,8 +227,9 @@ def test_a_mixed_ensemble_survives_the_loss_of_each_member(with_sasl, mechanism,
 
 @pytest.mark.openssl
 @pytest.mark.fallback
-@pytest.mark.parametrize("kinds", [("zoo",) * 3, pytest.param(("zoo", "zoo", "apache"), marks=[pytest.mark.apache, pytest.mark.full])],
-                         ids="-".join)
+@pytest.mark.parametrize(
+    "kinds", [("zoo",) * 3, pytest.param(("zoo", "zoo", "apache"), marks=[pytest.mark.apache, pytest.mark.full])], ids="-".join
+)
 @pytest.mark.parametrize("mechanism", MOSTLY_DIGEST)
 def test_sasl_runs_inside_tls(with_sasl, tmp_path, mechanism, kinds):
     ensemble = with_sasl(mechanism, kinds, config=Authority(tmp_path).keys())

@@ -24,6 +24,7 @@ def three(new_ensemble):
 @pytest.fixture
 def foreign_volume(new_ensemble):
     """Runs another installation, and returns a copy of a member's data."""
+
     def make(position, kind="zoo"):
         epochs, writes = POSITIONS[position]
         other = new_ensemble([kind] * 2, config=QUICK, label="foreign")
@@ -32,6 +33,7 @@ def foreign_volume(new_ensemble):
         write(other, 1, "foreign", writes)
         other.shut_down(1, 2)
         return other.back_up(1)
+
     return make
 
 
@@ -151,10 +153,14 @@ def test_member_from_before_a_new_installation(three):
 
 
 @full
-@pytest.mark.parametrize("position, kind", [
-    *((position, "zoo") for position in POSITIONS),
-    # Apache's volumes have no ids, so only a position beyond the leader's shows that they are foreign.
-    *(pytest.param(position, "apache", marks=pytest.mark.apache) for position in ("higher-epoch", "longer-log"))])
+@pytest.mark.parametrize(
+    "position, kind",
+    [
+        *((position, "zoo") for position in POSITIONS),
+        # Apache's volumes have no ids, so only a position beyond the leader's shows that they are foreign.
+        *(pytest.param(position, "apache", marks=pytest.mark.apache) for position in ("higher-epoch", "longer-log")),
+    ],
+)
 def test_foreign_volume_meets_a_leader(three, foreign_volume, position, kind):
     volume = foreign_volume(position, kind)
     names = write(three, three.start([1, 2]), "own", 20)

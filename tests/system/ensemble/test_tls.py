@@ -30,11 +30,13 @@ def ca(tmp_path):
 def wait_logged(ensemble, identity, *words):
     def is_logged():
         return any(all(word in line for word in words) for line in ensemble[identity].log().splitlines())
+
     ensemble.wait(f"server {identity} logs {words}", is_logged)
 
 
-@pytest.mark.parametrize("word", [pytest.param("ZZZ", marks=pytest.mark.fallback),
-                                  *(pytest.param(word, marks=APACHE) for word in ("ZZA", "AAZ"))])
+@pytest.mark.parametrize(
+    "word", [pytest.param("ZZZ", marks=pytest.mark.fallback), *(pytest.param(word, marks=APACHE) for word in ("ZZA", "AAZ"))]
+)
 def test_survives_the_loss_of_each_member(new_ensemble, ca, word):
     ensemble = new_ensemble(**layout(word), config=ca.keys())
     # The highest id leads first, and the next one after it.
@@ -53,6 +55,7 @@ def test_a_backlog_and_a_snapshot_arrive_intact(new_ensemble, ca):
     def is_intact(client):
         client.sync()
         return all(client.get(path).data == data for path, data in values.items())
+
     ensemble.pause(follower)
     assert with_client(ensemble, leader, lambda client: {client.create(*each).err for each in values.items()}) == {OK}
     ensemble.resume(follower)
@@ -79,8 +82,11 @@ def test_rolling_upgrade(new_ensemble, ca, word):
 def test_cve_2018_8012_a_peer_without_a_trusted_certificate_gets_nothing(new_ensemble, ca, tmp_path):
     ensemble = new_ensemble(config=ca.keys())
     leader = ensemble.start([1, 2])
-    for store, problem in ((None, "expected TLS, found plaintext"), ("", "no certificates"),
-                           (Authority(tmp_path, "other").issue("IP:127.0.0.1"), 'found "CN=member", issued by "CN=other"')):
+    for store, problem in (
+        (None, "expected TLS, found plaintext"),
+        ("", "no certificates"),
+        (Authority(tmp_path, "other").issue("IP:127.0.0.1"), 'found "CN=member", issued by "CN=other"'),
+    ):
         assert probe(ensemble, leader, 3, store) == REJECTED, problem
         wait_logged(ensemble, leader, "127.0.0.1", problem)
     assert probe(ensemble, leader, 3, ca.issue("IP:127.0.0.1")) == ADMITTED
@@ -146,6 +152,7 @@ def test_a_flood_of_handshakes_keeps_no_member_out(new_ensemble, ca):
                         held[-1].sendall(opening)
             while len(held) > 300:
                 held.popleft().close()
+
     thread = threading.Thread(target=flood)
     thread.start()
     try:

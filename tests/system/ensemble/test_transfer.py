@@ -180,13 +180,16 @@ def test_transfer_to_an_apache_majority(new_ensemble):
 @pytest.mark.full
 @pytest.mark.quiet
 @pytest.mark.kazoo
-@pytest.mark.parametrize("name, ways", [("transfers", [yield_leadership, stop] * 50), ("leader kills", [kill] * 100)],
-                         ids=["transfers", "kills"])
+@pytest.mark.parametrize(
+    "name, ways", [("transfers", [yield_leadership, stop] * 50), ("leader kills", [kill] * 100)], ids=["transfers", "kills"]
+)
 def test_a_hundred_leader_changes(new_ensemble, name, ways):
     ensemble = new_ensemble(config=ALLOWED | {"tickTime": 2000})
     ensemble.start()
     closed, pauses, writes, seconds = zip(*(replace_leader(ensemble, how, rate=5000) for how in ways))
-    print(f"FIGURE {len(ways)} {name} at {sum(writes) / sum(seconds):.0f} writes/s: 0 of {sum(writes)} writes lost or doubled, "
-          f"0 watch events missing, {closed.count(0)} rounds without a closed connection or SUSPENDED; "
-          f"pause {statistics.median(pauses) * 1000:.0f} ms in the median, {max(pauses) * 1000:.0f} ms at worst")
+    print(
+        f"FIGURE {len(ways)} {name} at {sum(writes) / sum(seconds):.0f} writes/s: 0 of {sum(writes)} writes lost or doubled, "
+        f"0 watch events missing, {closed.count(0)} rounds without a closed connection or SUSPENDED; "
+        f"pause {statistics.median(pauses) * 1000:.0f} ms in the median, {max(pauses) * 1000:.0f} ms at worst"
+    )
     assert closed.count(0) >= 0.99 * len(ways)

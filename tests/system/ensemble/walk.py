@@ -30,13 +30,13 @@ class Disk(NamedTuple):
     is_complete: bool = False
 
     def follows(self, history):
-        return history[:len(self.writes)] == self.writes
+        return history[: len(self.writes)] == self.writes
 
 
 class Model:
     def __init__(self):
-        self.disks = dict.fromkeys(FIRST_VOTERS, Disk())    # of the voters
-        self.history = ()                                   # the acknowledged writes of the timeline that serves
+        self.disks = dict.fromkeys(FIRST_VOTERS, Disk())  # of the voters
+        self.history = ()  # the acknowledged writes of the timeline that serves
 
     @property
     def quorum(self):
@@ -72,6 +72,7 @@ class Model:
 
 
 # --- the servers ---------------------------------------------------------------------------------------
+
 
 class Site:
     """An ensemble of one kind, and the operator's copies of data folders by name."""
@@ -129,12 +130,13 @@ class Site:
 @dataclass
 class Step:
     """What the walk did and saw in one step."""
+
     action: str
-    script: list = field(default_factory=list)      # calls of `Site` until the first remedy; a string is a write
+    script: list = field(default_factory=list)  # calls of `Site` until the first remedy; a string is a write
     exceptions: list = field(default_factory=list)
     is_remedied: bool = False
-    keeps_writes: bool = True                       # false if another timeline served before any remedy
-    holder: int = None                              # a member that has then diverged, and has the acknowledged writes
+    keeps_writes: bool = True  # false if another timeline served before any remedy
+    holder: int = None  # a member that has then diverged, and has the acknowledged writes
 
     def __str__(self):
         served = "same timeline" if self.keeps_writes else f"other timeline, writes {'kept aside' if self.holder else 'gone'}"
@@ -148,7 +150,7 @@ class Walk:
         self.site, self.ensemble = site, site.ensemble
         self.chance = random.Random(seed)
         self.model = Model()
-        self.copies = {}        # by name, the oldest first
+        self.copies = {}  # by name, the oldest first
         self.step = Step("install")
         self.start(FIRST_VOTERS)
 
@@ -361,10 +363,11 @@ class Walk:
 
 # --- the comparison ------------------------------------------------------------------------------------
 
+
 class Shadow:
     """Repeats each step on Apache's servers, up to the first remedy. Then it makes their state match the walk's again."""
 
-    SECONDS_MAX = 30.0      # after this time, Apache's servers count as not serving
+    SECONDS_MAX = 30.0  # after this time, Apache's servers count as not serving
     KEEPS, LOSES, STALLS = "keeps writes", "loses writes", "does not serve"
 
     def __init__(self, site, walk):
@@ -417,6 +420,7 @@ class Shadow:
         def adjust(client):
             names = read_names(client)
             return [client.delete(f"/{name}") for name in names - due] + [client.create(f"/{name}") for name in due - names]
+
         with_client(self.ensemble, ids[0], adjust)
         self.acknowledged = due
         return all(with_client(self.ensemble, each, read_names) == due for each in ids)

@@ -18,11 +18,13 @@ WATCH_SECONDS = 3.0
 
 def with_client(ensemble, identity, use):
     """Returns `use(client)` for a client of this member. It retries, because an election closes connections."""
+
     def attempt():
         with suppress(Gone, Refused):
             client = Client(ensemble[identity], connect_seconds=5.0, answer_seconds=10.0)
             with closing(client.socket):
                 return [use(client)]
+
     return ensemble.wait(f"server {identity} answers a client", attempt)[0]
 
 
@@ -52,14 +54,14 @@ def check_serve(ensemble, ids, names):
 def check_wait(ensemble, ids, seconds=WATCH_SECONDS):
     """Checks that these members run and do not serve, and that they say why."""
     wait_listening(ensemble, ids)
-    holds_for(f"the servers {sorted(ids)} wait",
-              lambda: all(ensemble[each].alive() and not ensemble[each].mode() for each in ids), seconds)
+    holds_for(f"the servers {sorted(ids)} wait", lambda: all(ensemble[each].alive() and not ensemble[each].mode() for each in ids), seconds)
     ensemble.wait(f"the servers {sorted(ids)} say why", lambda: all("zk_wait_remedy" in ensemble[each].figures() for each in ids))
 
 
 def wait_listening(ensemble, ids):
     def is_done(each):
         return ensemble[each].ask("ruok") or each in ensemble.may_end and not ensemble[each].alive()
+
     ensemble.wait(f"the servers {sorted(ids)} listen", lambda: all(map(is_done, ids)))
 
 

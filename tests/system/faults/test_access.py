@@ -37,8 +37,11 @@ def test_cve_2026_59739_watches_on_unreadable_znodes(server):
             assert attacker.ask(Op.ADD_WATCH, string("/private") + i32(mode)).err == OK
 
     def observed():
-        return {(*events(attacker), *(attacker.ask(Op.CHECK_WATCHES, string(path) + i32(kind)).err for path in paths for kind in (1, 2, 3)))
-                for attacker in (log_in(attacker, b"other:secret") for attacker in attackers.values())}
+        return {
+            (*events(attacker), *(attacker.ask(Op.CHECK_WATCHES, string(path) + i32(kind)).err for path in paths for kind in (1, 2, 3)))
+            for attacker in (log_in(attacker, b"other:secret") for attacker in attackers.values())
+        }
+
     assert observed() == {(0,) * 6}
     create_private(owner, "/private/bob", "/private/alice/key")
     assert owner.set("/private", b"new").err == owner.set("/private/alice", b"new").err == owner.delete("/private/bob") == OK

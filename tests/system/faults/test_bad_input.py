@@ -9,12 +9,33 @@ import pytest
 
 from tests.system.faults.helpers import SEED, Bystander, limit, open_files
 from tests.system.lib.client import OK, SESSION_MS, Client, Gone
-from tests.system.lib.frames import (CLOSED, OPEN, SILENT, Op, Socket, acl, auth_body, connect_request, create_body, create_ttl_body,
-                              frame, i32, i64, multi_body, path_version, path_watch, request, set_acl_body, set_data_body,
-                              set_watches_body, string, vector)
+from tests.system.lib.frames import (
+    CLOSED,
+    OPEN,
+    SILENT,
+    Op,
+    Socket,
+    acl,
+    auth_body,
+    connect_request,
+    create_body,
+    create_ttl_body,
+    frame,
+    i32,
+    i64,
+    multi_body,
+    path_version,
+    path_watch,
+    request,
+    set_acl_body,
+    set_data_body,
+    set_watches_body,
+    string,
+    vector,
+)
 from tests.system.lib.wait import wait_for
 
-MAX = 100_000            # jute.maxbuffer of these servers
+MAX = 100_000  # jute.maxbuffer of these servers
 FUZZ_FRAMES = int(os.environ.get("ZOO_FAULTS_FRAMES", "30000"))
 CONFIG = {"jute.maxbuffer": MAX, "tickTime": 500, "maxClientCnxns": 0, "zoo.shards": 2}
 
@@ -63,7 +84,7 @@ def test_bad_first_bytes(start_server):
     whole = frame(connect_request())
     waiting = [Socket(server.host, server.port) for _ in range(60)]
     for number, socket in enumerate(waiting):
-        socket.send(whole[:number % len(whole)])
+        socket.send(whole[: number % len(whole)])
     for socket in waiting[::3]:
         socket.close(reset=True)
     for socket in waiting[1::3]:
@@ -87,19 +108,39 @@ def bodies():
     """A valid body for each operation."""
     create = create_body("/f", b"data", OPEN, 0)
     return {
-        Op.CREATE: create, Op.CREATE2: create, Op.CREATE_CONTAINER: create_body("/fc", b"", OPEN, 4),
-        Op.CREATE_TTL: create_ttl_body("/ft", b"", OPEN, 5, 1000), Op.DELETE: path_version("/f", -1),
-        Op.EXISTS: path_watch("/f", True), Op.GET_DATA: path_watch("/f", True), Op.SET_DATA: set_data_body("/f", b"x", -1),
-        Op.GET_ACL: string("/f"), Op.SET_ACL: set_acl_body("/f", OPEN, -1), Op.GET_CHILDREN: path_watch("/", True),
-        Op.GET_CHILDREN2: path_watch("/", True), Op.SYNC: string("/f"), Op.CHECK_WATCHES: string("/f") + i32(3),
-        Op.REMOVE_WATCHES: string("/f") + i32(3), Op.ADD_WATCH: string("/f") + i32(1), Op.GET_EPHEMERALS: string("/"),
-        Op.GET_ALL_CHILDREN_NUMBER: string("/"), Op.WHO_AM_I: b"", Op.AUTH: auth_body("digest", b"u:p"),
+        Op.CREATE: create,
+        Op.CREATE2: create,
+        Op.CREATE_CONTAINER: create_body("/fc", b"", OPEN, 4),
+        Op.CREATE_TTL: create_ttl_body("/ft", b"", OPEN, 5, 1000),
+        Op.DELETE: path_version("/f", -1),
+        Op.EXISTS: path_watch("/f", True),
+        Op.GET_DATA: path_watch("/f", True),
+        Op.SET_DATA: set_data_body("/f", b"x", -1),
+        Op.GET_ACL: string("/f"),
+        Op.SET_ACL: set_acl_body("/f", OPEN, -1),
+        Op.GET_CHILDREN: path_watch("/", True),
+        Op.GET_CHILDREN2: path_watch("/", True),
+        Op.SYNC: string("/f"),
+        Op.CHECK_WATCHES: string("/f") + i32(3),
+        Op.REMOVE_WATCHES: string("/f") + i32(3),
+        Op.ADD_WATCH: string("/f") + i32(1),
+        Op.GET_EPHEMERALS: string("/"),
+        Op.GET_ALL_CHILDREN_NUMBER: string("/"),
+        Op.WHO_AM_I: b"",
+        Op.AUTH: auth_body("digest", b"u:p"),
         Op.SET_WATCHES: set_watches_body(0, ["/f"], ["/g"], ["/"]),
         Op.SET_WATCHES2: set_watches_body(0, ["/f"], ["/g"], ["/"], ["/p"], ["/r"]),
-        Op.MULTI: multi_body([(Op.CREATE, create), (Op.SET_DATA, set_data_body("/f", b"y", -1)),
-                              (Op.DELETE, path_version("/f", -1)), (Op.CHECK, path_version("/f", 0))]),
+        Op.MULTI: multi_body(
+            [
+                (Op.CREATE, create),
+                (Op.SET_DATA, set_data_body("/f", b"y", -1)),
+                (Op.DELETE, path_version("/f", -1)),
+                (Op.CHECK, path_version("/f", 0)),
+            ]
+        ),
         Op.MULTI_READ: multi_body([(Op.GET_DATA, path_watch("/f", False)), (Op.GET_CHILDREN, path_watch("/", False))]),
-        Op.RECONFIG: string("a") + string(None) + string(None) + i64(-1), Op.SASL: i32(2) + b"ab",
+        Op.RECONFIG: string("a") + string(None) + string(None) + i64(-1),
+        Op.SASL: i32(2) + b"ab",
     }
 
 
@@ -240,9 +281,9 @@ def test_mutated_requests(start_server):
                 elif kind == 2:
                     del payload[at:]
                 elif kind == 3:
-                    payload[at:at] = payload[at:at + chance.randrange(1, 20)]
+                    payload[at:at] = payload[at : at + chance.randrange(1, 20)]
                 else:
-                    payload[at:at + 4] = struct.pack(">i", chance.choice((-1, -2, 0, 1 << 16, 1 << 30, (1 << 31) - 1)))
+                    payload[at : at + 4] = struct.pack(">i", chance.choice((-1, -2, 0, 1 << 16, 1 << 30, (1 << 31) - 1)))
             batch.append(frame(bytes(payload)))
             sent += 1
         # The response to this last request shows that the server has processed all earlier ones.
@@ -269,8 +310,10 @@ def test_mutated_requests(start_server):
     server.kill()
     server.start()  # all accepted writes must be recoverable
     server.check_healthy()
-    print(f"bad input: {sent} mutated requests (seed {SEED}): {answers} answers, {ends} connections closed, no panic, "
-          f"the bystander's slowest round {bystander.slowest * 1000:.0f} ms")
+    print(
+        f"bad input: {sent} mutated requests (seed {SEED}): {answers} answers, {ends} connections closed, no panic, "
+        f"the bystander's slowest round {bystander.slowest * 1000:.0f} ms"
+    )
 
 
 def sessions_of_flood(server, count):
@@ -319,8 +362,11 @@ def test_no_files_left(start_server):
     inside = sessions_of_flood(server, 300)
     assert 75 <= len(inside) <= 150, f"{len(inside)} were accepted with a limit of 200 open files"
     before = files()
-    wait_for("the log and the snapshots advance", lambda: writer.set("/w", bytes(500_000)).err == OK and all(
-        now > then for now, then in zip(files(), before)), every=0)
+    wait_for(
+        "the log and the snapshots advance",
+        lambda: writer.set("/w", bytes(500_000)).err == OK and all(now > then for now, then in zip(files(), before)),
+        every=0,
+    )
     said = server.log()
     assert said.count("too many open files") == 1 and "limit=200" in said and "ulimit -n" in said
     for socket in inside:
@@ -354,7 +400,7 @@ def test_vanishing_clients(start_server):
             client.push(Op.SET_DATA, set_data_body(f"/e/{number}", bytes(1000), -1))
             client.push(Op.GET_DATA, path_watch(f"/e/{number}", True))
         whole = client.encode(Op.SET_DATA, set_data_body("/e", bytes(500), -1))
-        client.socket.send(whole[:chance.randrange(len(whole))])
+        client.socket.send(whole[: chance.randrange(len(whole))])
         client.socket.close(reset=True)
     wait_for("their connections are gone", lambda: server.connections() == 1)
     wait_for("their sockets are closed", lambda: sockets(server) <= before)

@@ -15,7 +15,7 @@ def write_and_wait_for_marker(server, writer):
     writer.write(5)
     zxid = writer.client.exists(writer.acknowledged[-1])["czxid"].to_bytes(8, "big")
     marker = Path(server.data_folder, "zoo-1", "log.marker")
-    wait_for("the marker", lambda: marker.exists() and zxid in (marker.read_bytes()[at + 48:at + 56] for at in (0, BLOCK)))
+    wait_for("the marker", lambda: marker.exists() and zxid in (marker.read_bytes()[at + 48 : at + 56] for at in (0, BLOCK)))
 
 
 def test_hot_copy(start_server, new_server):

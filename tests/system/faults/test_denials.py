@@ -49,13 +49,20 @@ def serving(launch, backend, keys=None):
         assert said.count(FALLBACK) == (backend == "epoll" and "zoo.io" not in server.keys)
 
 
-@pytest.mark.parametrize("call, error", [
-    ("io_uring_setup", "EPERM"), ("io_uring_setup", "ENOSYS"), ("io_uring_setup", "KILL"),
-    ("io_uring_register", "ENOSYS"),  # gVisor
-    ("io_uring_enter", "EPERM"), ("io_uring_enter", "KILL"), ("membarrier", "KILL"),
-    ("io_uring_setup:2", "EINVAL"),  # only the ring of glommio's own probe, which then panics
-    ("io_uring_setup:16", "ENOMEM"),  # only the rings of the executors
-])
+@pytest.mark.parametrize(
+    "call, error",
+    [
+        ("io_uring_setup", "EPERM"),
+        ("io_uring_setup", "ENOSYS"),
+        ("io_uring_setup", "KILL"),
+        ("io_uring_register", "ENOSYS"),  # gVisor
+        ("io_uring_enter", "EPERM"),
+        ("io_uring_enter", "KILL"),
+        ("membarrier", "KILL"),
+        ("io_uring_setup:2", "EINVAL"),  # only the ring of glommio's own probe, which then panics
+        ("io_uring_setup:16", "ENOMEM"),  # only the rings of the executors
+    ],
+)
 def test_io_uring_denied(call, error):
     """Every kind of failure of io_uring selects epoll, with one calm log line."""
     with serving(["--refuse", call, error], "epoll"):
@@ -73,8 +80,16 @@ def test_locked_memory_denied(soft, hard):
 @pytest.mark.parametrize("backend, keys", [(BEST, {}), ("epoll", {"zoo.io": "epoll"})], ids=["auto", "epoll"])
 def test_optimizations_denied(error, backend, keys):
     """On both backends it runs without pinning and scheduler hints, even if the calls kill."""
-    calls = ("sched_setaffinity", "sched_getattr", "sched_setattr", "setpriority", "seccomp", f"prctl:{PR_SET_SECCOMP}",
-             "mlock", "mlockall")
+    calls = (
+        "sched_setaffinity",
+        "sched_getattr",
+        "sched_setattr",
+        "setpriority",
+        "seccomp",
+        f"prctl:{PR_SET_SECCOMP}",
+        "mlock",
+        "mlockall",
+    )
     launch = [word for call in calls for word in ("--refuse", call, error)]
     with serving(launch, backend, PINNED | keys | {"zoo.spin": 50}) as server:
         assert server.log().count("cannot pin threads") == 1
@@ -93,8 +108,9 @@ def systemd_calls(group):
 
 
 @pytest.mark.systemd_analyze
-@pytest.mark.parametrize("without", [(), ("@resources", "@privileged"), ("@resources", "@privileged", "@aio")],
-                         ids=["service", "strict", "no_aio"])
+@pytest.mark.parametrize(
+    "without", [(), ("@resources", "@privileged"), ("@resources", "@privileged", "@aio")], ids=["service", "strict", "no_aio"]
+)
 def test_systemd_filter_denied_calls(without):
     """The server and the tools survive systemd's SystemCallFilter=@system-service, and its usual restrictions."""
     launch = ["--only", ",".join(systemd_calls("@system-service").difference(*map(systemd_calls, without)))]

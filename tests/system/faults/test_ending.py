@@ -16,7 +16,7 @@ from tests.system.lib.wait import wait_for
 ROUNDS = 6
 WRITERS = 4
 WINDOW = 32
-SECONDS_MAX = 5.0       # the asserted limit; the goal is one second on an idle machine
+SECONDS_MAX = 5.0  # the asserted limit; the goal is one second on an idle machine
 
 
 class Writer:

@@ -11,7 +11,7 @@ from tests.system.lib.wait import wait_for
 
 pytestmark = pytest.mark.fault_injection
 
-WINDOW = 32          # requests in flight
+WINDOW = 32  # requests in flight
 REQUESTS_MAX = 20_000
 # The number of the disk operation that fails. The first few belong to startup and the first segment. Later ones belong
 # to the load: appends, zero-filling, markers and snapshots.

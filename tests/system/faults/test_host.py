@@ -41,8 +41,22 @@ def test_cpu_quota(cgroup):
     assert all(len(cores) == 1 for cores in threads([], {"zoo.pin": "true"}).values())
     assert all(cores == everywhere for cores in threads([], {"zoo.pin": "false"}).values())
     # A machine has only one version of control groups, so imitate version 2. Pinning to one core reveals the quota.
-    version_2 = [*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/proc/self/cgroup", "0::/pod/server\n",
-                 "--write", "/sys/fs/cgroup/pod/cpu.max", "50000 100000\n", "--write", "/sys/fs/cgroup/pod/server/cpu.max", "max 100000\n"]
+    version_2 = [
+        *NO_PROC,
+        "--mount",
+        "tmpfs",
+        "",
+        "/sys/fs/cgroup",
+        "--write",
+        "/proc/self/cgroup",
+        "0::/pod/server\n",
+        "--write",
+        "/sys/fs/cgroup/pod/cpu.max",
+        "50000 100000\n",
+        "--write",
+        "/sys/fs/cgroup/pod/server/cpu.max",
+        "max 100000\n",
+    ]
     assert threads(version_2, {"zoo.pin": "true"}) == dict.fromkeys(unpinned, {min(everywhere)})
 
 

@@ -14,8 +14,8 @@ from tests.system.lib.wait import WAIT_SECONDS_MAX
 SESSIONS = 5000
 WINDOW_SECONDS = 10.0
 GROWTH_MB_MAX = 100
-PAUSE_SECONDS = 5.0     # longer than the timeouts of the sessions below and of their connections
-CPU_MAX = 0.02          # the goal, as a share of one core
+PAUSE_SECONDS = 5.0  # longer than the timeouts of the sessions below and of their connections
+CPU_MAX = 0.02  # the goal, as a share of one core
 # The asserted limits are higher, because other processes on the machine raise all costs. Pings also cost real work.
 CPU_SILENT_MAX, CPU_PINGING_MAX = 0.06, 0.15
 
@@ -71,8 +71,10 @@ def test_idle_sessions(start_server):
     with Client(server) as client:
         assert client.create("/after", b"").err == OK
     server.check_healthy()
-    print(f"idle: {SESSIONS} sessions (opened in {opened:.1f} s) cost {grown:.0f} MB; CPU of one core: "
-          f"{silent:.1%} silent, {pinging:.1%} with {pinged / WINDOW_SECONDS:.0f} pings/s")
+    print(
+        f"idle: {SESSIONS} sessions (opened in {opened:.1f} s) cost {grown:.0f} MB; CPU of one core: "
+        f"{silent:.1%} silent, {pinging:.1%} with {pinged / WINDOW_SECONDS:.0f} pings/s"
+    )
     assert grown < GROWTH_MB_MAX, f"{SESSIONS} sessions cost {grown:.0f} MB"
     assert silent < CPU_SILENT_MAX, f"{SESSIONS} silent sessions cost {silent:.1%} of a core, the aim is {CPU_MAX:.0%}"
     assert pinging < CPU_PINGING_MAX, f"{SESSIONS} pinging sessions cost {pinging:.1%} of a core"

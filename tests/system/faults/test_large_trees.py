@@ -85,8 +85,9 @@ def test_a_lone_write_has_a_shorter_tail_than_on_apache(start_server):
     runs = {"zoo": [], "apache": []}
     for kind in list(runs) * ROUNDS:
         server = start_server({}, kind, jvm_flags=[])
-        result = bench([server], "set", "--connections", 1, "--outstanding", 1, "--warm-up", f"{scaled(30)}s",
-                       "--duration", f"{scaled(30)}s")
+        result = bench(
+            [server], "set", "--connections", 1, "--outstanding", 1, "--warm-up", f"{scaled(30)}s", "--duration", f"{scaled(30)}s"
+        )
         runs[kind].append([result["latency_us"][key] for key in ("p50", "p99", "p999")])
         server.close()
     for kind, (p50, p99, p999) in ((kind, medians(found)) for kind, found in runs.items()):
@@ -97,8 +98,7 @@ def test_a_lone_write_has_a_shorter_tail_than_on_apache(start_server):
 def fill(server, znodes):
     """Puts three tenths of the znodes below one parent, and the others in families of 100. Returns the options with which
     `bench` finds the former again."""
-    bench([server], "children", "--root", f"{LONG_ROOT}/a", "--keys", znodes * 7 // 1000, "--children", 99, "--data", 46,
-          "--prepare-only")
+    bench([server], "children", "--root", f"{LONG_ROOT}/a", "--keys", znodes * 7 // 1000, "--children", 99, "--data", 46, "--prepare-only")
     wide = ["--root", f"{LONG_ROOT}/wide-table", "--keys", znodes * 3 // 10, "--data", 46]
     bench([server], "get", *wide, "--prepare-only")
     return [*wide, "--reuse"]
@@ -122,8 +122,11 @@ def test_ten_million_znodes_have_rare_snapshots_and_restart_soon(start_server, s
     wide = fill(server, znodes)
     begin = server.log_length()
     for _ in range(5):
-        load = spawn_child([zoo_binary(), "bench", "set", *map(str, wide), "--hosts", server.address, "--duration", "1h"],
-                           stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        load = spawn_child(
+            [zoo_binary(), "bench", "set", *map(str, wide), "--hosts", server.address, "--duration", "1h"],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         with pytest.raises(subprocess.TimeoutExpired):
             load.wait(chance.uniform(20, 60) * SCALE)
         starts.append(restart(server))
@@ -131,8 +134,11 @@ def test_ten_million_znodes_have_rare_snapshots_and_restart_soon(start_server, s
         load.wait()
     zxids = [int(zxid, 16) for zxid in re.findall(r"snapshot written zxid=0x(\w+)", server.log(begin))]
     apart = min(later - earlier for earlier, later in zip(zxids, zxids[1:]))
-    print(f"\nFIGURE {znodes} znodes: snapshots at least {apart} transactions apart; after a kill under full load, starts took "
-          + ", ".join(f"{took:.1f}" for took in starts) + " s (at most 20)")
+    print(
+        f"\nFIGURE {znodes} znodes: snapshots at least {apart} transactions apart; after a kill under full load, starts took "
+        + ", ".join(f"{took:.1f}" for took in starts)
+        + " s (at most 20)"
+    )
     assert apart >= znodes / 8
 
 
@@ -144,6 +150,8 @@ def test_forty_million_znodes_fit_into_15_gib(start_server, cgroup):
     p99 = bench([server], "set", *wide, "--rate", 5000, "--duration", f"{scaled(120)}s")["latency_us"]["p99"] / 1000
     serving_mib = server.memory("VmHWM")
     starts = [restart(server) for _ in range(ROUNDS)]
-    print(f"\nFIGURE {znodes} znodes: {serving_mib:.0f} MiB at most, and {server.memory('VmHWM'):.0f} MiB in a start of "
-          f"{statistics.median(starts):.1f} s (at most 60); p99 {p99:.1f} ms at 5,000 writes/s (at most 20)")
+    print(
+        f"\nFIGURE {znodes} znodes: {serving_mib:.0f} MiB at most, and {server.memory('VmHWM'):.0f} MiB in a start of "
+        f"{statistics.median(starts):.1f} s (at most 60); p99 {p99:.1f} ms at 5,000 writes/s (at most 20)"
+    )
     assert "memory is nearly full" not in server.log()

@@ -39,7 +39,11 @@ def test_listings_of_too_many_ephemerals(start_server):
     owner = with_long_ephemerals(server, 320)
     assert REFUSED in server.four_letters("dump")
     assert fetch(server, "/commands/dump").status == 503
-    for op, body in ((Op.GET_CHILDREN, path_watch("/", True)), (Op.GET_CHILDREN2, path_watch("/", False)), (Op.GET_EPHEMERALS, string("/"))):
+    for op, body in (
+        (Op.GET_CHILDREN, path_watch("/", True)),
+        (Op.GET_CHILDREN2, path_watch("/", False)),
+        (Op.GET_EPHEMERALS, string("/")),
+    ):
         assert owner.ask(op, body).err == SYSTEM_ERROR, op
     assert server.mntr()["zk_watch_count"] == "0", "a refused request has set a watch"
     assert Reader(owner.ask(Op.GET_EPHEMERALS, string("/000")).body).i32() == 10
@@ -132,6 +136,7 @@ def test_listings_that_nobody_reads(start_server, cleanup):
         sock = cleanup.enter_context(socket.create_connection((server.host, server.port), WAIT_SECONDS_MAX))
         sock.sendall(b"dump")
         return sock
+
     beginnings = []
     for _ in range(20):
         beginnings += [sock.recv(100, socket.MSG_PEEK) for sock in [ask() for _ in range(10)]]

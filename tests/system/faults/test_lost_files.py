@@ -213,6 +213,7 @@ def accepts_a_write(member):
 
 def test_lost_files_ensemble(new_ensemble):
     """All members lose their files at once, as with one cron job on every machine. They keep their data and epochs."""
+
     def epochs(member):
         with open(os.path.join(member.data_folder, "zoo-1", "epochs.1"), "rb") as file:
             return file.read()
@@ -225,8 +226,7 @@ def test_lost_files_ensemble(new_ensemble):
         with writer.writing():
             for member in members:
                 harm(member.data_folder)
-            wait_for("all members restore their files",
-                     lambda: all(restores(member) >= goal for member, (goal, _) in zip(members, before)))
+            wait_for("all members restore their files", lambda: all(restores(member) >= goal for member, (goal, _) in zip(members, before)))
             if harm is rename_folder:
                 writer.progress()
                 assert [epochs(member) for member in members] == [saved for _, saved in before]

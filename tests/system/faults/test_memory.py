@@ -33,6 +33,7 @@ def refuses_and_resumes(server):
         errors = {client.create(f"/more{attempts}", b"").err, client.set("/n0", bytes(500_000 + attempts)).err}
         assert errors <= {OK, SYSTEM_ERROR}
         return errors == {SYSTEM_ERROR}
+
     wait_for("even the smallest growth is refused", refuses_any_growth)
     wait_for("the refusal is logged", lambda: "memory is nearly full" in server.log())
     assert client.set("/n0", bytes(500_000)).err == OK
@@ -68,12 +69,18 @@ def test_address_space_too_small_to_start(new_server):
 
 @pytest.mark.cgroups
 @pytest.mark.mounts
-@pytest.mark.parametrize("hidden", [
-    ONLY_PIDS,
-    # A container sees its own limit at the top of /sys/fs/cgroup.
-    pytest.param([*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
-                 marks=pytest.mark.full),
-], ids=["only_pids", "container"])
+@pytest.mark.parametrize(
+    "hidden",
+    [
+        ONLY_PIDS,
+        # A container sees its own limit at the top of /sys/fs/cgroup.
+        pytest.param(
+            [*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
+            marks=pytest.mark.full,
+        ),
+    ],
+    ids=["only_pids", "container"],
+)
 def test_memory_limit_with_hidden_proc(start_server, cgroup, hidden):
     """Without /proc/meminfo, and without any /proc, creates are rejected before the kernel kills the server."""
     assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB) + hidden)) > 200

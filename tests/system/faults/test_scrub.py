@@ -84,8 +84,22 @@ def test_cost_of_the_scrub(start_server, tmp_path):
     servers = {interval: start_server({"zoo.scrub.interval": interval}, log_level="info") for interval in ("0", "1ms")}
 
     def p99(server):
-        done = zoo_server("bench", "set", "--hosts", server.address, "--rate", "5000", "--duration", "5s", "--keys", "100000",
-                          "--keep", "--reuse", "--json", str(tmp_path / "run.json"))
+        done = zoo_server(
+            "bench",
+            "set",
+            "--hosts",
+            server.address,
+            "--rate",
+            "5000",
+            "--duration",
+            "5s",
+            "--keys",
+            "100000",
+            "--keep",
+            "--reuse",
+            "--json",
+            str(tmp_path / "run.json"),
+        )
         assert done.returncode == 0, done
         return json.loads((tmp_path / "run.json").read_text())["latency_us"]["p99"]
 

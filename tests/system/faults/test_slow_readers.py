@@ -13,14 +13,14 @@ from tests.system.lib.frames import OPEN, Op, create_body, i32, multi_body, path
 from tests.system.lib.tls import client_context, tls_keys
 from tests.system.lib.wait import wait_for
 
-BIG = 1_000_000             # near the default jute.maxbuffer
+BIG = 1_000_000  # near the default jute.maxbuffer
 CONFIG = {"tickTime": 500, "maxSessionTimeout": 40_000}
-SMALL_BUFFER = 64 << 10     # limits how much the kernel buffers for a client
+SMALL_BUFFER = 64 << 10  # limits how much the kernel buffers for a client
 # The memory that one client that does not read may cost. It covers the buffered requests and responses (a few MiB),
 # memory that the allocator retains, and the shard's overhead.
 GROWTH_MB_MAX = 64
 PING = (Op.PING, b"")
-EVENTS_MB_MAX = 256         # `OUT_MAX_BYTES`: the limit for a client's unread events
+EVENTS_MB_MAX = 256  # `OUT_MAX_BYTES`: the limit for a client's unread events
 
 
 class Pusher:
@@ -39,7 +39,7 @@ class Pusher:
         view = memoryview(data)
         try:
             while self.taken < self.length:
-                self.taken += self.client.socket.sock.send(view[self.taken:self.taken + 65536])
+                self.taken += self.client.socket.sock.send(view[self.taken : self.taken + 65536])
         except OSError:
             pass  # closed, by the server or by `end`
 
@@ -92,8 +92,10 @@ def test_slow_reader(start_server):
     wait_for("only the bystander is left", lambda: server.connections() == 1)
     bystander.done()
     server.check_healthy()
-    print(f"slow reader: asked for 600,000 x 1 MB and read nothing: {pusher.taken >> 10} KiB of requests taken, "
-          f"{grown:.0f} MB at most, closed at the end of its session")
+    print(
+        f"slow reader: asked for 600,000 x 1 MB and read nothing: {pusher.taken >> 10} KiB of requests taken, "
+        f"{grown:.0f} MB at most, closed at the end of its session"
+    )
 
 
 @pytest.mark.full

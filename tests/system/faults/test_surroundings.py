@@ -21,7 +21,7 @@ def limit_of(server, name):
     """(soft, hard) of a limit, as /proc shows it."""
     with open(f"/proc/{server.pid}/limits") as file:
         line = next(line for line in file if line.startswith(name))
-    soft, hard = line[len(name):].split()[:2]
+    soft, hard = line[len(name) :].split()[:2]
     return int(soft), int(hard)
 
 
@@ -150,11 +150,16 @@ def test_log_folder_that_is_not_mounted(start_server, temp_folder):
     server.check_healthy()
 
 
-MISTAKES = [({"tickTime": "soon"}, "tickTime"), ({"clientPort": "70000"}, "clientPort"), ({"clientPort": "x"}, "clientPort"),
-            ({"dataDir": None}, "dataDir"), ({"maxClientCnxns": "many"}, "maxClientCnxns"),
-            ({"minSessionTimeout": 9000, "maxSessionTimeout": 8000}, "essionTimeout"),
-            ({"clientPortAddress": "no.such.host.invalid"}, "no.such.host.invalid"),
-            ({"server.1": "127.0.0.1:2888:3888", "server.2": "127.0.0.1:2889:3889", "initLimit": 10, "syncLimit": 5}, "nsemble")]
+MISTAKES = [
+    ({"tickTime": "soon"}, "tickTime"),
+    ({"clientPort": "70000"}, "clientPort"),
+    ({"clientPort": "x"}, "clientPort"),
+    ({"dataDir": None}, "dataDir"),
+    ({"maxClientCnxns": "many"}, "maxClientCnxns"),
+    ({"minSessionTimeout": 9000, "maxSessionTimeout": 8000}, "essionTimeout"),
+    ({"clientPortAddress": "no.such.host.invalid"}, "no.such.host.invalid"),
+    ({"server.1": "127.0.0.1:2888:3888", "server.2": "127.0.0.1:2889:3889", "initLimit": 10, "syncLimit": 5}, "nsemble"),
+]
 
 
 @pytest.mark.parametrize("keys, word", MISTAKES, ids=["{}={}".format(*next(iter(keys.items()))) for keys, _ in MISTAKES])

@@ -117,8 +117,14 @@ def run_examples(text, tmp_path):
     (tmp_path / "work").mkdir()
     (tmp_path / "zoo-server").symlink_to(zoo_binary())
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    shell = subprocess.Popen([*prefix, "bash", "-c", script], cwd=tmp_path / "work", env=environment,
-                             stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, start_new_session=True)
+    shell = subprocess.Popen(
+        [*prefix, "bash", "-c", script],
+        cwd=tmp_path / "work",
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        stderr=subprocess.STDOUT,
+        start_new_session=True,
+    )
     try:
         assert shell.wait(PAGE_SECONDS_MAX) == 0, "the last command in the captured output has failed"
     finally:

@@ -36,8 +36,11 @@ def test_links_have_targets(page):
 
 
 def test_rustdoc_has_the_same_links():
-    in_guides = {(label, "crate::guide::" + target.replace(".md", ""))
-                 for page in GUIDES.glob("*.md") for label, target in DEFINITION.findall(without_blocks(page))}
+    in_guides = {
+        (label, "crate::guide::" + target.replace(".md", ""))
+        for page in GUIDES.glob("*.md")
+        for label, target in DEFINITION.findall(without_blocks(page))
+    }
     assert set(DEFINITION.findall(without_blocks(GUIDES / "links.txt"))) == in_guides
 
 

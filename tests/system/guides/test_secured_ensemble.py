@@ -82,7 +82,9 @@ def test_every_command_works_after_the_guide_and_no_client_joins(tmp_path):
 @pytest.mark.prometheus
 def test_prometheus_scrapes_with_the_guides_lines(tmp_path):
     lines = re.search(r"(?ms)^```yaml\n(.*?)^```$", STEPS)[1]
-    run_examples(STEPS + f"""
+    run_examples(
+        STEPS
+        + f"""
 ```sh
 cat >prometheus.yml <<END
 global: {{scrape_interval: 1s}}
@@ -90,4 +92,6 @@ global: {{scrape_interval: 1s}}
 {PROGRAMS}/prometheus --config.file=prometheus.yml --storage.tsdb.path=series --web.listen-address=127.0.0.1:9090 &
 until curl -s 'http://127.0.0.1:9090/api/v1/query?query=count(zoo_voters)' | grep -F '"3"'; do sleep 0.5; done
 ```
-""", tmp_path)
+""",
+        tmp_path,
+    )

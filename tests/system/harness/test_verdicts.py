@@ -94,8 +94,14 @@ def run_tests(folder, source, *plugins):
     (folder / "test_inner.py").write_text(HEAD + source)
     environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     environment["PYTEST_PLUGINS"] = ",".join(["tests.system.conftest", *plugins])
-    done = subprocess.run([sys.executable, "-m", "pytest", "--junitxml=report.xml", "test_inner.py"], cwd=folder,
-                          env=environment | {"PYTHONPATH": ROOT}, capture_output=True, text=True, timeout=600)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "--junitxml=report.xml", "test_inner.py"],
+        cwd=folder,
+        env=environment | {"PYTHONPATH": ROOT},
+        capture_output=True,
+        text=True,
+        timeout=600,
+    )
     print(done.stdout, done.stderr)
     cases = list(ElementTree.parse(folder / "report.xml").iter("testcase"))
     assert len({case.get("name") for case in cases}) == source.count("def test_")
@@ -111,18 +117,35 @@ def check_failures(failed, expected):
 
 def test_a_server_that_dies_fails_its_test(tmp_path):
     failed, _ = run_tests(tmp_path, DEATHS)
-    aborted = ("test_unnoticed", "test_restarted_by_a_test_that_ignores_errors", "test_crash_instead_of_an_exit",
-               "test_member", "test_teardown")
-    check_failures(failed, dict.fromkeys(aborted, "died with signal 6") | {
-        "test_out_of_memory": "died with signal 9", "test_exit": "died with exit code 0", "test_survived_panic": "panicked"})
+    aborted = (
+        "test_unnoticed",
+        "test_restarted_by_a_test_that_ignores_errors",
+        "test_crash_instead_of_an_exit",
+        "test_member",
+        "test_teardown",
+    )
+    check_failures(
+        failed,
+        dict.fromkeys(aborted, "died with signal 6")
+        | {"test_out_of_memory": "died with signal 9", "test_exit": "died with exit code 0", "test_survived_panic": "panicked"},
+    )
 
 
 def test_an_attack_is_repeated_only_for_a_missed_latency_bound(tmp_path):
     failed, output = run_tests(tmp_path, ATTACKS, "tests.system.hostile.conftest")
-    check_failures(failed, {"test_crash_once": "died with signal 6", "test_slow_and_crash_once": "died with signal 6",
-                            "test_wrong_once": "wrong response", "test_always_slow": "always slow"})
+    check_failures(
+        failed,
+        {
+            "test_crash_once": "died with signal 6",
+            "test_slow_and_crash_once": "died with signal 6",
+            "test_wrong_once": "wrong response",
+            "test_always_slow": "always slow",
+        },
+    )
     assert sorted(line for line in output.splitlines() if line.startswith("REPEATED")) == [
-        *["REPEATED test_always_slow: always slow"] * 2, "REPEATED test_slow_once: slow"]
+        *["REPEATED test_always_slow: always slow"] * 2,
+        "REPEATED test_slow_once: slow",
+    ]
 
 
 @pytest.mark.kazoo_suite

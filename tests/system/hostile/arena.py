@@ -25,7 +25,7 @@ from tests.system.lib.servers import Server, spawn_child
 from tests.system.lib.tls import tls_keys
 from tests.system.lib.wait import wait_for
 
-DELAY_MAX = 0.050           # "at most 50 ms more than without them"
+DELAY_MAX = 0.050  # "at most 50 ms more than without them"
 QUIET_SECONDS = (0.2, 0.5)
 KINDS = ("ping", "read", "write")
 # Growth that the attack does not cause: caches, the log, the allocator's spare memory.
@@ -44,6 +44,7 @@ def check_time(seconds, seconds_max, figures):
 
 
 # --- victims -------------------------------------------------------------------------------------------
+
 
 class Victim:
     """The process of victim.py on one server, and what it measured."""
@@ -74,10 +75,10 @@ class Victim:
             assert not lost, f"a victim on {self.name} lost its connection"
             samples.extend(new)
             return {kind for kind, sent, _ in samples if sent > end} == {0, 1, 2}
+
         wait_for(f"the victim on {self.name} gets responses", has_later_samples, every=0.01)
         self.samples = [sample for sample in samples if sample[1] > end]
-        return [max(took for kind, sent, took in samples if kind == wanted and sent + took >= start)
-                for wanted in range(len(KINDS))]
+        return [max(took for kind, sent, took in samples if kind == wanted and sent + took >= start) for wanted in range(len(KINDS))]
 
     def end(self):
         self.process.kill()
@@ -87,6 +88,7 @@ class Victim:
 
 
 # --- arenas --------------------------------------------------------------------------------------------
+
 
 class Arena:
     """Servers, and victims on some of them. A subclass's `start` sets `servers`, and `attended`: those with a victim."""
@@ -164,8 +166,11 @@ class Arena:
         grown, allowed = server.memory("VmHWM") - before, MEMORY_MB + 4 * sent_mb
         assert grown <= allowed, f"it cost {grown:.0f} MB of memory, allowed are {allowed:.0f} MB"
         if kept_mb is not None:
-            wait_for(lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB",
-                     lambda: server.memory() - before <= kept_mb, 5.0)
+            wait_for(
+                lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB",
+                lambda: server.memory() - before <= kept_mb,
+                5.0,
+            )
         if miss:
             raise miss
 
@@ -207,6 +212,7 @@ class Members(Arena):
 
 
 # --- what attackers use --------------------------------------------------------------------------------
+
 
 def fill(client, parent, count, flags=0, name="{}"):
     """Creates `parent` and this many children, a thousand per request."""

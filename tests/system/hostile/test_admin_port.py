@@ -28,8 +28,11 @@ class AdminPort(Standalone):
     """The server's admin port accepts HTTP and HTTPS."""
 
     def keys(self):
-        return admin_keys() | {"admin.portUnification": "true", "ssl.quorum.keyStore.location": store("server_keytool.jks"),
-                               "ssl.quorum.keyStore.password": PASSWORD}
+        return admin_keys() | {
+            "admin.portUnification": "true",
+            "ssl.quorum.keyStore.location": store("server_keytool.jks"),
+            "ssl.quorum.keyStore.password": PASSWORD,
+        }
 
     @property
     def address(self):
@@ -89,6 +92,7 @@ class AdminPort(Standalone):
                 meanwhile(sockets)
                 took = max(first, self.probe())
             check_time(took, quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms")
+
         self.check_memory(lambda: self.check_latency(strike), sent_mb)
 
 
@@ -113,8 +117,12 @@ def code_of(response):
 @pytest.mark.quiet
 def test_http_slow_requests(arena):
     """2,000 connections send nothing, or trickle a header, a body or a TLS handshake: the server keeps only a few open."""
-    beginnings = [b"", b"GET /metrics HTTP/1.1\r\nX: " + b"x" * 30_000, client_hello()[:100],
-                  b"POST /console/api/overview HTTP/1.1\r\nContent-Length: 1000000000\r\n\r\n"]
+    beginnings = [
+        b"",
+        b"GET /metrics HTTP/1.1\r\nX: " + b"x" * 30_000,
+        client_hello()[:100],
+        b"POST /console/api/overview HTTP/1.1\r\nContent-Length: 1000000000\r\n\r\n",
+    ]
     before = len(os.listdir(f"/proc/{arena.server.pid}/fd"))
 
     def trickle(sockets):
@@ -122,6 +130,7 @@ def test_http_slow_requests(arena):
             send(sock, b"x")
         # The log may have opened a few files.
         wait_for("connections are closed", lambda: len(os.listdir(f"/proc/{arena.server.pid}/fd")) <= before + CONNECTIONS_MAX + 8)
+
     arena.check_flood(beginnings * 500, trickle)
 
 
@@ -129,8 +138,10 @@ def test_http_slow_requests(arena):
 @pytest.mark.quiet
 def test_http_handshakes(arena):
     """300 TLS handshakes begin at once and are never finished: HTTPS still works."""
+
     def https(_):
         assert fetch(arena.server, PATHS[0], tls=tls()).status == 200
+
     arena.check_flood([client_hello()] * 300, https)
 
 
@@ -138,13 +149,36 @@ def test_http_handshakes(arena):
 def test_http_malformed_requests(arena):
     """Huge headers, wrong methods, contradictory lengths and path tricks get an error, and never a file."""
     head = b"GET /health/live HTTP/1.1\r\n"
-    malformed = [head + b"X: " + b"x" * 5_000_000 + b"\r\n\r\n", head + b"X: x\r\n" * 2000 + b"\r\n", get("/" + "x" * 100_000),
-                 head + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nxx", head + b"Content-Length: -1\r\n\r\n",
-                 head + b"Transfer-Encoding: x\r\n\r\n", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"\xff" * 1000, bytes(1000), get("/\0")]
+    malformed = [
+        head + b"X: " + b"x" * 5_000_000 + b"\r\n\r\n",
+        head + b"X: x\r\n" * 2000 + b"\r\n",
+        get("/" + "x" * 100_000),
+        head + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nxx",
+        head + b"Content-Length: -1\r\n\r\n",
+        head + b"Transfer-Encoding: x\r\n\r\n",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        b"\xff" * 1000,
+        bytes(1000),
+        get("/\0"),
+    ]
     methods = [get(path, method) for path in PATHS for method in ("PUT", "DELETE", "PATCH", "TRACE", "CONNECT", "get")]
-    tricks = [get(path) for path in ("/../zoo.cfg", "//etc/passwd", "/%2e%2e/%2e%2e/etc/passwd", "/console/../../zoo.cfg", "/zoo.cfg",
-                                     "/console/..%2f..%2fzoo.cfg", "/health/live/../ready", "/health/live%00", "/metrics/..",
-                                     "http://example.org/etc/passwd", "/health/ready?allow=%ff%00,,", "/commandsruok")]
+    tricks = [
+        get(path)
+        for path in (
+            "/../zoo.cfg",
+            "//etc/passwd",
+            "/%2e%2e/%2e%2e/etc/passwd",
+            "/console/../../zoo.cfg",
+            "/zoo.cfg",
+            "/console/..%2f..%2fzoo.cfg",
+            "/health/live/../ready",
+            "/health/live%00",
+            "/metrics/..",
+            "http://example.org/etc/passwd",
+            "/health/ready?allow=%ff%00,,",
+            "/commandsruok",
+        )
+    ]
 
     def strike():
         for request in malformed:
@@ -153,6 +187,7 @@ def test_http_malformed_requests(arena):
             assert code_of(response := arena.exchange(request)) in (400, 403, 404, 405), f"{request} got {response[:60]}"
         response = arena.exchange(get("/commands/../../zoo.cfg"))
         assert b"Unknown command" in response, f"a path below /commands got {response[:200]}"
+
     arena.check_memory(lambda: arena.check_latency(strike))
 
 
@@ -181,6 +216,7 @@ def test_http_listings_that_nobody_reads(arena):
     def scrape(_):
         stay()
         assert fetch(arena.server, "/metrics").status == 200, "/metrics failed"
+
     # 32 MB of unread responses, and one listing that is being formatted.
     arena.check_flood([get(f"/commands/{name}") * 100 for name in names] * 20, scrape, sent_mb=16)
     for client in clients:

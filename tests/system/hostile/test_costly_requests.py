@@ -11,11 +11,31 @@ import pytest
 
 from tests.system.hostile.arena import check_time, fill
 from tests.system.lib.client import OK, Client, Gone
-from tests.system.lib.frames import (ALL, OPEN, READ, WRITE, Op, acl, auth_body, create_body, frame, i32, i64, multi_body, path_version,
-                              path_watch, request, set_acl_body, set_data_body, set_watches_body, string, vector)
+from tests.system.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    WRITE,
+    Op,
+    acl,
+    auth_body,
+    create_body,
+    frame,
+    i32,
+    i64,
+    multi_body,
+    path_version,
+    path_watch,
+    request,
+    set_acl_body,
+    set_data_body,
+    set_watches_body,
+    string,
+    vector,
+)
 
-MAX = 0xf_ffff              # jute.maxbuffer
-BIG = MAX - 2_000           # what fits into a request beside its other fields
+MAX = 0xF_FFFF  # jute.maxbuffer
+BIG = MAX - 2_000  # what fits into a request beside its other fields
 
 
 def repeat(action, times):
@@ -39,6 +59,7 @@ def ask_together(clients, op, body, times=1):
 
 
 # --- quotas --------------------------------------------------------------------------------------------
+
 
 def names(count):
     return ("".join(word) for word in itertools.islice(itertools.product(letters.ascii_letters, repeat=3), count))
@@ -109,6 +130,7 @@ def test_quota_above_many_znodes(arena):
         client.create(f"{quota}/zookeeper_stats", b"count=0,bytes=0")
         client.delete(f"{quota}/zookeeper_stats")
         client.delete(f"{quota}/zookeeper_limits")
+
     arena.check_latency(strike)
     client.create(f"{quota}/zookeeper_limits", b"count=5,bytes=5")
     statistics = f"{quota}/zookeeper_stats"
@@ -164,17 +186,22 @@ def create_with(path, acls):
 
 def auth_expansion(arena, users, entries):
     """Sends a create, a setACL and a multi with many `auth` entries, on a connection with these identities."""
+
     def strike():
         client = arena.client()
         for user in users:
             may_refuse(lambda: prove(client, user))
         acls = auth_entries(entries)
-        bodies = [(Op.CREATE, create_with("/expanded", acls)), (Op.SET_ACL, string("/victim-no") + acls + i32(-1)),
-                  (Op.MULTI, multi_body([(Op.CREATE, create_with(f"/expanded{n}", auth_entries(entries // 4))) for n in range(4)]))]
+        bodies = [
+            (Op.CREATE, create_with("/expanded", acls)),
+            (Op.SET_ACL, string("/victim-no") + acls + i32(-1)),
+            (Op.MULTI, multi_body([(Op.CREATE, create_with(f"/expanded{n}", auth_entries(entries // 4))) for n in range(4)])),
+        ]
         for op, body in bodies:
             if may_refuse(lambda: client.ask(op, body)) is None:
                 client = arena.client()
         client.drop()
+
     sent = (sum(map(len, users)) + 3 * len(auth_entries(entries))) / 1e6
     arena.check_memory(strike, sent)
     arena.check_latency(strike)
@@ -238,6 +265,7 @@ def test_credentials_without_end(arena):
         assert arena.server.memory() - before < 100, "160 identities of 900 KB are kept"
         for client in greedy:
             client.drop()
+
     arena.check_latency(strike)
 
 
@@ -254,6 +282,7 @@ def test_identities_through_a_follower(members):
             may_refuse(lambda: client.create("/through", acls=[AUTH_ENTRY]))
             may_refuse(lambda: client.set("/through", b""))
             client.drop()
+
     members.check_latency(strike)
     use_a_thousand_credentials(follower)
 
@@ -261,22 +290,26 @@ def test_identities_through_a_follower(members):
 @pytest.mark.quiet
 def test_auth_entries_through_a_follower(members):
     """A follower's client sends an ACL that expands only on the leader: no connection closes, and memory suffices."""
+
     def strike():
         client = Client(members.followers[0])
         may_refuse(lambda: prove(client, b"u" * 500_000))
         may_refuse(lambda: client.ask(Op.CREATE, create_with("/expanded", auth_entries(500))))
         client.drop()
+
     members.check_memory(strike, 1, server=members.leader)
     members.check_latency(strike)
 
 
 # --- watches -------------------------------------------------------------------------------------------
 
+
 @pytest.mark.full
 @pytest.mark.quiet
 def test_watches_on_long_paths(arena):
     """Ten clients set 300 watches of each kind on paths of 900 KB: the server does not keep 300 MB for them."""
     for op, tail in ((Op.EXISTS, b"\x01"), (Op.ADD_WATCH, i32(0)), (Op.ADD_WATCH, i32(1))):
+
         def strike():
             greedy = [arena.client() for _ in range(10)]
             for number, client in enumerate(greedy):
@@ -286,6 +319,7 @@ def test_watches_on_long_paths(arena):
             assert kept < 150, f"the watches of operation {op} hold {kept:.0f} MB"
             for client in greedy:
                 client.drop()
+
         before = arena.server.memory()
         arena.check_latency(strike, rounds=1)
 
@@ -299,13 +333,14 @@ def test_watches_set_again(arena):
     paths = [f"/watched/{n % 1000}" if n % 2 else f"/{n}" for n in range(80_000)]
     for lists in ({"data": paths}, {"exist": paths}, {"child": paths}, {"persistent": paths}, {"recursive": paths}):
         lists = {"persistent": (), "recursive": ()} | lists
-        body = set_watches_body(0, **lists)[:MAX - 8]
+        body = set_watches_body(0, **lists)[: MAX - 8]
         assert len(set_watches_body(0, **lists)) < MAX - 8, len(set_watches_body(0, **lists))
 
         def strike():
             other = arena.client()
             other.ask(Op.SET_WATCHES2, body)
             other.drop()
+
         arena.check_latency(strike, rounds=1)
 
 
@@ -327,6 +362,7 @@ def test_watchers_of_one_znode(arena):
                 watcher.take()
         for number in range(10):
             client.set("/popular", b"%d" % number)
+
     arena.check_latency(strike)
     for watcher in watchers:
         watcher.drop()
@@ -404,8 +440,10 @@ def test_different_events_for_different_watchers(arena):
 @pytest.mark.quiet
 def test_events_that_watchers_may_not_see(arena):
     """200 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
+
     def acls(number):
         return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
+
     events = change_below_watchers(arena, "/hidden", ["/hidden"] * 200, acls)
     assert events == 300, f"a watcher got {events} events instead of 300"
 
@@ -429,6 +467,7 @@ def change_watched_znodes(arena, top, watched_by):
         for selection in selections:
             watchers.append(arena.client())
             watchers[-1].ask(Op.SET_WATCHES, i64(zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0))
+
     arena.check_latency(lambda: ask_together([client], Op.MULTI, body), prepare=set_watches)
     watchers[-1].get(top)
     events, expected = len(watchers[-1].events), len(selections[-1])
@@ -452,6 +491,7 @@ def test_many_watches_of_different_watchers(arena):
 
 
 # --- multis and paths ----------------------------------------------------------------------------------
+
 
 @pytest.mark.quiet
 def test_multi_that_fails_at_its_end(arena):
@@ -512,6 +552,7 @@ def test_empty_multis(arena):
             client.socket.send(many)
             for _ in range(10_000):
                 client.socket.receive(20.0)
+
     arena.check_latency(strike)
 
 
@@ -521,8 +562,16 @@ def test_deep_paths(arena):
     client = arena.client()
     deep = "/a" * 490_000
     paths = [deep, "/" * 900_000, "/." * 450_000, "/zookeeper/quota" + deep]
-    tails = {Op.EXISTS: b"\x01", Op.GET_CHILDREN: b"\x01", Op.ADD_WATCH: i32(1), Op.DELETE: i32(-1), Op.GET_EPHEMERALS: b"",
-             Op.CREATE: i32(0) + vector(OPEN, acl) + i32(2), Op.GET_ALL_CHILDREN_NUMBER: b"", Op.REMOVE_WATCHES: i32(3)}
+    tails = {
+        Op.EXISTS: b"\x01",
+        Op.GET_CHILDREN: b"\x01",
+        Op.ADD_WATCH: i32(1),
+        Op.DELETE: i32(-1),
+        Op.GET_EPHEMERALS: b"",
+        Op.CREATE: i32(0) + vector(OPEN, acl) + i32(2),
+        Op.GET_ALL_CHILDREN_NUMBER: b"",
+        Op.REMOVE_WATCHES: i32(3),
+    }
 
     def strike():
         for path in paths:
@@ -530,6 +579,7 @@ def test_deep_paths(arena):
                 other = arena.client()
                 may_refuse(lambda: other.ask(op, string(path) + tail))
                 other.drop()
+
     arena.check_latency(strike)
     levels = ["/b" * depth for depth in range(1, 2001)]
     client.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in levels])
@@ -546,7 +596,7 @@ def test_watches_on_every_level(arena):
     # One connection may not hold that many long paths.
     watchers = [arena.client() for _ in range(5)]
     for number, watcher in enumerate(watchers):
-        answers = watcher.ask_all(Op.ADD_WATCH, [string(path) + i32(1) for path in levels[number::len(watchers)]])
+        answers = watcher.ask_all(Op.ADD_WATCH, [string(path) + i32(1) for path in levels[number :: len(watchers)]])
         assert all(answer[1] == OK for answer in answers), "a watch was refused"
     changes = multi_body([(Op.SET_DATA, set_data_body(levels[-1], b"", -1))] * 80)
     arena.check_latency(lambda: ask_together([writer], Op.MULTI, changes))
@@ -567,6 +617,7 @@ def test_children_that_nobody_reads(arena):
         time.sleep(0.5)  # gives the server time to prepare responses
         for other in greedy:
             other.socket.close(reset=True)
+
     # Allow one response of 5 MB per client, and no more.
     arena.check_memory(strike, 40 * 5 / 4, kept_mb=100)
     arena.check_latency(strike)
@@ -581,9 +632,13 @@ def test_questions_about_everything(arena):
     for number in range(100):
         prove(client, b"%d" % number)
     members = ",".join(f"server.{n}=h{n}:1:2:participant;3" for n in range(25_000))
-    questions = [(Op.GET_ALL_CHILDREN_NUMBER, string("/")), (Op.GET_EPHEMERALS, string("/")), (Op.WHO_AM_I, b""),
-                 (Op.RECONFIG, string(members) + string(None) + string(None) + i64(-1)),
-                 (Op.RECONFIG, string(None) + string("1," * 400_000) + string(None) + i64(-1))]
+    questions = [
+        (Op.GET_ALL_CHILDREN_NUMBER, string("/")),
+        (Op.GET_EPHEMERALS, string("/")),
+        (Op.WHO_AM_I, b""),
+        (Op.RECONFIG, string(members) + string(None) + string(None) + i64(-1)),
+        (Op.RECONFIG, string(None) + string("1," * 400_000) + string(None) + i64(-1)),
+    ]
     for op, body in questions:
         arena.check_latency(lambda: client.ask_all(op, [body] * 20, window=20))
     client.end()

@@ -65,6 +65,7 @@ def test_a_multi_read_of_a_million_znodes(members, watch):
             assert body.startswith(expected, at), paths[number]
             at += len(expected) + STAT.size
         assert body[at:] == multi_body([])
+
     ask_on_each(members, request, check)
 
 

@@ -19,7 +19,7 @@ PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKE
 PROTOCOL = 0x10000
 SNAPSHOT_END = string("BenWasHere")
 UNNAMED = 77
-PATIENCE = 1.0              # how long a non-member waits for data that it should not get
+PATIENCE = 1.0  # how long a non-member waits for data that it should not get
 
 
 def packet(kind, zxid, data=None, identities=None):
@@ -107,6 +107,7 @@ def test_unknown_servers_that_do_not_read(members):
             client.set("/written", bytes(900_000))
         for learner in learners:
             learner.close()
+
     members.check_memory(strike, 54, server=members.leader)
 
 
@@ -144,6 +145,7 @@ def repeated(action):
         while not stop.wait(0.03):  # the pace of the attacker
             with contextlib.suppress(OSError):
                 action()
+
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
     try:
@@ -156,7 +158,7 @@ def repeated(action):
 @pytest.mark.quiet
 def test_epochs_of_a_non_member(members):
     """Learners promise the highest possible epochs, before and after a leader has a quorum: members keep a low epoch."""
-    epochs = (0x7ffffffe, 0x7ffffffd, 0x10000000)
+    epochs = (0x7FFFFFFE, 0x7FFFFFFD, 0x10000000)
     ensemble = members.ensemble
 
     def strike():
@@ -165,6 +167,7 @@ def test_epochs_of_a_non_member(members):
                 learner = Learner(members, server, FOLLOWERINFO, epoch)
                 learner.join()
                 learner.close()
+
     members.check_latency(strike, rounds=1)
     assert ensemble.wait_settled() == members.leader.identity, "another server leads"
 
@@ -178,6 +181,7 @@ def test_epochs_of_a_non_member(members):
                 with contextlib.suppress(OSError):
                     talker.sock.recv(100)
                 talker.close()
+
     members.may_elect = True
     with members.without_victims():
         with repeated(promise):
@@ -239,6 +243,7 @@ def test_silence_at_the_ports_of_members(members):
         begin = time.monotonic()
         ensemble.start([follower], seconds_max=20.0)
         return time.monotonic() - begin
+
     ensemble.kill(follower)
     without = start()
     ensemble.kill(follower)
@@ -252,17 +257,41 @@ def test_garbage_at_the_ports_of_members(members):
     """Garbage, truncated, doubled and replayed packets and votes at both ports of all members: the leader stays, nobody waits."""
     greeting = packet(FOLLOWERINFO, 0, learner_info(UNNAMED))
     vote = notification(0, UNNAMED, 1 << 60, 1 << 40, 1 << 30)
-    to_quorum = [b"", bytes(1000), b"\xff" * 1000, greeting[:10], greeting[:-1], greeting * 50, packet(ACK, 1 << 32) * 50,
-                 i32(FOLLOWERINFO) + i64(0) + i32(1 << 30), i32(FOLLOWERINFO) + i64(0) + i32(-2), packet(99, 0),
-                 packet(FOLLOWERINFO, -1, b""),
-                 packet(FOLLOWERINFO, 0, learner_info(UNNAMED), [("a", "b")] * 1000), greeting + packet(ACKEPOCH, -1, b"") * 10,
-                 greeting[:-4] + i32((1 << 31) - 1), packet(FOLLOWERINFO, 0, learner_info(members.leader.identity)),
-                 b"GET / HTTP/1.0\r\n\r\n"]
-    to_election = [b"", bytes(1000), b"\xff" * 1000, hello(UNNAMED)[:12], hello(UNNAMED) + i32(len(vote)) + vote, hello(UNNAMED) + i32(-1),
-                   hello(UNNAMED) + i32(1 << 30) + bytes(1000), hello(UNNAMED) + (i32(len(vote)) + vote) * 1000,
-                   i64(-65536) + i64(1) + i32(1 << 30),
-                   hello(UNNAMED, b"x" * 2000), hello(-1), hello(UNNAMED, b"127.0.0.1:1|" * 150), hello(UNNAMED) + buffer(vote[:20]),
-                   hello(UNNAMED) + buffer(notification(2, UNNAMED, -1, -1, -1, b"server.1=x\n" * 1000)), i64(-65535) + hello(UNNAMED)[8:]]
+    to_quorum = [
+        b"",
+        bytes(1000),
+        b"\xff" * 1000,
+        greeting[:10],
+        greeting[:-1],
+        greeting * 50,
+        packet(ACK, 1 << 32) * 50,
+        i32(FOLLOWERINFO) + i64(0) + i32(1 << 30),
+        i32(FOLLOWERINFO) + i64(0) + i32(-2),
+        packet(99, 0),
+        packet(FOLLOWERINFO, -1, b""),
+        packet(FOLLOWERINFO, 0, learner_info(UNNAMED), [("a", "b")] * 1000),
+        greeting + packet(ACKEPOCH, -1, b"") * 10,
+        greeting[:-4] + i32((1 << 31) - 1),
+        packet(FOLLOWERINFO, 0, learner_info(members.leader.identity)),
+        b"GET / HTTP/1.0\r\n\r\n",
+    ]
+    to_election = [
+        b"",
+        bytes(1000),
+        b"\xff" * 1000,
+        hello(UNNAMED)[:12],
+        hello(UNNAMED) + i32(len(vote)) + vote,
+        hello(UNNAMED) + i32(-1),
+        hello(UNNAMED) + i32(1 << 30) + bytes(1000),
+        hello(UNNAMED) + (i32(len(vote)) + vote) * 1000,
+        i64(-65536) + i64(1) + i32(1 << 30),
+        hello(UNNAMED, b"x" * 2000),
+        hello(-1),
+        hello(UNNAMED, b"127.0.0.1:1|" * 150),
+        hello(UNNAMED) + buffer(vote[:20]),
+        hello(UNNAMED) + buffer(notification(2, UNNAMED, -1, -1, -1, b"server.1=x\n" * 1000)),
+        i64(-65535) + hello(UNNAMED)[8:],
+    ]
 
     def strike():
         for _, quorum, election in members.ensemble.network.ports.values():
@@ -272,6 +301,7 @@ def test_garbage_at_the_ports_of_members(members):
                         talker = Socket("127.0.0.1", port)
                         talker.send(one)
                         talker.close()
+
     members.check_latency(strike)
     members.check_memory(strike, kept_mb=48)
 
@@ -287,10 +317,15 @@ def test_votes_of_a_non_member(members):
             for sender in identities:
                 with contextlib.suppress(OSError):
                     talker = Socket("127.0.0.1", election)
-                    votes = [notification(state, leader, 1 << 50, clock, 1 << 20)
-                             for state in range(4) for leader in identities for clock in (1, 1 << 40)]
+                    votes = [
+                        notification(state, leader, 1 << 50, clock, 1 << 20)
+                        for state in range(4)
+                        for leader in identities
+                        for clock in (1, 1 << 40)
+                    ]
                     talker.send(hello(sender) + b"".join(map(buffer, votes)))
                     talker.close()
+
     members.check_latency(strike)
     assert members.ensemble.wait_settled() == members.leader.identity, "another server leads"
     with members.without_victims():

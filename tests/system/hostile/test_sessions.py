@@ -30,6 +30,7 @@ def test_end_of_many_sessions_with_ephemerals(arena):
         for client in clients:
             client.push(Op.CLOSE_SESSION)
         assert all(client.take().err == OK for client in clients), "a session was not closed"
+
     arena.check_latency(strike, rounds=1)
 
 
@@ -65,6 +66,7 @@ def test_sessions_come_and_go(arena):
                 assert socket.receive(20.0) not in (CLOSED, SILENT), "a session was not opened"
             for socket in sockets:
                 socket.close()
+
     arena.check_memory(lambda: arena.check_latency(strike), kept_mb=50)
 
 
@@ -122,5 +124,6 @@ def test_pings_without_end(arena):
         except OSError:
             pass
         client.socket.close(reset=True)
+
     arena.check_latency(strike, rounds=1)
     arena.check_memory(lambda: arena.check_latency(strike_unread), 12)

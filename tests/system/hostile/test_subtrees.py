@@ -5,8 +5,17 @@ import pytest
 from tests.system.hostile.arena import fill
 from tests.system.lib.client import OK
 from tests.system.lib.frames import Op, auth_body, multi_body, path_watch, set_watches_body
-from tests.system.lib.keeper import (BAD_ARGUMENTS, NOT_EMPTY, check_not_exists, create_if_not_exists, filtered_list, flags, list_recursive,
-                              list_with, remove_recursive)
+from tests.system.lib.keeper import (
+    BAD_ARGUMENTS,
+    NOT_EMPTY,
+    check_not_exists,
+    create_if_not_exists,
+    filtered_list,
+    flags,
+    list_recursive,
+    list_with,
+    remove_recursive,
+)
 
 pytestmark = pytest.mark.quiet
 
@@ -20,6 +29,7 @@ def flood(arena, request, times, expected):
         for client in clients:
             client.send(b"".join(client.encode(*request) for _ in range(times)))
         assert {client.take().err for client in clients * times} == {expected}
+
     return strike
 
 

@@ -19,7 +19,7 @@ from tests.system.lib.client import NODE_EXISTS, OK, Client
 from tests.system.lib.frames import Op, frame, path_watch, request, set_data_body
 
 PAUSE_SECONDS = 0.004
-SAMPLE = struct.Struct(">Bdd")      # the index of the kind, when the request was sent, how long it took
+SAMPLE = struct.Struct(">Bdd")  # the index of the kind, when the request was sent, how long it took
 LOST, WAITING = float("inf"), -1.0  # special values for the latency
 
 
@@ -49,8 +49,8 @@ class Line:
         self.request = frame(payload)
         self.sock.setblocking(False)
         self.answer = b""
-        self.sent = None            # when the pending request was sent
-        self.waited = 0.0           # the time spent waiting for cores at that moment
+        self.sent = None  # when the pending request was sent
+        self.waited = 0.0  # the time spent waiting for cores at that moment
         self.due = time.monotonic()
 
     def send(self, now):
@@ -80,8 +80,11 @@ def connect(host, port, path, cores):
     err, _ = clients[0].create(path, b"0")
     assert err in (OK, NODE_EXISTS), f"{path} could not be created: {err}"
     clients[1].sync(path)
-    payloads = [request(-2, Op.PING), request(1, Op.GET_DATA, path_watch(path, False)),
-                request(1, Op.SET_DATA, set_data_body(path, b"1", -1))]
+    payloads = [
+        request(-2, Op.PING),
+        request(1, Op.GET_DATA, path_watch(path, False)),
+        request(1, Op.SET_DATA, set_data_body(path, b"1", -1)),
+    ]
     return [Line(kind, client, payload, cores) for kind, (client, payload) in enumerate(zip(clients, payloads))]
 
 

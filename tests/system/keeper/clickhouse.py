@@ -24,8 +24,9 @@ class ClickHouse:
             <allow_experimental_transactions>1</allow_experimental_transactions>
             <logger><level>debug</level><log>{self.log_file}</log><async>false</async></logger>
         </clickhouse>""")
-        self.process = spawn_child([sys.executable, "-m", __name__, library, folder], stdin=subprocess.PIPE,
-                                   stdout=subprocess.PIPE, text=True)
+        self.process = spawn_child(
+            [sys.executable, "-m", __name__, library, folder], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
 
     def __call__(self, query):
         print(json.dumps(query), file=self.process.stdin, flush=True)
@@ -50,6 +51,7 @@ class ClickHouse:
 def serve(library, folder):
     sys.path.insert(0, library)
     import chdb
+
     connection = chdb.connect(f"{folder}/data?config-file={folder}/config.xml")
     for line in sys.stdin:
         try:

@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.system import TEST_ENV
-from tests.system.admin.test_floods import KEYS as FLOOD_KEYS, flooding
+from tests.system.admin.test_floods import KEYS as FLOOD_KEYS
+from tests.system.admin.test_floods import flooding
 from tests.system.keeper.clickhouse import ClickHouse, QueryFailed
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
@@ -35,18 +36,21 @@ def library():
     folder = f"{TEST_ENV}/chdb-{VERSION}"
     if not os.path.isdir(folder):
         # Its dependencies are only for data frames.
-        subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder, f"chdb-core=={VERSION}"],
-                       check=True)
+        subprocess.run(
+            [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder, f"chdb-core=={VERSION}"], check=True
+        )
     return folder
 
 
 @pytest.fixture
 def clickhouse(library, cleanup, tmp_path_factory):
     """Starts a process that has the KeeperMap table `t`."""
+
     def start(servers, **settings):
         house = cleanup.enter_context(contextlib.closing(ClickHouse(library, tmp_path_factory.mktemp("house"), servers, **settings)))
         house(TABLE)
         return house
+
     return start
 
 
@@ -55,8 +59,17 @@ def operations(server):
     return {name: int(count) for name, count in re.findall(r"zk_op_(\w+)_latency_cnt\t(\d+)", server.four_letters("mntr"))}
 
 
-@pytest.mark.parametrize("settings", ["", "use_xid_64", "use_compression", "use_xid_64 use_compression",
-                                      "pass_opentelemetry_tracing_context", "pass_opentelemetry_tracing_context use_xid_64 use_compression"])
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "",
+        "use_xid_64",
+        "use_compression",
+        "use_xid_64 use_compression",
+        "pass_opentelemetry_tracing_context",
+        "pass_opentelemetry_tracing_context use_xid_64 use_compression",
+    ],
+)
 def test_handshakes(start_server, clickhouse, settings):
     server = start_server({"extendedTypesEnabled": "true"})
     house = clickhouse([server], identity="user:secret", session_timeout_ms=6000, **dict.fromkeys(settings.split(), 1))
@@ -147,8 +160,13 @@ def writing(houses):
 
     def progress():
         before = list(rounds)
-        wait_for("all processes write", lambda: any(writer.done() and writer.result() for writer in writers)
-                 or all(now > then + 2 for now, then in zip(rounds, before)))
+        wait_for(
+            "all processes write",
+            lambda: (
+                any(writer.done() and writer.result() for writer in writers) or all(now > then + 2 for now, then in zip(rounds, before))
+            ),
+        )
+
     with ThreadPoolExecutor(len(houses)) as pool:
         writers = [pool.submit(write, index) for index in range(len(houses))]
         try:

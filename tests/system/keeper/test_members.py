@@ -5,8 +5,18 @@ import pytest
 from tests.system.lib.client import OK, Gone
 from tests.system.lib.compare import connect, same_everywhere
 from tests.system.lib.frames import CLOSED, OPEN, Op, create_body, multi_body
-from tests.system.lib.keeper import (DEFAULT_FLAGS, NOT_EMPTY, WRITE_FLAGS, call, check_not_exists, create_if_not_exists, filtered_list, flags,
-                              remove_recursive, wait_advertised)
+from tests.system.lib.keeper import (
+    DEFAULT_FLAGS,
+    NOT_EMPTY,
+    WRITE_FLAGS,
+    call,
+    check_not_exists,
+    create_if_not_exists,
+    filtered_list,
+    flags,
+    remove_recursive,
+    wait_advertised,
+)
 
 # Otherwise all clients reconnect when Apache joins, to get new passwords.
 APACHE_PASSWORDS = {"zoo.sessionPasswords": "apache"}
@@ -18,8 +28,12 @@ def snapshot(ensemble, identity):
 
 
 def test_the_flags_depend_neither_on_a_member_that_is_down_nor_on_the_session_key(new_ensemble):
-    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config=APACHE_PASSWORDS | {
-        "localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true", "4lw.commands.whitelist": "*,csnp"})
+    ensemble = new_ensemble(
+        ["zoo"] * 4,
+        observers=[4],
+        config=APACHE_PASSWORDS
+        | {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true", "4lw.commands.whitelist": "*,csnp"},
+    )
     ensemble.start([1, 2, 4])
     assert all(flags(connect(ensemble[identity])) == DEFAULT_FLAGS for identity in (1, 2, 4))
     leader = ensemble.start([3])
@@ -63,15 +77,20 @@ def test_a_replica_gets_past_an_oversized_batch_on_every_member(new_ensemble):
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_pending_writes_survive_a_leader_change(new_ensemble, end):
     """Each round fails if one of its writes is lost or runs twice."""
-    ensemble = new_ensemble(config={"tickTime": 5000})     # connections are kept for two ticks
+    ensemble = new_ensemble(config={"tickTime": 5000})  # connections are kept for two ticks
     leader = ensemble.start()
     wait_advertised(ensemble, DEFAULT_FLAGS)
     users = []
     for identity in set(ensemble.ids) - {leader}:
         client, root = connect(ensemble[identity]), f"/{identity}"
         assert flags(client) == DEFAULT_FLAGS
-        parts = [check_not_exists(f"{root}/b"), create_if_not_exists(f"{root}/a"), create_if_not_exists(f"{root}/a/a"),
-                 remove_recursive(f"{root}/a"), create_if_not_exists(f"{root}/b")]
+        parts = [
+            check_not_exists(f"{root}/b"),
+            create_if_not_exists(f"{root}/a"),
+            create_if_not_exists(f"{root}/a/a"),
+            remove_recursive(f"{root}/a"),
+            create_if_not_exists(f"{root}/b"),
+        ]
         requests = [create_if_not_exists(root), (Op.MULTI, multi_body(parts)), remove_recursive(root), check_not_exists(root)]
         users.append((client, requests * 500, [(OK, client.ask(*request).body) for request in requests] * 500))
     for client, requests, _ in users:

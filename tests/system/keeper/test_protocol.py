@@ -8,16 +8,59 @@ from tests.system.admin.test_audit import logged
 from tests.system.lib import web
 from tests.system.lib.client import BAD_VERSION, NO_AUTH, NO_NODE, OK, STAT_NAMES, Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import (ALL, CLOSED, CREATE, DELETE, OPEN, READ, Op, Socket, auth_body, connect_request, create_body, frame,
-                              i32, i64, multi_body, multi_header, path_version, path_watch, set_data_body)
-from tests.system.lib.keeper import (BAD_ARGUMENTS, DEFAULT_FLAGS, MARSHALLING_ERROR, NOT_EMPTY, UNIMPLEMENTED, advertised, call, call_all,
-                              check_not_exists, check_stat, create_if_not_exists, filtered_list, flags, list_recursive, list_with,
-                              remove_recursive, try_remove)
+from tests.system.lib.frames import (
+    ALL,
+    CLOSED,
+    CREATE,
+    DELETE,
+    OPEN,
+    READ,
+    Op,
+    Socket,
+    auth_body,
+    connect_request,
+    create_body,
+    frame,
+    i32,
+    i64,
+    multi_body,
+    multi_header,
+    path_version,
+    path_watch,
+    set_data_body,
+)
+from tests.system.lib.keeper import (
+    BAD_ARGUMENTS,
+    DEFAULT_FLAGS,
+    MARSHALLING_ERROR,
+    NOT_EMPTY,
+    UNIMPLEMENTED,
+    advertised,
+    call,
+    call_all,
+    check_not_exists,
+    check_stat,
+    create_if_not_exists,
+    filtered_list,
+    flags,
+    list_recursive,
+    list_with,
+    remove_recursive,
+    try_remove,
+)
 from tests.system.lib.wait import wait_for
 
 MISSING = Op.GET_DATA, path_watch("/missing", False)
-EACH = [filtered_list("/a"), check_not_exists("/b"), create_if_not_exists("/b"), remove_recursive("/a"), check_stat("/a", {}),
-        try_remove("/a"), list_with("/a"), list_recursive("/a")]
+EACH = [
+    filtered_list("/a"),
+    check_not_exists("/b"),
+    create_if_not_exists("/b"),
+    remove_recursive("/a"),
+    check_stat("/a", {}),
+    try_remove("/a"),
+    list_with("/a"),
+    list_recursive("/a"),
+]
 
 
 def speaks_apache(client):
@@ -136,10 +179,21 @@ def test_acls(server):
     create_all(client, "/p/hidden/below", "/q/kept/below")
     assert sorted(call(client, filtered_list("/p"))[0]) == ["hidden", "open"]
     assert call(client, list_recursive("/p")) == [["/p/open"]]
-    for request in (filtered_list("/p", 2), list_with("/p", stat=False), list_with("/p", data=False), filtered_list("/p/hidden"),
-                    list_with("/p/hidden"), list_recursive("/p/hidden"), check_not_exists("/p/hidden", 7), check_stat("/p/hidden", {}),
-                    create_if_not_exists("/q/full/new"), try_remove("/q/kept/below"), remove_recursive("/q"),
-                    remove_recursive("/q/kept"), remove_recursive("/q/kept/below")):
+    for request in (
+        filtered_list("/p", 2),
+        list_with("/p", stat=False),
+        list_with("/p", data=False),
+        filtered_list("/p/hidden"),
+        list_with("/p/hidden"),
+        list_recursive("/p/hidden"),
+        check_not_exists("/p/hidden", 7),
+        check_stat("/p/hidden", {}),
+        create_if_not_exists("/q/full/new"),
+        try_remove("/q/kept/below"),
+        remove_recursive("/q"),
+        remove_recursive("/q/kept"),
+        remove_recursive("/q/kept/below"),
+    ):
         assert call(client, request) == NO_AUTH, request
     assert len(call(client, list_recursive("/q"))[0]) == 3
 
@@ -149,8 +203,11 @@ def test_check_stat_compares_every_field(server):
     client.create("/a", b"data")
     stat = client.exists("/a")
     assert call(client, check_stat("/a", stat)) == []
-    for earlier, changed in [(try_remove("/none"), set()), (create_if_not_exists("/a/b"), {"cversion", "numChildren", "pzxid"}),
-                             ((Op.SET_DATA, set_data_body("/a", b"", -1)), {"version", "dataLength", "mzxid", "mtime"})]:
+    for earlier, changed in [
+        (try_remove("/none"), set()),
+        (create_if_not_exists("/a/b"), {"cversion", "numChildren", "pzxid"}),
+        ((Op.SET_DATA, set_data_body("/a", b"", -1)), {"version", "dataLength", "mzxid", "mtime"}),
+    ]:
         for name in STAT_NAMES:
             assert call(client, check_stat("/a", stat | {name: stat[name] + 1})) == BAD_VERSION
             results = call_all(client, Op.MULTI, [earlier, check_stat("/a", {name: stat[name]}), check_not_exists("/a")])
@@ -166,13 +223,30 @@ def test_quotas_audit_log_and_metrics_see_the_effects(start_server):
     assert [call(client, create_if_not_exists(path)) for path in ("/q/a/b", "/q/a/b", "/q/c")] == [["/q/a/b"], ["/q/a/b"], -125]
     assert call(client, try_remove("/q/a")) == call(client, remove_recursive("/q/a")) == []
     assert client.get(f"{quota}/zookeeper_stats").data.startswith(b"count=1,")
-    call_all(client, Op.MULTI, [create_if_not_exists("/q"), (Op.CREATE, create_body("/q/s", b"", OPEN, 2)), try_remove("/q"),
-                                (Op.SET_DATA, set_data_body("/q", b"x", -1)), remove_recursive("/q"), create_if_not_exists("/end")])
+    call_all(
+        client,
+        Op.MULTI,
+        [
+            create_if_not_exists("/q"),
+            (Op.CREATE, create_body("/q/s", b"", OPEN, 2)),
+            try_remove("/q"),
+            (Op.SET_DATA, set_data_body("/q", b"x", -1)),
+            remove_recursive("/q"),
+            create_if_not_exists("/end"),
+        ],
+    )
     wait_for("the last line", lambda: logged(server)[-1].get("znode") == "/end")
     assert [f"{line['operation']} {line['znode']} {line['result']}" for line in logged(server) if "znode" in line][5:] == [
-        "create /q/a/b success", "create /q/c failure", "delete /q/a/b success", "delete /q/a success",
-        "create /q/s0000000001 success", "setData /q success", "delete /q/s0000000001 success", "delete /q success",
-        "create /end success"]
+        "create /q/a/b success",
+        "create /q/c failure",
+        "delete /q/a/b success",
+        "delete /q/a success",
+        "create /q/s0000000001 success",
+        "setData /q success",
+        "delete /q/s0000000001 success",
+        "delete /q success",
+        "create /end success",
+    ]
     call(client, filtered_list("/end"))
     call(client, list_with("/end"))
     figures = server.mntr()
@@ -192,9 +266,13 @@ def connect_as(server, version, extra):
 def test_64_bit_xids(server, version, extra, trace):
     sock = connect_as(server, version, extra)
     data = bytes(range(256)) * 2000
-    requests = [(-4, Op.AUTH, auth_body("digest", b"a:b")), (1 << 31, Op.EXISTS, path_watch("/a", True)),
-                (0xffff_ffff, *create_if_not_exists("/a", data)), (-2, Op.PING, b""),
-                *((n << 32, Op.GET_DATA, path_watch("/a", False)) for n in range(40))]
+    requests = [
+        (-4, Op.AUTH, auth_body("digest", b"a:b")),
+        (1 << 31, Op.EXISTS, path_watch("/a", True)),
+        (0xFFFF_FFFF, *create_if_not_exists("/a", data)),
+        (-2, Op.PING, b""),
+        *((n << 32, Op.GET_DATA, path_watch("/a", False)) for n in range(40)),
+    ]
     sock.send(b"".join(frame(i64(xid) + i32(op) + body) + trace for xid, op, body in requests))
     for xid, op, _ in [*requests[:2], (-1, Op.NOTIFICATION, b""), *requests[2:]]:
         response = sock.receive(30)
@@ -226,6 +304,7 @@ def test_commands_and_probe(start_server):
 
     def lgif():
         return dict(line.split("\t") for line in server.four_letters("lgif").splitlines())
+
     assert lgif() == {"last_log_idx": zxid, "last_log_term": "0", "last_committed_log_idx": zxid, "last_snapshot_idx": "0"}
     assert server.four_letters("csnp") == zxid
     wait_for("the snapshot is written", lambda: lgif()["last_snapshot_idx"] == zxid)
@@ -243,6 +322,7 @@ def test_shell(start_server, kind):
 
     def shell(line):
         return zoo_server("shell", "-server", f"{server.address}/root", *line.split(), check=True).stdout
+
     shell("create -i /a/b/c first")
     shell("create -i /a/b/c second")
     assert "cannot be combined" in zoo_server("shell", "-server", server.address, "create", "-i", "-s", "/a").stderr

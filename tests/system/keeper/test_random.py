@@ -90,7 +90,7 @@ class Twins:
             if not paths:
                 return keeper.list_recursive(path), NO_NODE
             [first] = call(self.ours, keeper.list_recursive(path, limit))
-            assert set(first) <= set(paths) and [one.count("/") for one in first] == [one.count("/") for one in paths[1:limit + 1]]
+            assert set(first) <= set(paths) and [one.count("/") for one in first] == [one.count("/") for one in paths[1 : limit + 1]]
             return keeper.list_recursive(path), [paths[1:]]
         if op < Op.FILTERED_LIST:
             return (op, path_watch(path, watch)), call(self.apache, (op, path_watch(path, watch)))

@@ -13,18 +13,30 @@ import socket
 import struct
 from collections import deque, namedtuple
 
-from tests.system.lib.frames import (CLOSED, OPEN, SILENT, Op, Socket, connect_request, create_body, frame, path_version, path_watch,
-                              request, set_data_body, string)
+from tests.system.lib.frames import (
+    CLOSED,
+    OPEN,
+    SILENT,
+    Op,
+    Socket,
+    connect_request,
+    create_body,
+    frame,
+    path_version,
+    path_watch,
+    request,
+    set_data_body,
+    string,
+)
 
 OK, SYSTEM_ERROR, CONNECTION_LOSS, NO_NODE, NO_AUTH, BAD_VERSION, NODE_EXISTS = 0, -1, -4, -101, -102, -103, -110
 SESSION_EXPIRED, SESSION_MOVED = -112, -118
 EVENT_XID, PING_XID = -1, -2
-SESSION_MS = 40_000         # long, because this client does not ping on its own
+SESSION_MS = 40_000  # long, because this client does not ping on its own
 ANSWER_SECONDS_MAX = 40.0
 WAKE_APACHE_SECONDS = 2.0
 STAT = struct.Struct(">qqqqiiiqiiq")
-STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength",
-              "numChildren", "pzxid")
+STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength", "numChildren", "pzxid")
 
 # After an error, the fields behind `err` are empty or None.
 Response = namedtuple("Response", "zxid err body")
@@ -47,9 +59,23 @@ class Disorder(Exception):
 
 
 class Client:
-    def __init__(self, server, port=None, *, timeout_ms=SESSION_MS, session=0, password=bytes(16), last_zxid=0, next_xid=1,
-                 connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX, tls=None, receive_buffer=None,
-                 source=None, read_only=False):
+    def __init__(
+        self,
+        server,
+        port=None,
+        *,
+        timeout_ms=SESSION_MS,
+        session=0,
+        password=bytes(16),
+        last_zxid=0,
+        next_xid=1,
+        connect_seconds=ANSWER_SECONDS_MAX,
+        answer_seconds=ANSWER_SECONDS_MAX,
+        tls=None,
+        receive_buffer=None,
+        source=None,
+        read_only=False,
+    ):
         """`server` is a `Server`, or a host with `port`. `tls` is an `ssl.SSLContext`, and selects the secure port. `source`
         is the client's own address."""
         self.answer_seconds = answer_seconds
@@ -58,9 +84,9 @@ class Client:
         # Xids continue across reconnects, as in the Java client. An Apache follower matches a commit to a waiting
         # request by session and xid, even if the commit came from another connection.
         self.next_xid = next_xid
-        self.events = []                    # the watch events that `take` has passed
-        self.waiting = deque()              # xids of the requests in flight
-        self.last_zxid = last_zxid          # the newest zxid this session has seen
+        self.events = []  # the watch events that `take` has passed
+        self.waiting = deque()  # xids of the requests in flight
+        self.last_zxid = last_zxid  # the newest zxid this session has seen
         port = port or (server.secure_port if tls else server.port)
         try:
             self.socket = Socket(getattr(server, "host", server), port, timeout=connect_seconds, source=source)
@@ -70,8 +96,9 @@ class Client:
                 self.socket.sock = tls.wrap_socket(self.socket.sock, server_hostname="localhost")
         except OSError as error:
             raise Gone(repr(error)) from None
-        self.socket.send(frame(connect_request(last_zxid=last_zxid, timeout=timeout_ms, session=session, password=password,
-                                               read_only=read_only)))
+        self.socket.send(
+            frame(connect_request(last_zxid=last_zxid, timeout=timeout_ms, session=session, password=password, read_only=read_only))
+        )
         answer = self.socket.receive(connect_seconds)
         if answer in (CLOSED, SILENT) or len(answer) < 36:
             self.socket.close()
@@ -90,8 +117,13 @@ class Client:
 
     def ticket(self):
         """Returns the arguments that resume this session on another connection."""
-        return {"session": self.session, "password": self.password, "last_zxid": self.last_zxid, "timeout_ms": self.asked_ms,
-                "next_xid": self.next_xid}
+        return {
+            "session": self.session,
+            "password": self.password,
+            "last_zxid": self.last_zxid,
+            "timeout_ms": self.asked_ms,
+            "next_xid": self.next_xid,
+        }
 
     def encode(self, op, body=b"", xid=None):
         """Returns the frame of a request, which counts as in flight from now on. The caller sends it."""
@@ -151,7 +183,7 @@ class Client:
         """Pipelines the requests, with a limit on the number in flight. Returns their responses in order."""
         answers = []
         for start in range(0, len(bodies), window):
-            part = bodies[start:start + window]
+            part = bodies[start : start + window]
             self.send(b"".join(self.encode(op, body) for body in part))
             answers += [self.take() for _ in part]
         return answers
@@ -215,7 +247,7 @@ def read_stat(body, at=0):
 def read_data(body):
     """Decodes a getData response to (data, stat)."""
     length = struct.unpack_from(">i", body)[0]
-    return None if length < 0 else body[4:4 + length], read_stat(body, 4 + max(length, 0))
+    return None if length < 0 else body[4 : 4 + length], read_stat(body, 4 + max(length, 0))
 
 
 def read_strings(body, at=0):
@@ -225,6 +257,6 @@ def read_strings(body, at=0):
     words = []
     for _ in range(count):
         length = struct.unpack_from(">i", body, at)[0]
-        words.append(body[at + 4:at + 4 + length].decode())
+        words.append(body[at + 4 : at + 4 + length].decode())
         at += 4 + length
     return words, at

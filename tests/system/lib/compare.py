@@ -15,7 +15,7 @@ from tests.system.lib.servers import four_letters
 from tests.system.lib.wait import wait_for
 
 REST_SECONDS_MAX = 40.0
-HASH_EVERY = 128            # a server records its digest at multiples of this zxid
+HASH_EVERY = 128  # a server records its digest at multiples of this zxid
 SESSION_MS = 30_000
 # On startup, each server writes the configuration into its own tree. It uses its own clock and bypasses the log.
 LOCAL = {"/zookeeper/config": ("mtime", "version")}
@@ -63,7 +63,7 @@ def read_acls(client, paths):
     for path, (_, err, body) in zip(paths, client.ask_all(Op.GET_ACL, [string(path) for path in paths])):
         if err != OK:
             raise Moving(f"the ACL of {path}: error {err}")
-        acls[path] = body[:-STAT.size]
+        acls[path] = body[: -STAT.size]
     return acls
 
 
@@ -77,8 +77,21 @@ def digest(tree, hidden_owners):
         creates = (stat["cversion"] + stat["numChildren"]) // 2
         crc = zlib.crc32(b"" if path == "/" else path.encode())
         crc = zlib.crc32(value or b"", crc)
-        crc = zlib.crc32(struct.pack(">qqqqqiiiq", stat["czxid"], stat["mzxid"], stat["pzxid"], stat["ctime"], stat["mtime"],
-                                     stat["version"], creates, stat["aversion"], hidden_owners.get(path, stat["ephemeralOwner"])), crc)
+        crc = zlib.crc32(
+            struct.pack(
+                ">qqqqqiiiq",
+                stat["czxid"],
+                stat["mzxid"],
+                stat["pzxid"],
+                stat["ctime"],
+                stat["mtime"],
+                stat["version"],
+                creates,
+                stat["aversion"],
+                hidden_owners.get(path, stat["ephemeralOwner"]),
+            ),
+            crc,
+        )
         total += crc
     return total & (1 << 64) - 1
 
@@ -101,9 +114,11 @@ def difference(first, other):
 
 def connect(member, timeout_ms=SESSION_MS, **options):
     """Opens a session on this member. It retries, because a server that has just joined may not be ready."""
+
     def connected():
         with suppress(Gone, Refused):
             return Client(member, timeout_ms=timeout_ms, connect_seconds=5.0, **options)
+
     return wait_for(f"{member.name} accepts a session", connected)
 
 
@@ -181,5 +196,4 @@ def _compare_digests(members, clients, due):
         if found is None:
             raise Different(f"{member.name}: `hash` has nothing for zxid {zxid:x}: {lines[-5:]}")
         if int(found) & (1 << 64) - 1 != due:
-            raise Different(f"{member.name}: its digest at zxid {zxid:x} is {int(found) & (1 << 64) - 1:x}, that of the znodes "
-                            f"is {due:x}")
+            raise Different(f"{member.name}: its digest at zxid {zxid:x} is {int(found) & (1 << 64) - 1:x}, that of the znodes is {due:x}")

@@ -13,6 +13,7 @@ def data_files(folder, prefix):
 
 def used_segments(folder):
     """The segments that have a header."""
+
     def is_used(path):
         with open(path, "rb") as file:
             return file.read(8) == b"zoosegmt"

@@ -59,6 +59,7 @@ def frozen_file_system(folder):
 
 def fill(folder, is_exact=True):
     """Fills the disk to the last block. btrfs reports free space even when it is full (`is_exact`)."""
+
     def is_full():
         with open(os.path.join(folder, "ballast"), "ab") as file:
             for step in (1 << 20, 4096):
@@ -66,6 +67,7 @@ def fill(folder, is_exact=True):
                     while True:
                         os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
         return os.statvfs(folder).f_bavail == 0 or not is_exact
+
     # A running server may free some blocks meanwhile.
     wait_for("the disk is full", is_full)
 
@@ -78,7 +80,7 @@ class Promises:
     """What the server has acknowledged."""
 
     def __init__(self):
-        self.values = {}    # None for a rejected write
+        self.values = {}  # None for a rejected write
 
     def write(self, client, size=VALUE_LEN):
         """Sends one create and returns its error code."""

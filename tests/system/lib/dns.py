@@ -13,9 +13,9 @@ TYPE_PTR = 12
 
 class NameServer:
     def __init__(self, host):
-        self.records = {}       # name to address
-        self.pointers = {}      # address to name
-        self.failure = None     # SERVFAIL or NXDOMAIN for every query, or SILENT
+        self.records = {}  # name to address
+        self.pointers = {}  # address to name
+        self.failure = None  # SERVFAIL or NXDOMAIN for every query, or SILENT
         self.is_open = True
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind((host, 53))
@@ -35,7 +35,7 @@ class NameServer:
     def _answer(self, query, failure):
         at, labels = HEADER_BYTES, []
         while length := query[at]:
-            labels.append(query[at + 1:at + 1 + length].decode())
+            labels.append(query[at + 1 : at + 1 + length].decode())
             at += 1 + length
         address = self.records.get(".".join(labels))
         name = self.pointers.get(".".join(labels[3::-1])) if labels[4:] == ["in-addr", "arpa"] else None
@@ -43,11 +43,11 @@ class NameServer:
         record = b""
         if code == NO_ERROR and name:
             data = b"".join(bytes([len(label)]) + label.encode() for label in [*name.split("."), ""])
-            record = struct.pack(">HHHIH", 0xc000 | HEADER_BYTES, TYPE_PTR, 1, 0, len(data)) + data
-        elif code == NO_ERROR and query[at + 1:at + 3] == TYPE_A:
+            record = struct.pack(">HHHIH", 0xC000 | HEADER_BYTES, TYPE_PTR, 1, 0, len(data)) + data
+        elif code == NO_ERROR and query[at + 1 : at + 3] == TYPE_A:
             # The name is a pointer to the one in the question.
-            record = struct.pack(">HHHIH", 0xc000 | HEADER_BYTES, 1, 1, 0, 4) + socket.inet_aton(address)
-        return query[:2] + struct.pack(">HHHHH", 0x8580 | code, 1, bool(record), 0, 0) + query[HEADER_BYTES:at + 5] + record
+            record = struct.pack(">HHHIH", 0xC000 | HEADER_BYTES, 1, 1, 0, 4) + socket.inet_aton(address)
+        return query[:2] + struct.pack(">HHHHH", 0x8580 | code, 1, bool(record), 0, 0) + query[HEADER_BYTES : at + 5] + record
 
     def close(self):
         self.is_open = False

@@ -42,8 +42,15 @@ from tests.system.lib.servers import Server, four_letters, free_port, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 # Several JVMs share a small machine. slf4j-simple sends Apache's log to standard error.
-JVM_FLAGS = ["-Xmx256m", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
-             "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
+JVM_FLAGS = [
+    "-Xmx256m",
+    "-Xms32m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xshare:auto",
+    "-Dorg.slf4j.simpleLogger.showDateTime=true",
+    "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
+]
 APACHE_CLASS_PATH = f"{os.environ.get('ZOO_APACHE_CP', servers.NETTY_CLASS_PATH)}:/usr/share/java/slf4j-simple.jar"
 
 # A busy machine may stall a server for a second or two. Tests that wait for a timeout set a shorter syncLimit.
@@ -74,6 +81,7 @@ class NotPermitted(Exception):
 
 
 # --- networks ------------------------------------------------------------------------------------------
+
 
 class Loopback:
     """All servers run on 127.0.0.1, with different ports."""
@@ -199,8 +207,13 @@ class Namespaces:
         """Drops all that `identity` receives, and addresses all that it sends to a network card that does not exist. The
         link stays up, so no sender gets an error."""
         hosts = [self.host(other) for other in self.rules if other != identity] + [f"{self.subnet}.254"]
-        self._inside(identity, ["ip rule add pref 10 iif eth0 blackhole",
-                                *(f"ip neigh replace {host} lladdr 02:00:00:00:00:ff dev eth0 nud permanent" for host in hosts)])
+        self._inside(
+            identity,
+            [
+                "ip rule add pref 10 iif eth0 blackhole",
+                *(f"ip neigh replace {host} lladdr 02:00:00:00:00:ff dev eth0 nud permanent" for host in hosts),
+            ],
+        )
 
     def plug_in(self, identity):
         """Undoes `unplug`."""
@@ -211,8 +224,15 @@ class Namespaces:
         hosts = [self.host(peer) for peer in peers]
         kill = "ss --kill --tcp " + " or ".join(f"dst {host}" for host in hosts)
         # The resets need a way out, so the way in closes first. Otherwise a quick server would connect again in between.
-        self._inside(identity, [*(f"ip rule add pref 10 from {host} blackhole" for host in hosts), kill,
-                                *(f"ip route add unreachable {host}" for host in hosts), kill])
+        self._inside(
+            identity,
+            [
+                *(f"ip rule add pref 10 from {host} blackhole" for host in hosts),
+                kill,
+                *(f"ip route add unreachable {host}" for host in hosts),
+                kill,
+            ],
+        )
 
     def close(self):
         atexit.unregister(self.close)
@@ -230,7 +250,7 @@ class Pods(Namespaces):
 
     def __init__(self, ids):
         self.moved = set()
-        self.nameless = set()       # servers whose own name is not in their /etc/hosts
+        self.nameless = set()  # servers whose own name is not in their /etc/hosts
         self.dns = None
         self.files = tempfile.TemporaryDirectory(prefix="zoo-test-pods-")
         super().__init__(ids)
@@ -301,6 +321,7 @@ def resets_permitted():
 
 
 # --- members -------------------------------------------------------------------------------------------
+
 
 def copy_folder(source, target):
     # Logs are preallocated, so most of their bytes are zero.
@@ -374,8 +395,19 @@ class Member(Server):
 class Ensemble:
     """See the top of the file. Ids are 1, 2, ... in the order of `kinds`."""
 
-    def __init__(self, kinds, *, observers=(), config=None, network="loopback", jvm_flags=(), plain_jvm_flags=None,
-                 folders=None, label="ensemble", initial=None):
+    def __init__(
+        self,
+        kinds,
+        *,
+        observers=(),
+        config=None,
+        network="loopback",
+        jvm_flags=(),
+        plain_jvm_flags=None,
+        folders=None,
+        label="ensemble",
+        initial=None,
+    ):
         """`initial` lists the members of the first configuration (default: all). The others join by reconfiguration."""
         self.observers = set(observers)
         self.initial = initial
@@ -388,11 +420,11 @@ class Ensemble:
         self.story = []
         self.generation = dict.fromkeys(self.ids, 1)
         self.retired = []
-        self.may_end = set()                        # servers that are allowed to exit
-        self.hidden_owners = {}                     # path to the owner of a remaining TTL znode, see compare.digest
-        self.relays = {}                            # by the ids of the learner and the leader
+        self.may_end = set()  # servers that are allowed to exit
+        self.hidden_owners = {}  # path to the owner of a remaining TTL znode, see compare.digest
+        self.relays = {}  # by the ids of the learner and the leader
         self._numbers = itertools.count(1)
-        self.data_folders = dict(folders or {})     # id to a custom data folder, for example on a small disk
+        self.data_folders = dict(folders or {})  # id to a custom data folder, for example on a small disk
         self.members = {identity: self._member(identity, kind) for identity, kind in zip(self.ids, kinds)}
 
     def _member(self, identity, kind):
@@ -471,8 +503,10 @@ class Ensemble:
 
     def zxid(self, identity):
         """Returns a member's last zxid. Waits until the member serves."""
+
         def found():
             return re.search(r"^Zxid: 0x(\w+)", self.members[identity].ask("srvr"), re.MULTILINE)
+
         return int(self.wait(f"server {identity} reports its zxid", found).group(1), 16)
 
     def _leader_now(self):
@@ -490,24 +524,29 @@ class Ensemble:
 
     def wait(self, what, condition, seconds_max=WAIT_SECONDS_MAX):
         """Like `wait_for`, but fails at once if a member exits."""
+
         def is_met():
             if value := condition():
                 return value
             for identity, member in self.members.items():
                 if identity not in self.may_end and member.process is not None:
                     assert member.alive(), f"{member.name} has ended with {member.process.returncode} by itself"
+
         return wait_for(what, is_met, seconds_max)
 
     def wait_leader(self, but=(), seconds_max=WAIT_SECONDS_MAX):
         """Waits for a leader that is not in `but`, and returns its id."""
+
         def found():
             leader = self._leader_now()
             return leader if leader not in but else None
+
         return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 
     def wait_settled(self, seconds_max=WAIT_SECONDS_MAX, but=()):
         """Waits until all running members that are not in `but` serve clients and agree on one leader, and until all
         their votes count. Returns the leader's id."""
+
         def settled():
             modes = {identity: self.members[identity].mode() for identity in self.running() if identity not in but}
             leading = [identity for identity, mode in modes.items() if mode == "leader"]
@@ -523,6 +562,7 @@ class Ensemble:
             figures = self.members[leading[0]].figures()
             synced = int(figures.get("zk_synced_followers", "-1").split(".")[0])
             return leading[0] if synced >= followers else None
+
         leader = self.wait("all serve, one leads, the others follow it", settled, seconds_max)
         self.note(f"settled: {self.members[leader].name} leads")
         return leader

@@ -17,8 +17,8 @@ import socket
 import struct
 import time
 
-CLOSED = "closed"   # the peer closed the connection (FIN or RST)
-SILENT = "silent"   # nothing arrived before the timeout
+CLOSED = "closed"  # the peer closed the connection (FIN or RST)
+SILENT = "silent"  # nothing arrived before the timeout
 
 
 class Op:
@@ -52,7 +52,7 @@ class Op:
     SET_WATCHES2 = 105
     ADD_WATCH = 106
     WHO_AM_I = 107
-    FILTERED_LIST = 500     # from here to 507: ClickHouse Keeper's
+    FILTERED_LIST = 500  # from here to 507: ClickHouse Keeper's
     CHECK_NOT_EXISTS = 501
     CREATE_IF_NOT_EXISTS = 502
     REMOVE_RECURSIVE = 503
@@ -69,21 +69,53 @@ READ, WRITE, CREATE, DELETE, ADMIN, ALL = 1, 2, 4, 8, 16, 31
 OPEN = [(ALL, "world", "anyone")]
 
 ERRORS = {
-    0: "OK", -1: "SYSTEMERROR", -2: "RUNTIMEINCONSISTENCY", -3: "DATAINCONSISTENCY", -4: "CONNECTIONLOSS",
-    -5: "MARSHALLINGERROR", -6: "UNIMPLEMENTED", -7: "OPERATIONTIMEOUT", -8: "BADARGUMENTS",
-    -12: "UNKNOWNSESSION", -13: "NEWCONFIGNOQUORUM", -14: "RECONFIGINPROGRESS", -100: "APIERROR",
-    -101: "NONODE", -102: "NOAUTH", -103: "BADVERSION", -108: "NOCHILDRENFOREPHEMERALS",
-    -110: "NODEEXISTS", -111: "NOTEMPTY", -112: "SESSIONEXPIRED", -113: "INVALIDCALLBACK",
-    -114: "INVALIDACL", -115: "AUTHFAILED", -118: "SESSIONMOVED", -119: "NOTREADONLY",
-    -120: "EPHEMERALONLOCALSESSION", -121: "NOWATCHER", -122: "REQUESTTIMEOUT",
-    -123: "RECONFIGDISABLED", -124: "SESSIONCLOSEDREQUIRESASLAUTH", -125: "QUOTAEXCEEDED",
+    0: "OK",
+    -1: "SYSTEMERROR",
+    -2: "RUNTIMEINCONSISTENCY",
+    -3: "DATAINCONSISTENCY",
+    -4: "CONNECTIONLOSS",
+    -5: "MARSHALLINGERROR",
+    -6: "UNIMPLEMENTED",
+    -7: "OPERATIONTIMEOUT",
+    -8: "BADARGUMENTS",
+    -12: "UNKNOWNSESSION",
+    -13: "NEWCONFIGNOQUORUM",
+    -14: "RECONFIGINPROGRESS",
+    -100: "APIERROR",
+    -101: "NONODE",
+    -102: "NOAUTH",
+    -103: "BADVERSION",
+    -108: "NOCHILDRENFOREPHEMERALS",
+    -110: "NODEEXISTS",
+    -111: "NOTEMPTY",
+    -112: "SESSIONEXPIRED",
+    -113: "INVALIDCALLBACK",
+    -114: "INVALIDACL",
+    -115: "AUTHFAILED",
+    -118: "SESSIONMOVED",
+    -119: "NOTREADONLY",
+    -120: "EPHEMERALONLOCALSESSION",
+    -121: "NOWATCHER",
+    -122: "REQUESTTIMEOUT",
+    -123: "RECONFIGDISABLED",
+    -124: "SESSIONCLOSEDREQUIRESASLAUTH",
+    -125: "QUOTAEXCEEDED",
     -127: "THROTTLEDOP",
 }
-EVENTS = {-1: "None", 1: "NodeCreated", 2: "NodeDeleted", 3: "NodeDataChanged", 4: "NodeChildrenChanged",
-          5: "DataWatchRemoved", 6: "ChildWatchRemoved", 7: "PersistentWatchRemoved"}
+EVENTS = {
+    -1: "None",
+    1: "NodeCreated",
+    2: "NodeDeleted",
+    3: "NodeDataChanged",
+    4: "NodeChildrenChanged",
+    5: "DataWatchRemoved",
+    6: "ChildWatchRemoved",
+    7: "PersistentWatchRemoved",
+}
 
 
 # --- writing -------------------------------------------------------------------------------------------
+
 
 def i32(value):
     return struct.pack(">i", value)
@@ -182,6 +214,7 @@ def auth_body(scheme, credentials, kind=0):
 
 # --- reading -------------------------------------------------------------------------------------------
 
+
 class Short(Exception):
     """The record is truncated."""
 
@@ -195,7 +228,7 @@ class Reader:
         if count < 0 or self.at + count > len(self.data):
             raise Short()
         self.at += count
-        return self.data[self.at - count:self.at]
+        return self.data[self.at - count : self.at]
 
     def rest(self):
         return self.take(len(self.data) - self.at)
@@ -219,12 +252,20 @@ class Reader:
 
 
 def _stat(reader, prefix=""):
-    fields = (("czxid", "zxid", 8), ("mzxid", "zxid", 8), ("ctime", "time", 8), ("mtime", "time", 8),
-              ("version", "plain", 4), ("cversion", "plain", 4), ("aversion", "plain", 4),
-              ("ephemeralOwner", "session", 8), ("dataLength", "plain", 4), ("numChildren", "plain", 4),
-              ("pzxid", "zxid", 8))
-    return [(f"{prefix}stat.{name}", kind, reader.i64() if size == 8 else reader.i32())
-            for name, kind, size in fields]
+    fields = (
+        ("czxid", "zxid", 8),
+        ("mzxid", "zxid", 8),
+        ("ctime", "time", 8),
+        ("mtime", "time", 8),
+        ("version", "plain", 4),
+        ("cversion", "plain", 4),
+        ("aversion", "plain", 4),
+        ("ephemeralOwner", "session", 8),
+        ("dataLength", "plain", 4),
+        ("numChildren", "plain", 4),
+        ("pzxid", "zxid", 8),
+    )
+    return [(f"{prefix}stat.{name}", kind, reader.i64() if size == 8 else reader.i32()) for name, kind, size in fields]
 
 
 def _strings(reader, name, ordered=False):
@@ -277,8 +318,7 @@ def _path_stat(reader):
 
 def _who(reader):
     count = reader.i32()
-    return [("clientInfo", "plain", None if count == -1 else
-             sorted([reader.string(), reader.string()] for _ in range(count)))]
+    return [("clientInfo", "plain", None if count == -1 else sorted([reader.string(), reader.string()] for _ in range(count)))]
 
 
 BODIES = {
@@ -328,8 +368,7 @@ def decode_body(op, reader):
 
 def decode_event(reader):
     kind = reader.i32()
-    fields = [("type", "plain", EVENTS.get(kind, kind)), ("state", "plain", reader.i32()),
-              ("path", "plain", reader.string())]
+    fields = [("type", "plain", EVENTS.get(kind, kind)), ("state", "plain", reader.i32()), ("path", "plain", reader.string())]
     extra = reader.rest()
     return fields + ([("extra", "plain", extra)] if extra else [])
 
@@ -337,8 +376,12 @@ def decode_event(reader):
 def decode_connect(payload):
     """Returns the fields of a ConnectResponse. `readOnly` is included only if its byte is present."""
     reader = Reader(payload)
-    fields = [("protocolVersion", "plain", reader.i32()), ("timeOut", "plain", reader.i32()),
-              ("sessionId", "session", reader.i64()), ("passwd", "password", reader.buffer())]
+    fields = [
+        ("protocolVersion", "plain", reader.i32()),
+        ("timeOut", "plain", reader.i32()),
+        ("sessionId", "session", reader.i64()),
+        ("passwd", "password", reader.buffer()),
+    ]
     rest = reader.rest()
     return fields + ([("readOnly", "plain", rest)] if rest else [])
 
@@ -354,6 +397,7 @@ def session_password(session):
 
 
 # --- the socket ----------------------------------------------------------------------------------------
+
 
 class Socket:
     """A TCP connection that is read frame by frame."""
@@ -391,8 +435,8 @@ class Socket:
                 if length < 0 or length > 1 << 28:
                     return CLOSED
                 if len(self.pending) >= 4 + length:
-                    payload = bytes(memoryview(self.pending)[4:4 + length])
-                    del self.pending[:4 + length]
+                    payload = bytes(memoryview(self.pending)[4 : 4 + length])
+                    del self.pending[: 4 + length]
                     return payload
             if self.ended:
                 return CLOSED

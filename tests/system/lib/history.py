@@ -31,17 +31,17 @@ class Undecided(Exception):
 class Operation:
     worker: int
     session: int
-    kind: str                # "write", "cas", "read" (may be stale), "sure read" (linearizable)
+    kind: str  # "write", "cas", "read" (may be stale), "sure read" (linearizable)
     key: str
     invoked: float
-    value: bytes = None      # written, or read
-    expected: int = None     # the version that a cas expects
+    value: bytes = None  # written, or read
+    expected: int = None  # the version that a cas expects
     completed: float = NEVER
-    outcome: str = UNKNOWN   # REFUSED: a cas found another version
-    version: int = None      # the znode's version, after a write or as read
-    mzxid: int = None        # the znode's mzxid, likewise
-    zxid: int = None         # from the response header
-    member: int = None       # the member that responded
+    outcome: str = UNKNOWN  # REFUSED: a cas found another version
+    version: int = None  # the znode's version, after a write or as read
+    mzxid: int = None  # the znode's mzxid, likewise
+    zxid: int = None  # from the response header
+    member: int = None  # the member that responded
 
 
 @dataclass(slots=True)
@@ -49,12 +49,12 @@ class Add:
     """A plain or sequential create, independent of other operations. The znode may be deleted later."""
 
     worker: int
-    path: str                # the requested path, or the prefix of a sequential znode
+    path: str  # the requested path, or the prefix of a sequential znode
     value: bytes
     sequential: bool = False
     outcome: str = UNKNOWN
-    created: str = None      # the path in the response
-    removal: str = None      # None (not requested), DONE, REFUSED, UNKNOWN
+    created: str = None  # the path in the response
+    removal: str = None  # None (not requested), DONE, REFUSED, UNKNOWN
 
 
 @dataclass(slots=True)
@@ -70,12 +70,13 @@ class Pair:
     """Two znodes that one worker writes in one multi, always with the same value."""
 
     paths: tuple
-    acknowledged: int = 0    # the number in the last acknowledged value
-    tried: int = 0           # the number in the newest value that was sent
+    acknowledged: int = 0  # the number in the last acknowledged value
+    tried: int = 0  # the number in the newest value that was sent
     complaints: list = field(default_factory=list)
 
 
 # --- one register --------------------------------------------------------------------------------------
+
 
 def register_step(state, operation):
     """Returns the state (version, value) after the operation, or None if its response contradicts `state`."""
@@ -104,8 +105,7 @@ def version_before(operation):
 
 def linearise(operations, initial):
     """Returns None if some order explains all responses, otherwise the operation at which every order fails."""
-    operations = [operation for operation in operations
-                  if not (operation.outcome == UNKNOWN and operation.kind not in ("write", "cas"))]
+    operations = [operation for operation in operations if not (operation.outcome == UNKNOWN and operation.kind not in ("write", "cas"))]
     # A doubly linked list of calls and returns, ordered by time. An operation without a response has no return.
     moments = []
     for number, operation in enumerate(operations):
@@ -121,8 +121,14 @@ def linearise(operations, initial):
     # Unanswered writes whose values were never read differ only in their start time. So it is enough to try the oldest.
     read = {operation.value for operation in operations if operation.outcome == DONE and operation.kind == "sure read"}
     older_of = {}
-    unread = [number for _, is_return, number in moments if not is_return and operations[number].outcome == UNKNOWN
-              and operations[number].kind == "write" and operations[number].value not in read]
+    unread = [
+        number
+        for _, is_return, number in moments
+        if not is_return
+        and operations[number].outcome == UNKNOWN
+        and operations[number].kind == "write"
+        and operations[number].value not in read
+    ]
     for older, newer in zip(unread, unread[1:]):
         older_of[newer] = older
     return_of = {number: at for at, (_, is_return, number) in enumerate(moments) if is_return}
@@ -205,17 +211,20 @@ def register_complaints(operations, initial):
         if culprit is not None:
             operation, state = culprit
             near = [other for other in of_key if other.invoked <= operation.completed and other.completed >= operation.invoked]
-            complaints.append(f"{key}: not linearisable: in no order of its {len(of_key)} operations is this answer right: "
-                              f"{operation}; the state nearest to it: {state}; at the same time: {near[:8]}")
+            complaints.append(
+                f"{key}: not linearisable: in no order of its {len(of_key)} operations is this answer right: "
+                f"{operation}; the state nearest to it: {state}; at the same time: {near[:8]}"
+            )
     return complaints
 
 
 # --- global order and session order --------------------------------------------------------------------
 
+
 def order_complaints(operations):
     """`operations` must list each worker's operations in request order."""
     complaints = []
-    observed = defaultdict(dict)             # key to version to (value, mzxid)
+    observed = defaultdict(dict)  # key to version to (value, mzxid)
     for operation in operations:
         if operation.outcome != DONE:
             continue
@@ -223,16 +232,15 @@ def order_complaints(operations):
         known = observed[operation.key].setdefault(operation.version, now)
         if known != now:
             complaints.append(f"{operation.key} has had two versions {operation.version}: {known} and {now}")
-    made_at = {}                             # key to [(version, mzxid)], in order
+    made_at = {}  # key to [(version, mzxid)], in order
     for key, versions in observed.items():
         made_at[key] = sorted((version, mzxid) for version, (_, mzxid) in versions.items())
         for (older, first), (newer, second) in zip(made_at[key], made_at[key][1:]):
             if second <= first:
                 complaints.append(f"{key}: version {newer} has zxid {second:#x}, version {older} has {first:#x}")
-    next_made = {key: {version: made[place + 1][1] for place, (version, _) in enumerate(made[:-1])}
-                 for key, made in made_at.items()}
-    newest = {}                              # session to the newest zxid it has seen
-    versions_seen = {}                       # (session, key) to version
+    next_made = {key: {version: made[place + 1][1] for place, (version, _) in enumerate(made[:-1])} for key, made in made_at.items()}
+    newest = {}  # session to the newest zxid it has seen
+    versions_seen = {}  # (session, key) to version
     for operation in operations:
         if operation.zxid is None:
             continue
@@ -248,18 +256,20 @@ def order_complaints(operations):
             complaints.append(f"{who} got {key} of zxid {operation.mzxid:#x} in an answer of zxid {operation.zxid:#x}: {operation}")
         before = versions_seen.get((session, key), -1)
         if operation.version < before:
-            complaints.append(f"{who} saw version {before} of {key}, then {operation.version} from member {operation.member}: "
-                              f"{operation}")
+            complaints.append(f"{who} saw version {before} of {key}, then {operation.version} from member {operation.member}: {operation}")
         versions_seen[session, key] = max(before, operation.version)
         # A read must reflect everything that the session has already seen.
         overwritten = next_made[key].get(operation.version)
         if operation.kind in ("read", "sure read") and overwritten is not None and overwritten <= seen:
-            complaints.append(f"{who} had seen zxid {seen:#x}, and then reads {key} at version {operation.version}, which was "
-                              f"overwritten at {overwritten:#x}: {operation}")
+            complaints.append(
+                f"{who} had seen zxid {seen:#x}, and then reads {key} at version {operation.version}, which was "
+                f"overwritten at {overwritten:#x}: {operation}"
+            )
     return complaints
 
 
 # --- final state ---------------------------------------------------------------------------------------
+
 
 def add_complaints(adds, tree, folders):
     """`tree` maps each path to its final (value, stat). `folders` lists the parents that contain only adds."""
@@ -294,8 +304,11 @@ def add_complaints(adds, tree, folders):
         twice = sorted({path for path in numbered if numbered.count(path) > 1})
         complaints.append(f"given to two clients: {twice[:3]}")
     for folder in folders:
-        found = sorted((int(path[-10:]), stat["czxid"], path) for path, (_, stat) in there.items()
-                       if path.rpartition("/")[0] == folder and path[-10:].isdigit())
+        found = sorted(
+            (int(path[-10:]), stat["czxid"], path)
+            for path, (_, stat) in there.items()
+            if path.rpartition("/")[0] == folder and path[-10:].isdigit()
+        )
         for (first, older, _), (second, newer, path) in zip(found, found[1:]):
             if first == second or newer <= older:
                 complaints.append(f"{path}: number {second} of zxid {newer:#x} follows number {first} of zxid {older:#x}")

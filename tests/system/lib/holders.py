@@ -28,7 +28,7 @@ from contextlib import suppress
 HELD_SECONDS_MAX = 30.0
 READ_SECONDS = 0.05
 GAUGE_SECONDS = 0.02
-BUSY_SECONDS = 0.5          # between the writes of a busy holder
+BUSY_SECONDS = 0.5  # between the writes of a busy holder
 EPHEMERAL_SEQUENTIAL = 3
 # The pause between two attempts of a client. It is short, so that it does not distort the measurement. kazoo keeps
 # each jitter, so without any backoff the pause would dwindle to nothing.
@@ -38,7 +38,10 @@ PROMPT = {"max_tries": -1, "delay": 0.05, "backoff": 1.02, "max_jitter": 0.2, "m
 def take(client, recipe, path, lead):
     """Joins a kazoo recipe and calls `lead` once the lock is held. Returns when `lead` returns."""
     from kazoo.retry import KazooRetry
-    contender = {"lock": client.Lock, "election": client.Election, "read lock": client.ReadLock, "write lock": client.WriteLock}[recipe](path)
+
+    contender = {"lock": client.Lock, "election": client.Election, "read lock": client.ReadLock, "write lock": client.WriteLock}[recipe](
+        path
+    )
     lock = contender.lock if recipe == "election" else contender
     # By default, kazoo backs off for up to a minute after losing connections.
     lock._retry = KazooRetry(sleep_func=client.handler.sleep_func, **PROMPT)
@@ -55,13 +58,14 @@ RECIPES = {"lock": "lock", "election": "election", "read lock": "write lock", "w
 
 # --- in the test process -------------------------------------------------------------------------------
 
+
 class Holder:
     """The reported state of one holder."""
 
     def __init__(self, number, timeout_ms):
         self.number, self.timeout_ms = number, timeout_ms
         self.held, self.over = threading.Event(), threading.Event()
-        self.changes = []                   # (when, whether it believes from then on)
+        self.changes = []  # (when, whether it believes from then on)
         self.session = self.error = None
 
     def learn(self, news):
@@ -98,12 +102,18 @@ class Host:
     """A process with holders. `wrap` changes its command, for example to run it in a network namespace."""
 
     def __init__(self, wrap=lambda command: command):
-        self.lock = threading.Lock()        # protects the following fields and the input
+        self.lock = threading.Lock()  # protects the following fields and the input
         self.holders = {}
-        self.lateness = []                  # one for each second
+        self.lateness = []  # one for each second
         # Linux may schedule each session as one group. In the test's session, the holders would be late on a busy machine.
-        self.process = subprocess.Popen(wrap([sys.executable, "-c", f"import {__name__}; {__name__}.main()"]), stdin=subprocess.PIPE,
-                                        stdout=subprocess.PIPE, text=True, bufsize=1, start_new_session=True)
+        self.process = subprocess.Popen(
+            wrap([sys.executable, "-c", f"import {__name__}; {__name__}.main()"]),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            bufsize=1,
+            start_new_session=True,
+        )
         threading.Thread(target=self._listen, daemon=True).start()
 
     def __enter__(self):
@@ -131,8 +141,9 @@ class Host:
     def share(self, holder, address):
         """Moves the holder's session to a new raw client, which also reads and pings."""
         session, password = holder.session
-        return self._add(recipe="raw", address=address, path=None, timeout_ms=holder.timeout_ms,
-                         session={"session": session, "password": password.hex()})
+        return self._add(
+            recipe="raw", address=address, path=None, timeout_ms=holder.timeout_ms, session={"session": session, "password": password.hex()}
+        )
 
     def _add(self, timeout_ms, **command):
         with self.lock:
@@ -165,6 +176,7 @@ class Host:
 
 # --- in the holders' process ---------------------------------------------------------------------------
 
+
 class Reporter:
     """Writes the lines that `Host` reads."""
 
@@ -190,6 +202,7 @@ class Reporter:
 class KazooHolder:
     def __init__(self, say, recipe, address, path, timeout_ms, is_busy=False, tls=None):
         from kazoo.client import KazooClient
+
         self.say, self.recipe, self.path, self.is_busy = say, recipe, path, is_busy
         self.leads, self.dropped = False, threading.Event()
         self.client = KazooClient(hosts=address, timeout=timeout_ms / 1000, connection_retry=PROMPT, randomize_hosts=False, **tls or {})
@@ -197,6 +210,7 @@ class KazooHolder:
 
     def run(self):
         from kazoo.exceptions import KazooException
+
         self.client.start(HELD_SECONDS_MAX)
         session, password = self.client.client_id
         self.say(session=session, password=password.hex())
@@ -209,6 +223,7 @@ class KazooHolder:
 
     def lead(self):
         from kazoo.exceptions import KazooException
+
         self.leads = True
         self.say(believes=True)
         while not self.dropped.wait(BUSY_SECONDS if self.is_busy else None):
@@ -235,6 +250,7 @@ class RawHolder:
 
     def __init__(self, say, _, address, path, timeout_ms, session=None):
         from tests.system.lib.client import Client
+
         host, port = address.split(":")
         self.say, self.path, self.is_dropped = say, path, False
         ticket = {"session": session["session"], "password": bytes.fromhex(session["password"])} if session else {}
@@ -243,6 +259,7 @@ class RawHolder:
 
     def run(self):
         from tests.system.lib.client import Gone
+
         client = self.client
         self.say(session=client.session, password=client.password.hex())
         if self.path:
@@ -267,6 +284,7 @@ class RawHolder:
         """Returns whether a ping and a read succeed. Reports when the holder stops and resumes believing."""
         from tests.system.lib.client import OK, Gone
         from tests.system.lib.frames import SILENT, Op, path_watch
+
         self.client.ping()
         self.client.push(Op.EXISTS, path_watch("/", False))
         self.client.answer_seconds = self.doubt_seconds
@@ -296,6 +314,7 @@ def main():
     def run(number, recipe, **more):
         def say(**news):
             reporter.say(number=number, **news)
+
         try:
             holder = (RawHolder if recipe == "raw" else KazooHolder)(say, recipe, **more)
             holders[number] = holder

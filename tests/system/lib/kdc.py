@@ -39,16 +39,24 @@ class Kdc:
         folder.mkdir()
         self.folder, self.principals, self.process = folder, principals, None
         self.config, address = folder / "krb5.conf", f"127.0.0.1:{free_port()}"
-        self.config.write_text(f"[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\nrdns = false\n"
-                               f"dns_canonicalize_hostname = false\nqualify_shortname = \"\"\nudp_preference_limit = 1\n"
-                               f"clockskew = {skew}\n[realms]\n{REALM} = {{\nkdc = {address}\n}}\n")
-        (folder / "kdc.conf").write_text(f"[kdcdefaults]\nkdc_listen = {address}\nkdc_tcp_listen = {address}\n[realms]\n"
-                                         f"{REALM} = {{\ndatabase_name = {folder}/db\nkey_stash_file = {folder}/stash\n"
-                                         f"max_life = {life}s\n}}\n[logging]\nkdc = FILE:{folder}/log\n")
+        self.config.write_text(
+            f"[libdefaults]\ndefault_realm = {REALM}\ndns_lookup_kdc = false\nrdns = false\n"
+            f'dns_canonicalize_hostname = false\nqualify_shortname = ""\nudp_preference_limit = 1\n'
+            f"clockskew = {skew}\n[realms]\n{REALM} = {{\nkdc = {address}\n}}\n"
+        )
+        (folder / "kdc.conf").write_text(
+            f"[kdcdefaults]\nkdc_listen = {address}\nkdc_tcp_listen = {address}\n[realms]\n"
+            f"{REALM} = {{\ndatabase_name = {folder}/db\nkey_stash_file = {folder}/stash\n"
+            f"max_life = {life}s\n}}\n[logging]\nkdc = FILE:{folder}/log\n"
+        )
         self.environment = {"KRB5_CONFIG": str(self.config), "KRB5_KDC_PROFILE": str(folder / "kdc.conf"), "PATH": PATH}
         self.run("kdb5_util", "create", "-s", "-P", "master")
-        self.run("kadmin.local", "-p", "admin",
-                 input="".join(f"addprinc -randkey {each}\nktadd -k {self.keytab(each)} {each}\n" for each in principals))
+        self.run(
+            "kadmin.local",
+            "-p",
+            "admin",
+            input="".join(f"addprinc -randkey {each}\nktadd -k {self.keytab(each)} {each}\n" for each in principals),
+        )
 
     def run(self, *command, check=True, **options):
         return subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=60, check=check, **options)
@@ -74,8 +82,10 @@ class Kdc:
 
     def section(self, name, principal):
         """A JAAS section that logs in with the principal's keytab."""
-        return (f'{name} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true '
-                f'keyTab="{self.keytab(principal)}" principal="{principal}@{REALM}"; }};\n')
+        return (
+            f"{name} {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true "
+            f'keyTab="{self.keytab(principal)}" principal="{principal}@{REALM}"; }};\n'
+        )
 
 
 def gssapi_exchange(ask, service, authzid):

@@ -6,7 +6,7 @@ from tests.system.lib.client import OK, STAT, STAT_NAMES, read_stat
 from tests.system.lib.frames import OPEN, Op, Reader, create_body, multi_body, path_version, path_watch, string
 
 MARSHALLING_ERROR, UNIMPLEMENTED, BAD_ARGUMENTS, NOT_EMPTY = -5, -6, -8, -111
-NO_LIMIT = 0xffff_ffff
+NO_LIMIT = 0xFFFF_FFFF
 NAMES = """filtered_list multi_read check_not_exists create_if_not_exists remove_recursive multi_watches check_stat
            persistent_watches create_with_stats try_remove list_with_stat_and_data get_children_recursive create_ttl
            create_container max_request_size list_with_options""".split()
@@ -67,11 +67,21 @@ def read_result(op, reader):
 
     def many(one):
         return lambda: [one() for _ in range(reader.i32())]
+
     names = many(reader.string)
-    fields = {Op.CREATE: [reader.string], Op.CREATE_IF_NOT_EXISTS: [reader.string], Op.CREATE2: [reader.string, stat],
-              Op.SET_DATA: [stat], Op.EXISTS: [stat], Op.GET_DATA: [reader.buffer, stat], Op.GET_CHILDREN: [names],
-              Op.GET_CHILDREN2: [names, stat], Op.FILTERED_LIST: [names, stat], Op.LIST_RECURSIVE: [names],
-              Op.LIST_WITH_STAT_AND_DATA: [names, stat, many(stat), many(reader.buffer)]}
+    fields = {
+        Op.CREATE: [reader.string],
+        Op.CREATE_IF_NOT_EXISTS: [reader.string],
+        Op.CREATE2: [reader.string, stat],
+        Op.SET_DATA: [stat],
+        Op.EXISTS: [stat],
+        Op.GET_DATA: [reader.buffer, stat],
+        Op.GET_CHILDREN: [names],
+        Op.GET_CHILDREN2: [names, stat],
+        Op.FILTERED_LIST: [names, stat],
+        Op.LIST_RECURSIVE: [names],
+        Op.LIST_WITH_STAT_AND_DATA: [names, stat, many(stat), many(reader.buffer)],
+    }
     return [field() for field in fields.get(op, [])]
 
 

@@ -1,14 +1,14 @@
 """Executes a program in a restricted environment: `launch.py [option...] -- program argument...`
 
-    --user N                 as this user and group, without supplementary groups
-    --limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
-    --cores N,N...           on these cores
-    --group FOLDER           in this control group
-    --mount KIND OPTIONS DIR with this file system mounted, in a mount namespace of its own
-    --write FILE TEXT        after writing this file, for example into such a mount
-    --refuse CALL ERROR      make a system call fail, as containers do: `--refuse io_uring_setup EPERM`. The error
-                             KILL ends the process. `CALL:N` applies only if the first argument is N.
-    --only CALL,CALL...      end the process for any other system call, as systemd's SystemCallFilter does
+--user N                 as this user and group, without supplementary groups
+--limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
+--cores N,N...           on these cores
+--group FOLDER           in this control group
+--mount KIND OPTIONS DIR with this file system mounted, in a mount namespace of its own
+--write FILE TEXT        after writing this file, for example into such a mount
+--refuse CALL ERROR      make a system call fail, as containers do: `--refuse io_uring_setup EPERM`. The error
+                         KILL ends the process. `CALL:N` applies only if the first argument is N.
+--only CALL,CALL...      end the process for any other system call, as systemd's SystemCallFilter does
 """
 
 import ctypes
@@ -46,8 +46,11 @@ def refuse(calls):
 def mount(kind, options, folder):
     libc = ctypes.CDLL(None, use_errno=True)
     clone_newns, ms_rec_private = 0x20000, ctypes.c_ulong(0x44000)
-    if (libc.unshare(clone_newns) or libc.mount(None, b"/", None, ms_rec_private, None)
-            or libc.mount(b"none", folder.encode(), kind.encode(), ctypes.c_ulong(0), options.encode())):
+    if (
+        libc.unshare(clone_newns)
+        or libc.mount(None, b"/", None, ms_rec_private, None)
+        or libc.mount(b"none", folder.encode(), kind.encode(), ctypes.c_ulong(0), options.encode())
+    ):
         raise OSError(ctypes.get_errno(), f"mount {folder}")
 
 

@@ -32,7 +32,7 @@ from tests.system.lib.wait import wait_for
 
 TOP = "/load"
 ADDS, NUMBERED, EPHEMERALS, PAIRS, OWN = (f"{TOP}/{name}" for name in ("adds", "numbered", "ephemerals", "pairs", "own"))
-ANSWER_SECONDS = 3.0          # after this timeout a client tries another member
+ANSWER_SECONDS = 3.0  # after this timeout a client tries another member
 CONNECT_SECONDS = 1.5
 JOIN_SECONDS_MAX = 30.0
 BURST = 6
@@ -40,22 +40,34 @@ ABANDONED_MS = 2000
 
 
 class Load:
-    def __init__(self, ensemble, history_file, *, workers=6, keys=5, seed=0, session_ms=6000, sure_sync=True, leave=0.003,
-                 pace=0.002, sessions_survive=False):
+    def __init__(
+        self,
+        ensemble,
+        history_file,
+        *,
+        workers=6,
+        keys=5,
+        seed=0,
+        session_ms=6000,
+        sure_sync=True,
+        leave=0.003,
+        pace=0.002,
+        sessions_survive=False,
+    ):
         """`history_file` receives all operations if a check fails. `sessions_survive`: no client may lose its session."""
         self.ensemble, self.history_file = ensemble, history_file
         self.chance = random.Random(seed)
         self.session_ms = session_ms
         self.sure_sync = sure_sync
-        self.leave = leave                # probability per operation that the session ends
+        self.leave = leave  # probability per operation that the session ends
         self.pace = pace
         self.stop = threading.Event()
         self.held = threading.Event()
         self.keys = [f"{TOP}/r{number}" for number in range(keys)]
         self.initial = {}
-        self.problems = []                # invalid responses, which the checkers do not see
+        self.problems = []  # invalid responses, which the checkers do not see
         self.lost_sessions = []
-        self.ended_at = {}                # dead session to the time when it was abandoned
+        self.ended_at = {}  # dead session to the time when it was abandoned
         self.figures = Counter()
         self.workers = [Worker(self, number, random.Random(f"{seed}/{number}")) for number in range(workers)]
         self.witness = Witness(ensemble) if sessions_survive else None
@@ -65,8 +77,12 @@ class Load:
         paths = [TOP, ADDS, NUMBERED, EPHEMERALS, PAIRS, OWN]
         for worker in self.workers:
             paths += [worker.own, *worker.pair.paths]
-        for path, (_, err, _) in zip([*paths, *self.keys], client.ask_all(Op.CREATE, [
-                create_body(path, b"0" if path.startswith(PAIRS + "/") else b"", OPEN, 0) for path in [*paths, *self.keys]])):
+        for path, (_, err, _) in zip(
+            [*paths, *self.keys],
+            client.ask_all(
+                Op.CREATE, [create_body(path, b"0" if path.startswith(PAIRS + "/") else b"", OPEN, 0) for path in [*paths, *self.keys]]
+            ),
+        ):
             assert err in (OK, NODE_EXISTS), path
         for key in [*self.keys, *(worker.own for worker in self.workers)]:
             self.initial[key] = (0, b"")
@@ -94,8 +110,11 @@ class Load:
     def acknowledged_since(self, moment):
         """Counts the successful writes to registers that were sent after `moment`. The response to an earlier write may
         still be unread, so comparing two results of `acknowledged` is not exact."""
-        return sum(each.kind in ("write", "cas") and each.outcome == DONE and each.invoked > moment
-                   for worker in self.workers for each in list(worker.operations))
+        return sum(
+            each.kind in ("write", "cas") and each.outcome == DONE and each.invoked > moment
+            for worker in self.workers
+            for each in list(worker.operations)
+        )
 
     def acknowledged(self):
         return sum(worker.writes for worker in self.workers)
@@ -182,7 +201,7 @@ class Load:
             client.sync(EPHEMERALS)
             left = [name for name in client.children(EPHEMERALS) if f"{EPHEMERALS}/{name}" in dead]
             if not left or time.monotonic() > deadline:
-                break   # the checker reports what is left
+                break  # the checker reports what is left
             client.ping()
             time.sleep(0.1)  # the polling interval of a bounded wait
         client.end()
@@ -201,7 +220,7 @@ class Worker:
         self.pair = Pair((f"{PAIRS}/{number}-a", f"{PAIRS}/{number}-b"))
         self.operations, self.adds, self.ephemerals = [], [], []
         self.client, self.member, self.ticket = None, None, None
-        self.versions = {}            # key to the newest version seen, for compare-and-set
+        self.versions = {}  # key to the newest version seen, for compare-and-set
         self.values = 0
         self.writes = 0
         self.sessions = 0
@@ -240,12 +259,20 @@ class Worker:
         addresses = self.load.ensemble.addresses()
         choices = list(addresses)
         # Workers start on different members, and later choose at random.
-        self.member = choices[self.number % len(choices)] if not self.sessions and self.client is None and self.member is None \
+        self.member = (
+            choices[self.number % len(choices)]
+            if not self.sessions and self.client is None and self.member is None
             else self.chance.choice(choices)
+        )
         host, port = addresses[self.member]
         try:
-            self.client = Client(host, port, connect_seconds=CONNECT_SECONDS, answer_seconds=ANSWER_SECONDS,
-                                 **(self.ticket or {"timeout_ms": self.load.session_ms}))
+            self.client = Client(
+                host,
+                port,
+                connect_seconds=CONNECT_SECONDS,
+                answer_seconds=ANSWER_SECONDS,
+                **(self.ticket or {"timeout_ms": self.load.session_ms}),
+            )
         except Refused:
             session = self.ticket["session"]
             self.load.lost_sessions.append((self.number, session, self.member))
@@ -256,8 +283,9 @@ class Worker:
             return False
         if self.ticket is None or self.ticket["session"] != self.client.session:
             if self.ticket is not None:
-                self.load.problems.append(f"worker {self.number} asked for session {self.ticket['session']:#x} and got "
-                                          f"{self.client.session:#x}")
+                self.load.problems.append(
+                    f"worker {self.number} asked for session {self.ticket['session']:#x} and got {self.client.session:#x}"
+                )
             self.ticket = self.client.ticket()
             self.sessions += 1
             self._make_ephemeral()
@@ -292,6 +320,7 @@ class Worker:
 
     def stay(self):
         """Checks after the load whether the session still exists, and keeps it connected."""
+
         def is_connected():
             try:
                 if self.client is not None or self.connect():
@@ -301,6 +330,7 @@ class Worker:
             except Gone:
                 self.disconnect()
             return self.client is not None
+
         wait_for(f"worker {self.number} finds a server", is_connected)
 
     def _odd(self, what, err):
@@ -447,11 +477,16 @@ class Witness:
 
     def __init__(self, ensemble):
         from kazoo.client import KazooClient
+
         self.ensemble = ensemble
         self.complaints = []
         hosts = ",".join(f"{host}:{port}" for host, port in ensemble.addresses().values())
-        self.kazoo = KazooClient(hosts=hosts, timeout=12.0, connection_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5},
-                                 command_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5})
+        self.kazoo = KazooClient(
+            hosts=hosts,
+            timeout=12.0,
+            connection_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5},
+            command_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5},
+        )
         self.kazoo.add_listener(self._changed)
 
     def _changed(self, state):

@@ -87,6 +87,7 @@ def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
             return members(ensemble) == due
         assert err in (OK, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS), f"reconfig joining {lines}, leaving {gone}: error {err}"
         return err == OK
+
     ensemble.wait(f"a reconfiguration to {due} is acknowledged", done)
     for identity in ensemble.ids:
         (ensemble.observers.add if due.get(identity) == "observer" else ensemble.observers.discard)(identity)

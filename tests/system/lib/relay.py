@@ -7,7 +7,7 @@ from contextlib import suppress
 from tests.system.lib.servers import free_port
 from tests.system.lib.wait import wait_for
 
-DIAL_SECONDS_MAX = 2.0      # a candidate opens its quorum port a moment after its learners have left the election
+DIAL_SECONDS_MAX = 2.0  # a candidate opens its quorum port a moment after its learners have left the election
 
 
 class Relay:
@@ -15,9 +15,9 @@ class Relay:
 
     def __init__(self, target):
         self.target, self.port = target, free_port()
-        self.rewrite = None         # (old, new): replaces these bytes in what the target sends
-        self.is_silent = False      # new connections are accepted, and lead nowhere
-        self.bytes_max = None       # a connection is closed once the target has sent this many bytes on it
+        self.rewrite = None  # (old, new): replaces these bytes in what the target sends
+        self.is_silent = False  # new connections are accepted, and lead nowhere
+        self.bytes_max = None  # a connection is closed once the target has sent this many bytes on it
         self.has_cut_short = False  # whether that has happened
         self._sockets, self._cut = [], set()
         self._listener = socket.create_server(("127.0.0.1", self.port))

@@ -43,14 +43,34 @@ from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
 # Debian's zookeeper.jar names only a part of the jars that Netty needs.
-NETTY_CLASS_PATH = ":".join([APACHE_CLASS_PATH, *(f"/usr/share/java/netty-{part}.jar" for part in (
-    "buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-epoll", "transport-native-unix-common"))])
+NETTY_CLASS_PATH = ":".join(
+    [
+        APACHE_CLASS_PATH,
+        *(
+            f"/usr/share/java/netty-{part}.jar"
+            for part in (
+                "buffer",
+                "codec",
+                "common",
+                "handler",
+                "resolver",
+                "transport",
+                "transport-native-epoll",
+                "transport-native-unix-common",
+            )
+        ),
+    ]
+)
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 # A small heap and only the first JIT compiler: several servers share a small machine, and startup time matters.
 JVM_FLAGS = ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
 # Keys that Apache knows only as Java system properties, under exactly these names.
-PROPERTY_ONLY = ("jute.maxbuffer", "znode.container.checkIntervalMs", "znode.container.maxPerMinute",
-                 "znode.container.maxNeverUsedIntervalMs")
+PROPERTY_ONLY = (
+    "jute.maxbuffer",
+    "znode.container.checkIntervalMs",
+    "znode.container.maxPerMinute",
+    "znode.container.maxNeverUsedIntervalMs",
+)
 HTTP_KEYS = {"admin.serverPort", "metricsProvider.httpPort"}
 # Our server's startup message, as text or JSON.
 BANNER = re.compile(rb'serves as ZooKeeper|"log":.*"server started"')
@@ -134,8 +154,20 @@ class Server:
     or adds zoo.cfg keys (a value of None drops a default). `launch` has options for launch.py, `environment` adds
     variables, and `binary` replaces ours. All of these may change between starts."""
 
-    def __init__(self, kind="zoo", config=None, *, folder=None, jvm_flags=None, name=None, extra_lines=(), launch=(),
-                 environment=None, binary=None, log_level=None):
+    def __init__(
+        self,
+        kind="zoo",
+        config=None,
+        *,
+        folder=None,
+        jvm_flags=None,
+        name=None,
+        extra_lines=(),
+        launch=(),
+        environment=None,
+        binary=None,
+        log_level=None,
+    ):
         kind, _, self.class_path = kind.partition("@")
         assert kind in ("apache", "zoo"), kind
         self.kind = kind
@@ -151,10 +183,10 @@ class Server:
         self.jvm_flags = list(jvm_flags if jvm_flags is not None else JVM_FLAGS)
         self.launch, self.environment, self.binary = list(launch), dict(environment or {}), binary
         self.process = None
-        self.signals = set()            # what the test has sent to the running process
-        self.may_exit = False           # the running process may exit by itself, with any exit code
-        self.may_panic = False          # for tests that inject a panic
-        self.log_start = 0              # where the output of the running process begins in the log file
+        self.signals = set()  # what the test has sent to the running process
+        self.may_exit = False  # the running process may exit by itself, with any exit code
+        self.may_panic = False  # for tests that inject a panic
+        self.log_start = 0  # where the output of the running process begins in the log file
         keys = {
             "tickTime": 2000,
             "dataDir": self.data_folder,
@@ -169,7 +201,7 @@ class Server:
         self.keys = {key: value for key, value in keys.items() if value is not None}
         self.secure_port = self.keys.get("secureClientPort")
         self.extra_lines = list(extra_lines)
-        self.keeps_config = False       # write zoo.cfg only once, because reconfigurations change it
+        self.keeps_config = False  # write zoo.cfg only once, because reconfigurations change it
 
     def __enter__(self):
         try:
@@ -210,8 +242,15 @@ class Server:
         self.signals, self.may_exit = set(), False
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
-            self.process = spawn_child(launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                       env=os.environ | self.environment, cwd=self.folder, start_new_session=True)
+            self.process = spawn_child(
+                launched(self.launch, self.command()),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=os.environ | self.environment,
+                cwd=self.folder,
+                start_new_session=True,
+            )
         if self not in unclosed:
             unclosed.append(self)
 
@@ -227,6 +266,7 @@ class Server:
             if not self.alive():
                 raise RuntimeError(f"{self.name} ended with {self.process.returncode} during startup:\n{self.log_tail()}")
             return self.serves() and self.is_started()
+
         wait_for(lambda: f"{self.name} serves:\n{self.log_tail()}", is_serving, seconds_max)
 
     def fails_to_start(self):
@@ -314,7 +354,7 @@ class Server:
             _deaths.append(f"{self.name} died with {describe_end(code)}:\n{self.log_tail()}")
         elif not self.may_panic and (at := (log := self.log(self.log_start)).find("panicked")) >= 0:
             # The archiver and the HTTP handlers survive their panics.
-            _deaths.append(f"{self.name} panicked:\n{log[max(at - 2000, 0):at + 2000]}")
+            _deaths.append(f"{self.name} panicked:\n{log[max(at - 2000, 0) : at + 2000]}")
 
     def close(self):
         """Stops the process, and removes the folder if this object created it."""
@@ -342,7 +382,7 @@ class Server:
     def has_on_disk(self, content, pattern="*"):
         """Whether a data file whose name matches `pattern` contains these bytes."""
         for path in Path(self.data_folder).rglob(pattern):
-            with suppress(FileNotFoundError, IsADirectoryError):     # a running server renames and deletes files
+            with suppress(FileNotFoundError, IsADirectoryError):  # a running server renames and deletes files
                 if content in path.read_bytes():
                     return True
         return False

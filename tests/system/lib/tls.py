@@ -15,9 +15,14 @@ def store(name):
 
 def tls_keys(keys="server_keytool.jks", trust="trust.jks"):
     """The zoo.cfg keys for a secure client port. Each server needs its own."""
-    return {"secureClientPort": free_port(), "secureClientPortAddress": "127.0.0.1",
-            "ssl.keyStore.location": store(keys), "ssl.keyStore.password": PASSWORD,
-            "ssl.trustStore.location": store(trust), "ssl.trustStore.password": PASSWORD}
+    return {
+        "secureClientPort": free_port(),
+        "secureClientPortAddress": "127.0.0.1",
+        "ssl.keyStore.location": store(keys),
+        "ssl.keyStore.password": PASSWORD,
+        "ssl.trustStore.location": store(trust),
+        "ssl.trustStore.password": PASSWORD,
+    }
 
 
 def client_context(certificate=None, version=None):

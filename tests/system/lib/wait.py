@@ -2,7 +2,7 @@
 
 import time
 
-WAIT_SECONDS_MAX = 60.0     # generous, because the machine may be busy
+WAIT_SECONDS_MAX = 60.0  # generous, because the machine may be busy
 
 
 def wait_for(what, condition, seconds_max=WAIT_SECONDS_MAX, every=0.02):

@@ -1,8 +1,8 @@
 """HTTP requests to a test server.
 
-    with Server("zoo", admin_keys()) as server:
-        response = fetch(server, "/commands/ruok")
-        assert response.status == 200 and response.json()["error"] is None
+with Server("zoo", admin_keys()) as server:
+    response = fetch(server, "/commands/ruok")
+    assert response.status == 200 and response.json()["error"] is None
 """
 
 import http.client

@@ -19,9 +19,20 @@ from tests.system.lib.servers import Server
 WORKLOADS = ["get", "set", "create", "delete", "exists", "children", "mix", "multi", "ephemeral", "session", "watch", "connect"]
 SECONDS_MAX = 120
 # These flags turn off the browser's own network traffic.
-BROWSER = ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-component-update",
-           "--disable-background-networking", "--disable-sync", "--disable-default-apps", "--disable-domain-reliability",
-           "--window-size=1280,2600"]
+BROWSER = [
+    "chromium",
+    "--headless",
+    "--no-sandbox",
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-first-run",
+    "--disable-component-update",
+    "--disable-background-networking",
+    "--disable-sync",
+    "--disable-default-apps",
+    "--disable-domain-reliability",
+    "--window-size=1280,2600",
+]
 # This name would break a page that does not escape it.
 NAME = 'ours </script><b onload="x">&amp; 2'
 
@@ -42,8 +53,21 @@ def apache():
 @pytest.mark.parametrize("workload", [pytest.param(name, marks=() if name == "mix" else pytest.mark.full) for name in WORKLOADS])
 def test_bench_against_apache(apache, workload):
     """Runs the workload in a closed loop and at a fixed rate. The load generator checks every response."""
-    few = ["--hosts", apache.address, "--duration", "500ms", "--warm-up", "200ms", "--keys", "300", "--watchers", "20",
-           "--connections", "8", "--quiet"]
+    few = [
+        "--hosts",
+        apache.address,
+        "--duration",
+        "500ms",
+        "--warm-up",
+        "200ms",
+        "--keys",
+        "300",
+        "--watchers",
+        "20",
+        "--connections",
+        "8",
+        "--quiet",
+    ]
     bench(workload, *few)
     bench(workload, *few, "--rate", "200", "--server-stages")
 
@@ -89,8 +113,11 @@ class Page(html.parser.HTMLParser):
 
     def handle_starttag(self, tag, attributes):
         attributes = dict(attributes)
-        self.references += [f"{tag} {key}={value}" for key, value in attributes.items()
-                            if key in ("src", "href", "action", "srcset", "data", "poster") and value != "data:,"]
+        self.references += [
+            f"{tag} {key}={value}"
+            for key, value in attributes.items()
+            if key in ("src", "href", "action", "srcset", "data", "poster") and value != "data:,"
+        ]
         self.bold += tag == "b" and "onload" in attributes
         if tag == "figure":
             self.figure = attributes["id"]
@@ -102,8 +129,12 @@ class Page(html.parser.HTMLParser):
 
 
 def browse(page, folder, *words):
-    done = subprocess.run([*BROWSER, f"--user-data-dir={tempfile.mkdtemp(dir=folder)}", *words, f"file://{page}"],
-                          capture_output=True, text=True, timeout=SECONDS_MAX)
+    done = subprocess.run(
+        [*BROWSER, f"--user-data-dir={tempfile.mkdtemp(dir=folder)}", *words, f"file://{page}"],
+        capture_output=True,
+        text=True,
+        timeout=SECONDS_MAX,
+    )
     assert done.returncode == 0, f"chromium ended with {done.returncode}:\n{done.stderr}"
     return done.stdout, done.stderr
 
@@ -113,8 +144,11 @@ def requests_of_page(net_log):
     its own requests."""
     with open(net_log) as text:
         events = [event.get("params", {}) for event in json.load(text)["events"]]
-    return {event["url"] for event in events
-            if event.get("initiator") == "null" and not event.get("url", "file:").startswith(("file:", "data:"))}
+    return {
+        event["url"]
+        for event in events
+        if event.get("initiator") == "null" and not event.get("url", "file:").startswith(("file:", "data:"))
+    }
 
 
 @pytest.mark.chromium

@@ -15,8 +15,13 @@ DAY_MS = 86_400_000
 
 def archiving(folder):
     """The keys for an archive in `folder`. No session expires, so only the test writes records."""
-    return {"zoo.backup.store": str(folder), "zoo.backup.interval": "1s", "preAllocSize": 64,
-            "minSessionTimeout": DAY_MS, "maxSessionTimeout": DAY_MS}
+    return {
+        "zoo.backup.store": str(folder),
+        "zoo.backup.interval": "1s",
+        "preAllocSize": 64,
+        "minSessionTimeout": DAY_MS,
+        "maxSessionTimeout": DAY_MS,
+    }
 
 
 def succeeds(*arguments, **options):
@@ -45,6 +50,7 @@ def restore(archive, server, *options):
 
 def put_snapshot(server, znodes):
     """Gives a server that has never run an Apache snapshot. A znode can have `data`, `acl`, `owner` and `counter`."""
+
     def acl_of(entries):
         return struct.pack(">i", len(entries)) + b"".join(struct.pack(">i", it[0]) + string(it[1]) + string(it[2]) for it in entries)
 

@@ -31,6 +31,7 @@ def site(start_server, tmp_path):
 
     def command(path, *options, into=server.address):
         return "backup", "extract", str(tmp_path), path, "--into", into, *options
+
     return server, client, command
 
 
@@ -57,8 +58,12 @@ def test_deleted_subtree(site):
         job = client.create("/up/app/queue/job-", flags=SEQUENTIAL).path
         assert number >= 27 or client.delete(job) == OK
     bodies = [create_body(f"/up/app/many/{number}", bytes(number), OPEN, 0) for number in range(500)]
-    bodies += [create_body("/up/app/null", None, OPEN, 0), create_body("/up/app/large", bytes(1_000_000), OPEN, 0),
-               create_body("/up/app/lock", b"", OPEN, EPHEMERAL), create_body("/up/app/read", b"", [(READ, "world", "anyone")], 0)]
+    bodies += [
+        create_body("/up/app/null", None, OPEN, 0),
+        create_body("/up/app/large", bytes(1_000_000), OPEN, 0),
+        create_body("/up/app/lock", b"", OPEN, EPHEMERAL),
+        create_body("/up/app/read", b"", [(READ, "world", "anyone")], 0),
+    ]
     assert {response.err for response in client.ask_all(Op.CREATE, bodies)} == {OK}
     assert client.ask(Op.CREATE_CONTAINER, create_body("/up/app/box", b"", OPEN, CONTAINER)).err == OK
     assert client.ask(Op.CREATE_TTL, create_ttl_body("/up/app/ttl", b"", OPEN, TTL, 10**9)).err == OK
@@ -128,7 +133,7 @@ def test_history_names_the_state_before_a_recursive_delete(site, tmp_path):
     for path in "/app", "/app/a", "/app/b", "/apple":
         assert client.create(path).err == OK
     # The longest data that `setData` takes. A `create` with it would be too long.
-    assert client.set("/app/a", bytes(0xfffff - 30)).err == OK
+    assert client.set("/app/a", bytes(0xFFFFF - 30)).err == OK
     then, before = znodes(client), client.last_zxid
     for path in "/app/b", "/app/a", "/app":
         assert client.delete(path) == OK and other.set("/apple", b"").err == OK
@@ -155,6 +160,7 @@ def counters(tree):
 @pytest.fixture
 def archive_of(new_server, tmp_path):
     """Makes an archive with these znodes, as `put_snapshot` takes them. Returns the first words of the command."""
+
     def make(content):
         source = new_server({"preAllocSize": 64})
         put_snapshot(source, content)
@@ -163,6 +169,7 @@ def archive_of(new_server, tmp_path):
         source.stop()
         succeeds("backup", "create", source.config_file, "--to", tmp_path / "archive")
         return lambda path, server: ("backup", "extract", str(tmp_path / "archive"), path, "--into", server.address)
+
     return make
 
 
@@ -210,7 +217,11 @@ def test_high_counters_beside_a_producer(archive_of, server):
 @pytest.mark.apache
 @pytest.mark.parametrize("count", [5000, pytest.param(1_000_000, marks=pytest.mark.full)])
 def test_counters_on_apache(archive_of, start_server, count):
-    content = {"/a": {"counter": count}, "/a/endless": {"counter": 2**31 - 1}, "/a/read": {"counter": 3, "acl": [(READ, "world", "anyone")]}}
+    content = {
+        "/a": {"counter": count},
+        "/a/endless": {"counter": 2**31 - 1},
+        "/a/read": {"counter": 3, "acl": [(READ, "world", "anyone")]},
+    }
     command, apache = archive_of(content | {"/a/z": {}}), start_server(kind="apache")
     begin = time.monotonic()
     done = zoo_server(*command("/a", apache))

@@ -33,9 +33,15 @@ def test_all_values(start_server, tmp_path):
     assert owner.ask(Op.CREATE, create_body("/a/e", None, OPEN, 1)).err == owner.set("/a/e", b"\xff\n").err == OK and owner.end()
     assert client.ask(Op.SET_ACL, set_acl_body("/a", [(READ, "world", "anyone")], -1)).err == client.delete("/a") == OK
     wait_archived(server, client.last_zxid)
-    expected = [("create", "/a", "absent", '"0"'), *(("set", "/a", f'"{number}"', f'"{number + 1}"') for number in range(99)),
-                ("create", "/a/e", "absent", "null"), ("set", "/a/e", "null", r'"\xff\n"'), ("delete", "/a/e", r'"\xff\n"', "absent"),
-                ("setAcl", "/a", '"world:anyone:cdrwa"', '"world:anyone:r"'), ("delete", "/a", '"99"', "absent")]
+    expected = [
+        ("create", "/a", "absent", '"0"'),
+        *(("set", "/a", f'"{number}"', f'"{number + 1}"') for number in range(99)),
+        ("create", "/a/e", "absent", "null"),
+        ("set", "/a/e", "null", r'"\xff\n"'),
+        ("delete", "/a/e", r'"\xff\n"', "absent"),
+        ("setAcl", "/a", '"world:anyone:cdrwa"', '"world:anyone:r"'),
+        ("delete", "/a", '"99"', "absent"),
+    ]
     for source in tmp_path, server.data_folder, server.config_file:
         assert changes(source, "/a") == expected, source
     server.stop()
@@ -57,7 +63,7 @@ def test_values_begin_at_a_snapshot(start_server, tmp_path):
 
     wait_for("the first segment is purged", write, every=0)
     found = [(before, after) for _, _, before, after in changes(server.config_file, "/a")]
-    assert found and found == list(zip(values, values[1:]))[-len(found):]
+    assert found and found == list(zip(values, values[1:]))[-len(found) :]
     for folder in server.data_folder, tmp_path:
         fails(1, "name its zoo.cfg", "backup", "history", folder, "/a", "--values")
 
@@ -66,8 +72,26 @@ def test_values_begin_at_a_snapshot(start_server, tmp_path):
 def test_a_busy_server_is_not_called_corrupted(start_server, cleanup, rounds):
     """It begins segments, writes snapshots and purges meanwhile. Real damage is still found"""
     server = start_server({"snapCount": 400, "preAllocSize": 64})
-    load = spawn_child([zoo_binary(), "bench", "set", "--hosts", server.address, "--connections", "2", "--keys", "20", "--data", "10000",
-                        "--rate", "1000", "--duration", "20m"], stdout=subprocess.DEVNULL)
+    load = spawn_child(
+        [
+            zoo_binary(),
+            "bench",
+            "set",
+            "--hosts",
+            server.address,
+            "--connections",
+            "2",
+            "--keys",
+            "20",
+            "--data",
+            "10000",
+            "--rate",
+            "1000",
+            "--duration",
+            "20m",
+        ],
+        stdout=subprocess.DEVNULL,
+    )
     cleanup.callback(load.wait)
     cleanup.callback(load.kill)
     folder = Path(server.data_folder, "zoo-1")

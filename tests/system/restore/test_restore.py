@@ -17,7 +17,19 @@ from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import ALL, session_password
 from tests.system.lib.servers import zoo_binary
 from tests.system.lib.wait import wait_for
-from tests.system.restore.archives import DAY_MS, archiving, dump, fails, files, first_zxid, put_snapshot, restore, succeeds, znodes, znodes_of
+from tests.system.restore.archives import (
+    DAY_MS,
+    archiving,
+    dump,
+    fails,
+    files,
+    first_zxid,
+    put_snapshot,
+    restore,
+    succeeds,
+    znodes,
+    znodes_of,
+)
 
 
 def random_writes(client, choices, count):
@@ -61,8 +73,7 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
         shutil.rmtree(server.data_folder, ignore_errors=True)
         firsts.add(restore(archive, server, "--to-zxid", hex(zxid), "--keep-sessions"))
         header, *items = dump("snapshot", server.data_folder, "--data")
-        tree = {item["path"]: base64.b64decode(item["data"]) for item in items
-                if item["item"] == "znode" and item["path"][1:].isdigit()}
+        tree = {item["path"]: base64.b64decode(item["data"]) for item in items if item["item"] == "znode" and item["path"][1:].isdigit()}
         assert (header["digest"], tree) == (digests[zxid], states[zxid]), hex(zxid)
     assert len(firsts) == count and min(firsts) > max(digests)
     print(f"FIGURE restore: {count} random zxids restored, {count} digests equal")
@@ -121,8 +132,18 @@ def test_what_a_server_serves_is_restored(new_server, tmp_path):
     """The data began on an old release, and the new server has stricter settings"""
     archive, ttl = tmp_path / "archive", (-1 << 56) + DAY_MS
     source = new_server(archiving(archive) | {"extendedTypesEnabled": "true"})
-    put_snapshot(source, {"/auth": {"acl": [(ALL, "auth", "")]}, "/world": {"acl": [(ALL, "world", "me")]}, "/none": {"acl": []},
-                          "/odd\x7f": {}, "/large": {"data": bytes(2_000_000)}, "/ttl": {"owner": ttl}, "/ttl/child": {}})
+    put_snapshot(
+        source,
+        {
+            "/auth": {"acl": [(ALL, "auth", "")]},
+            "/world": {"acl": [(ALL, "world", "me")]},
+            "/none": {"acl": []},
+            "/odd\x7f": {},
+            "/large": {"data": bytes(2_000_000)},
+            "/ttl": {"owner": ttl},
+            "/ttl/child": {},
+        },
+    )
     source.start()
     client = Client(source)
     assert client.create("/new").err == OK
@@ -169,7 +190,7 @@ def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
     damaged = Path(shutil.copytree(archive, tmp_path / "damaged"))
     for path, content in files(damaged).items():
         if path.parent.name in ("snapshot", "spare") and path.name != "start":
-            path.write_bytes(content[:len(content) // 2])
+            path.write_bytes(content[: len(content) // 2])
     refused(damaged)
 
 

@@ -27,8 +27,9 @@ def certs(out, *words):
 def openssl_ca(out, *words):
     (out / "revoked").touch()
     (out / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=revoked\nunique_subject=no\ndefault_md=sha256\n")
-    subprocess.run(["openssl", "ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *words], cwd=out, check=True,
-                   capture_output=True)
+    subprocess.run(
+        ["openssl", "ca", "-config", "ca.cnf", "-cert", "ca.pem", "-keyfile", "ca.key", *words], cwd=out, check=True, capture_output=True
+    )
 
 
 def publish(out, seconds=90 * 86400):
@@ -62,9 +63,15 @@ def secured(new_ensemble, tmp_path):
     certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--days", "100")
     publish(out)
     shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
-    ensemble = new_ensemble(config={
-        "sslQuorum": "true", "sslQuorumReloadCertFiles": "true", "ssl.quorum.crl": "true",
-        "ssl.quorum.keyStore.location": tmp_path / "member.pem", "ssl.quorum.trustStore.location": out / "ca.pem"})
+    ensemble = new_ensemble(
+        config={
+            "sslQuorum": "true",
+            "sslQuorumReloadCertFiles": "true",
+            "ssl.quorum.crl": "true",
+            "ssl.quorum.keyStore.location": tmp_path / "member.pem",
+            "ssl.quorum.trustStore.location": out / "ca.pem",
+        }
+    )
     start_with_admin_ports(ensemble)
     return ensemble
 
@@ -91,7 +98,10 @@ def test_a_renewal_that_would_not_work_is_not_loaded(secured, tmp_path):
         store, seen = make(), member.log_length()
         found, text = (shutil.copy(store, tmp_path / "member.pem"), check(member))[1]
         assert (found, reason in text) == (code, True), text
-        wait_for(reason, lambda: re.search(f"keeping the old ones.*{reason}", member.log(seen)) or reason == "Revoked" and "Revoked" in member.log(seen))
+        wait_for(
+            reason,
+            lambda: re.search(f"keeping the old ones.*{reason}", member.log(seen)) or reason == "Revoked" and "Revoked" in member.log(seen),
+        )
     for each in secured.members.values():
         wait_warnings(each, "reload_refused")
     secured.kill(secured.leader())
@@ -100,8 +110,20 @@ def test_a_renewal_that_would_not_work_is_not_loaded(secured, tmp_path):
 
 def test_a_renewal_keeps_the_options_and_outlasts_an_election(secured, tmp_path):
     def details():
-        text = subprocess.check_output(["openssl", "x509", "-noout", "-in", tmp_path / "member.pem", "-checkend", str(99 * 86400),
-                                        "-ext", "subjectAltName,crlDistributionPoints"], text=True)
+        text = subprocess.check_output(
+            [
+                "openssl",
+                "x509",
+                "-noout",
+                "-in",
+                tmp_path / "member.pem",
+                "-checkend",
+                str(99 * 86400),
+                "-ext",
+                "subjectAltName,crlDistributionPoints",
+            ],
+            text=True,
+        )
         assert subprocess.run(["openssl", "x509", "-in", tmp_path / "member.pem", "-checkend", str(101 * 86400)]).returncode
         return sorted(re.split(r"[,\s]+", text))
 
@@ -124,8 +146,10 @@ def test_deadlines_warn_in_advance(secured, tmp_path):
     publish(out, 3000)
     wait_warnings(member, "certificate_expiring", "revocation_list_expiring")
     metrics = fetch(member, "/metrics").body.decode()
-    certificate, revocation_list = (float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum",}} (\S+)', metrics)[1])
-                                    for name in ("certificate", "revocation_list"))
+    certificate, revocation_list = (
+        float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum",}} (\S+)', metrics)[1])
+        for name in ("certificate", "revocation_list")
+    )
     assert 12 * 86400 < certificate - revocation_list < 13 * 86400
     openssl_ca(out, "-revoke", tmp_path / "member.pem")
     publish(out)
@@ -148,8 +172,11 @@ def test_a_member_logs_in_to_itself_with_its_ticket(new_ensemble, cleanup, tmp_p
     for name, value in (kdc.kinit(MEMBER) | {"KRB5RCACHEDIR": str(tmp_path)}).items():
         monkeypatch.setenv(name, value)
     learner = "QuorumLearner { com.sun.security.auth.module.Krb5LoginModule required useTicketCache=true; };"
-    ensemble = new_ensemble(config=sasl_keys(tmp_path, kdc.section("QuorumServer", MEMBER) + learner) | step_keys(3)
-                            | {"quorum.auth.kerberos.servicePrincipal": f"zkquorum/_HOST@{REALM}"})
+    ensemble = new_ensemble(
+        config=sasl_keys(tmp_path, kdc.section("QuorumServer", MEMBER) + learner)
+        | step_keys(3)
+        | {"quorum.auth.kerberos.servicePrincipal": f"zkquorum/_HOST@{REALM}"}
+    )
     member = ensemble[start_with_admin_ports(ensemble)]
     wait_warnings(member, "ticket_expiring")
     assert b"zoo_ticket_expiry_timestamp_seconds{" in fetch(member, "/metrics").body and check(member)[0] == 0
@@ -195,17 +222,48 @@ def test_the_client_port_keeps_a_certificate_that_works(start_server, tmp_path):
     certs(out, "localhost", "alice", "--crl", f"file:{out}/list.crl")
     publish(out)
     shutil.copy(out / "localhost/member.pem", store)
-    server = start_server(admin_keys() | {
-        "secureClientPort": free_port(), "client.certReload": "true", "ssl.crl": "true", "ssl.enabledProtocols": "TLSv1.2",
-        "ssl.ciphersuites": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "ssl.keyStore.location": store, "ssl.trustStore.location": out / "ca.pem"})
+    server = start_server(
+        admin_keys()
+        | {
+            "secureClientPort": free_port(),
+            "client.certReload": "true",
+            "ssl.crl": "true",
+            "ssl.enabledProtocols": "TLSv1.2",
+            "ssl.ciphersuites": "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+            "ssl.keyStore.location": store,
+            "ssl.trustStore.location": out / "ca.pem",
+        }
+    )
 
     def issued(*options):
-        subprocess.run(["openssl", "req", "-x509", "-nodes", "-subj", "/CN=localhost", "-keyout", tmp_path / "key", "-out", tmp_path / "new",
-                        "-CA", out / "ca.pem", "-CAkey", out / "ca.key", *options], check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-nodes",
+                "-subj",
+                "/CN=localhost",
+                "-keyout",
+                tmp_path / "key",
+                "-out",
+                tmp_path / "new",
+                "-CA",
+                out / "ca.pem",
+                "-CAkey",
+                out / "ca.key",
+                *options,
+            ],
+            check=True,
+            capture_output=True,
+        )
         return (tmp_path / "key").read_text() + (tmp_path / "new").read_text()
 
-    for text, reason in [(issued("-newkey", "rsa:2048"), "suits none"), ((out / "alice/member.pem").read_text(), "for alice, not for localhost"),
-                         (issued("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-addext", "extendedKeyUsage=clientAuth"), "serverAuth")]:
+    for text, reason in [
+        (issued("-newkey", "rsa:2048"), "suits none"),
+        ((out / "alice/member.pem").read_text(), "for alice, not for localhost"),
+        (issued("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-addext", "extendedKeyUsage=clientAuth"), "serverAuth"),
+    ]:
         store.write_text(text)
         wait_for(reason, lambda: re.search(f"keeping the old ones.*{reason}", server.log()))
     shutil.copy(out / "localhost/member.pem", store)

@@ -14,8 +14,24 @@ from tests.system.clients.credentials import sasl_keys
 from tests.system.faults.test_access import log_in
 from tests.system.lib.client import NO_AUTH, OK, Client, Gone
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import (ADMIN, ALL, OPEN, READ, WRITE, Op, auth_body, create_body, create_ttl_body, digest_id, i32, multi_body,
-                              path_version, set_acl_body, set_data_body, string)
+from tests.system.lib.frames import (
+    ADMIN,
+    ALL,
+    OPEN,
+    READ,
+    WRITE,
+    Op,
+    auth_body,
+    create_body,
+    create_ttl_body,
+    digest_id,
+    i32,
+    multi_body,
+    path_version,
+    set_acl_body,
+    set_data_body,
+    string,
+)
 from tests.system.lib.tls import PASSWORD, tls_keys
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, command
@@ -66,12 +82,19 @@ def test_cve_2019_0201_digests_need_the_admin_permission(start_admin):
     server = start_admin()
     wait_started(server)
     users = {"admin": ADMIN, "reader": READ, "writer": WRITE}
-    assert Client(server).create("/a", acls=[(ALL, "digest", BOB), *((perms, "digest", digest_id(f"{user}:pw"))
-                                                                     for user, perms in users.items())]).err == OK
+    assert (
+        Client(server)
+        .create("/a", acls=[(ALL, "digest", BOB), *((perms, "digest", digest_id(f"{user}:pw")) for user, perms in users.items())])
+        .err
+        == OK
+    )
     for user, err, entry in ("admin", OK, BOB), ("reader", OK, "bob:x"), ("writer", NO_AUTH, None):
         response = log_in(Client(server), f"{user}:pw".encode()).ask(Op.GET_ACL, string("/a"))
         assert response.err == err
-        for shown in response.body.decode("latin-1"), str(api(server, "znode", {"path": "/a"}, headers=login(server, "digest", user, "pw"))):
+        for shown in (
+            response.body.decode("latin-1"),
+            str(api(server, "znode", {"path": "/a"}, headers=login(server, "digest", user, "pw"))),
+        ):
             assert [each for each in (BOB, "bob:x") if each in shown] == ([entry] if entry else []), (user, shown)
 
 
@@ -86,14 +109,18 @@ def test_cve_2024_23944_no_events_when_a_private_znode_ends(start_server):
     assert owner.ask(Op.CREATE_TTL, create_ttl_body("/ttl", b"", private, TTL, 1)).err == OK
     assert all(owner.create(path, flags=EPHEMERAL, acls=private).err == OK for path in ("/ephemeral", "/container/child"))
     assert owner.end()
-    wait_for("the reader sees the deletions", lambda: reader.sync() == OK and {path for kind, path in reader.events if kind == DELETED} == paths)
+    wait_for(
+        "the reader sees the deletions", lambda: reader.sync() == OK and {path for kind, path in reader.events if kind == DELETED} == paths
+    )
     assert attacker.sync() == OK and attacker.events == []
 
 
 def test_cve_2024_51504_forwarded_addresses(start_admin):
     """The header counts only if the operator says so, and then only the address that the proxy has added."""
+
     def statuses(server, forwarded):
         return transfers(server, {"Authorization": "ip", "X-Forwarded-For": forwarded})
+
     default, trusting = start_admin(BY_ROOT_ACL), start_admin(BY_ROOT_ACL | {"IPAuthenticationProvider.usexforwardedfor": "true"})
     for server in default, trusting:
         set_root_acl(server, (ALL, "ip", "10.0.0.1"))
@@ -116,9 +143,11 @@ def test_cve_2026_24308_no_password_is_shown(start_server, tmp_path):
     environment = {"KAFKA_OPTS": "-Dzookeeper.SASLAuthenticationProvider.superPassword=hunter3", "HOME": str(tmp_path)}
     server = start_server(keys, environment=environment, log_level="trace")
     flags = f"-Dzookeeper.client.secure=true -Dzookeeper.ssl.keyStore.password={PASSWORD} -Dzookeeper.ssl.trustStore.password=hunter4 "
-    runs = [zoo_server("run", server.config_file, "--check", "--log-level", "trace", env=environment),
-            shell(server, input="addauth digest super:hunter2\ncreate /a\nwhoami\n", env=environment),
-            shell(server, "ls", "/", env={"CLIENT_JVMFLAGS": f"{flags} -Dzookeeper.ssl.trustStore.location={keys['ssl.trustStore.location']}"})]
+    runs = [
+        zoo_server("run", server.config_file, "--check", "--log-level", "trace", env=environment),
+        shell(server, input="addauth digest super:hunter2\ncreate /a\nwhoami\n", env=environment),
+        shell(server, "ls", "/", env={"CLIENT_JVMFLAGS": f"{flags} -Dzookeeper.ssl.trustStore.location={keys['ssl.trustStore.location']}"}),
+    ]
     assert [run.returncode == 0 for run in runs] == [True, True, False], runs
     texts = [run.stdout + run.stderr for run in runs] + [server.four_letters(word) for word in ("conf", "envi", "cons", "dump")]
     assert command(server, "snapshot", headers={"Authorization": "digest super:hunter5"}).status == 403
@@ -150,8 +179,13 @@ def test_cve_2026_84501_names_forge_no_log_lines(start_server):
     with pytest.raises(Gone):
         Client(server).ask(Op.AUTH, auth_body("ensemble", forgery.encode()))
     assert Client(server).ask(Op.AUTH, auth_body(forgery, b"")).err != OK
-    wait_for("the guesses are logged", lambda: Client(server).ask_all(Op.AUTH, [auth_body("digest", f"{forgery}:{n}".encode()) for n in range(22)])
-             and "too many passwords" in server.log())
+    wait_for(
+        "the guesses are logged",
+        lambda: (
+            Client(server).ask_all(Op.AUTH, [auth_body("digest", f"{forgery}:{n}".encode()) for n in range(22)])
+            and "too many passwords" in server.log()
+        ),
+    )
     server.stop()
     assert "different ensemble" in server.log() and "authentication failed" in server.log()
     assert not [line for line in server.log().splitlines() if line.startswith("FORGED")]
@@ -163,8 +197,12 @@ def test_cve_2026_100235_pipelined_writes_obey_the_new_acl(new_ensemble):
     for identity in ensemble.ids:
         client, path = Client(ensemble[identity]), f"/{identity}"
         assert client.create(path).err == client.create(f"{path}/old").err == OK
-        writes = [(Op.SET_DATA, set_data_body(path, b"late", -1)), (Op.CREATE, create_body(f"{path}/new", b"", OPEN, 0)),
-                  (Op.DELETE, path_version(f"{path}/old", -1)), (Op.SET_ACL, set_acl_body(path, OPEN, -1))]
+        writes = [
+            (Op.SET_DATA, set_data_body(path, b"late", -1)),
+            (Op.CREATE, create_body(f"{path}/new", b"", OPEN, 0)),
+            (Op.DELETE, path_version(f"{path}/old", -1)),
+            (Op.SET_ACL, set_acl_body(path, OPEN, -1)),
+        ]
         requests = [(Op.SET_ACL, set_acl_body(path, [(READ, "world", "anyone")], -1)), *writes, (Op.MULTI, multi_body(writes[:1]))]
         client.send(b"".join(client.encode(*request) for request in requests))
         assert [client.take().err for _ in requests][:-1] == [OK] + [NO_AUTH] * len(writes)
@@ -180,8 +218,13 @@ def test_cve_2026_100300_malformed_quotas(start_admin):
         quota = f"/zookeeper/quota/{number}"
         assert client.create(f"/{number}").err == client.create(quota).err == OK
         # Limits without statistics, limits of a missing znode, of the root, and of other limits.
-        for path in [f"{quota}/{names[0]}", f"{quota}/{names[1]}", f"{quota}/missing", f"{quota}/missing/{names[0]}",
-                     *(f"{parent}/{name}" for parent in ("/zookeeper/quota", f"{quota}/{names[0]}") for name in names)]:
+        for path in [
+            f"{quota}/{names[0]}",
+            f"{quota}/{names[1]}",
+            f"{quota}/missing",
+            f"{quota}/missing/{names[0]}",
+            *(f"{parent}/{name}" for parent in ("/zookeeper/quota", f"{quota}/{names[0]}") for name in names),
+        ]:
             client.create(path, text)
             client.set(path, text)
             client.create(f"/{number}/child-", b"x", flags=2)
@@ -207,6 +250,7 @@ def test_cve_2026_115448_deep_chains(start_admin, depth):
     def is_in_a_snapshot():
         client.ask_all(Op.SET_DATA, [set_data_body("/", bytes(100_000), -1)] * 100)
         return last <= int(command(server, "last_snapshot").json()["zxid"], 16) < 1 << 63
+
     wait_for("a snapshot has the whole chain", is_in_a_snapshot, 300)
     server.kill()
     server.start()

@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.system.admin.backup import KEYS
-from tests.system.admin.test_console import login as console_login, wait_started
+from tests.system.admin.test_console import login as console_login
+from tests.system.admin.test_console import wait_started
 from tests.system.clients.credentials import digest_md5, sasl_keys
 from tests.system.faults.test_access import log_in
 from tests.system.lib.client import OK, Client, Gone
@@ -28,8 +29,9 @@ def sasl_login(server, user, password):
 
 @pytest.fixture
 def server(start_admin, tmp_path):
-    server = start_admin(KEYS | sasl_keys(tmp_path) | {"maxClientCnxns": 0, "minSessionTimeout": 1000, "maxSessionTimeout": 60_000,
-                                                       "tickTime": 200})
+    server = start_admin(
+        KEYS | sasl_keys(tmp_path) | {"maxClientCnxns": 0, "minSessionTimeout": 1000, "maxSessionTimeout": 60_000, "tickTime": 200}
+    )
     wait_started(server)
     return server
 
@@ -37,11 +39,13 @@ def server(start_admin, tmp_path):
 @pytest.mark.fallback
 def test_all_ports_share_the_limit(server):
     """Each way alone stays within the burst. Together they must wait, and the right passwords work afterwards."""
-    ways = [lambda guess: log_in(Client(server), f"super:{guess}".encode()),
-            lambda guess: sasl_login(server, "super", guess) != OK,
-            lambda guess: command(server, "snapshot", headers={"Authorization": f"digest super:{guess}"}).status == 403,
-            lambda guess: "X-Zoo-Login" in console_login(server, "digest", "super", guess),
-            lambda guess: console_login(server, "sasl", "super", guess) == "LOGIN_FAILED"]
+    ways = [
+        lambda guess: log_in(Client(server), f"super:{guess}".encode()),
+        lambda guess: sasl_login(server, "super", guess) != OK,
+        lambda guess: command(server, "snapshot", headers={"Authorization": f"digest super:{guess}"}).status == 403,
+        lambda guess: "X-Zoo-Login" in console_login(server, "digest", "super", guess),
+        lambda guess: console_login(server, "sasl", "super", guess) == "LOGIN_FAILED",
+    ]
     begin, count = time.monotonic(), len(ways) * 8
     assert all(way(f"wrong{number}") for number, way in zip(range(count), itertools.cycle(ways)))
     assert time.monotonic() - begin >= (count - BURST) * PERIOD - 0.01

@@ -15,8 +15,8 @@ from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import Op, buffer, string
 from tests.system.lib.tls import client_context, store, tls_keys
-from tests.system.lib.web import admin_keys, fetch
 from tests.system.lib.wait import wait_for
+from tests.system.lib.web import admin_keys, fetch
 
 ADDRESSES = ("clientPortAddress", "secureClientPortAddress", "admin.serverAddress", "metricsProvider.httpHost")
 SASL = {"sessionRequireClientSASLAuth": "true"}
@@ -86,25 +86,42 @@ def stranger_sees_znodes(server):
 
 def stranger_sheds(server):
     """A client that may log in adds its address to the ACL of `/`."""
-    zoo_server("shell", "-server", server.address, "--auth", "sasl:jack:secret", "setAcl", "/",
-               "world:anyone:cdrwa,ip:127.0.0.1:cdrwa", check=True)
-    return b"connections_shed" in get(server, "/commands/shed_connections", method="POST", headers={"Authorization": "ip"},
-                                      body='{"percentage": 0}')
+    zoo_server(
+        "shell", "-server", server.address, "--auth", "sasl:jack:secret", "setAcl", "/", "world:anyone:cdrwa,ip:127.0.0.1:cdrwa", check=True
+    )
+    return b"connections_shed" in get(
+        server, "/commands/shed_connections", method="POST", headers={"Authorization": "ip"}, body='{"percentage": 0}'
+    )
 
 
 RISKS = {
-    "clients need no login": (stranger_reads, [
-        {}, enforced("digest"), enforced("sasl,ip"), SASL | {"jaas": JAAS.replace('"secret"', '""')},
-    ], [SASL, enforced("sasl"), SASL | {"allowSaslFailedClients": "true"},
-        enforced("sasl,digest") | {"DigestAuthenticationProvider.enabled": "false"}]),
+    "clients need no login": (
+        stranger_reads,
+        [{}, enforced("digest"), enforced("sasl,ip"), SASL | {"jaas": JAAS.replace('"secret"', '""')}],
+        [
+            SASL,
+            enforced("sasl"),
+            SASL | {"allowSaslFailedClients": "true"},
+            enforced("sasl,digest") | {"DigestAuthenticationProvider.enabled": "false"},
+        ],
+    ),
     "can be the super user": (stranger_is_super, [super_digest("")], [super_digest("secret")]),
-    "four-letter commands need no login": (lambda server: "SessionTracker" in server.four_letters("dump"),
-                                           [SASL | {"4lw.commands.whitelist": "*"}], [SASL | {"4lw.commands.whitelist": "srvr,mntr,ruok"}]),
-    "anybody can read the admin port": (lambda server: bool(get(server, "/commands/ruok")),
-                                        [{}, HTTPS, CERTIFIED | {"admin.forceHttps": "false", "admin.portUnification": "true"}], [CERTIFIED]),
+    "four-letter commands need no login": (
+        lambda server: "SessionTracker" in server.four_letters("dump"),
+        [SASL | {"4lw.commands.whitelist": "*"}],
+        [SASL | {"4lw.commands.whitelist": "srvr,mntr,ruok"}],
+    ),
+    "anybody can read the admin port": (
+        lambda server: bool(get(server, "/commands/ruok")),
+        [{}, HTTPS, CERTIFIED | {"admin.forceHttps": "false", "admin.portUnification": "true"}],
+        [CERTIFIED],
+    ),
     "shows znode data": (stranger_sees_znodes, [{}, enforced("ip")], [SASL, {"admin.console.browse": "false"}, CERTIFIED]),
-    "can run admin commands": (stranger_sheds, [{}, SASL | {"admin.clientControl.enabled": "true"}],
-                               [SASL, {"admin.clientControl.enabled": "false"}, CERTIFIED]),
+    "can run admin commands": (
+        stranger_sheds,
+        [{}, SASL | {"admin.clientControl.enabled": "true"}],
+        [SASL, {"admin.clientControl.enabled": "false"}, CERTIFIED],
+    ),
 }
 
 
@@ -117,8 +134,12 @@ def test_a_risk_of_one_server_is_reported_if_it_is_real(start_server, tmp_path, 
         if is_open:
             wait_for(f"the attack succeeds with {keys}", lambda: attack(server))
         else:
-            wait_for("the admin port works", lambda: "admin.forceHttps" in keys or b"zookeeper" in get(server, "/console/api/overview")
-                     or get(server, "/console/api/member"))
+            wait_for(
+                "the admin port works",
+                lambda: (
+                    "admin.forceHttps" in keys or b"zookeeper" in get(server, "/console/api/overview") or get(server, "/console/api/member")
+                ),
+            )
             assert not attack(server), keys
         assert reports(server, risk) == is_open, keys
         server.close()
@@ -138,8 +159,15 @@ def test_a_tls_port_keeps_strangers_out_only_if_it_needs_certificates(start_serv
 def test_the_metrics_port(start_server, is_secure):
     keys = metrics_keys()
     port = keys.pop("metricsProvider.httpPort")
-    keys |= {"metricsProvider.httpsPort": port, "metricsProvider.ssl.keyStore.location": store("server.pem"),
-             "metricsProvider.ssl.trustStore.location": store("trust.pem")} if is_secure else {"metricsProvider.httpPort": port}
+    keys |= (
+        {
+            "metricsProvider.httpsPort": port,
+            "metricsProvider.ssl.keyStore.location": store("server.pem"),
+            "metricsProvider.ssl.trustStore.location": store("trust.pem"),
+        }
+        if is_secure
+        else {"metricsProvider.httpPort": port}
+    )
     server = start_server(keys)
     assert bool(get(server, "/metrics", port=port)) == reports(server, "read the metrics port") == (not is_secure)
 
@@ -150,8 +178,13 @@ def test_paths_need_a_login_where_clients_do(start_server, tmp_path):
     log_in(client, "secret")
     client.create("/hidden", flags=1)
     assert client.ask(Op.GET_DATA, string("/hidden") + b"\1").err == OK
-    for path in ("/commands/dump", "/commands/watches", "/commands/watches_by_path", "/console/api/watches",
-                 f"/console/api/session?id={client.session & (1 << 64) - 1:#x}"):
+    for path in (
+        "/commands/dump",
+        "/commands/watches",
+        "/commands/watches_by_path",
+        "/console/api/watches",
+        f"/console/api/session?id={client.session & (1 << 64) - 1:#x}",
+    ):
         assert fetch(server, path).status == 401, path
         assert not get(server, path, headers={"Authorization": "digest any:thing"}), path
         assert "console" in path or b"/hidden" in get(server, path, headers={"Authorization": "sasl jack:secret"}), path

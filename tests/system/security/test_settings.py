@@ -37,9 +37,16 @@ def test_flags_require_sasl(start_server, tmp_path, variable):
 
 
 def test_harmless_keys_pass_the_check(new_server):
-    explained = {"requireClientAuthScheme": "sasl", "jaasLoginRenew": 3600000, "quorum.auth.learner.loginContext": "QuorumLearner",
-                 "quorum.auth.server.loginContext": "QuorumServer", "tcpKeepAlive": "true", "clientTcpKeepAlive": "true",
-                 "enableEagerACLCheck": "true", "netty.server.earlyDropSecureConnectionHandshakes": "true"}
+    explained = {
+        "requireClientAuthScheme": "sasl",
+        "jaasLoginRenew": 3600000,
+        "quorum.auth.learner.loginContext": "QuorumLearner",
+        "quorum.auth.server.loginContext": "QuorumServer",
+        "tcpKeepAlive": "true",
+        "clientTcpKeepAlive": "true",
+        "enableEagerACLCheck": "true",
+        "netty.server.earlyDropSecureConnectionHandshakes": "true",
+    }
     silent = {"ssl.sslProvider": "JDK", "quorum.cnxn.threads.size": 20}
     code, output = check(new_server, explained | silent)
     assert code == 0, output
@@ -51,8 +58,14 @@ def test_missing_protections_are_refused(new_server):
         ({"sessionRequireClientSaslAuth": "true"}, "", "write sessionRequireClientSASLAuth"),
         ({"enforce.auth.enabled": "yes"}, "", "write exactly enforce.auth.enabled=true"),
         ({"authProvider.1": "com.example.StrictProvider"}, "", "cannot load the Java class"),
-        ({"metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
-          "metricsProvider.httpsPort": 7443}, "", "TLS needs a private key"),
+        (
+            {
+                "metricsProvider.className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+                "metricsProvider.httpsPort": 7443,
+            },
+            "",
+            "TLS needs a private key",
+        ),
         ({"admin.enableServer": "true", "admin.forceHttps": "true", "ssl.quorum.ocsp": "true"}, "", "OCSP is not supported"),
         (tls_keys() | {"ssl.ocsp": "true"}, "", "OCSP is not supported"),
         (tls_keys() | {"ssl.keyStore.type": "BCFKS"}, "", "BCFKS"),
@@ -72,9 +85,15 @@ def test_a_misspelled_tls_key_fails_the_check(new_server):
 
 def test_metrics_over_https(start_server):
     port = free_port()
-    server = start_server(metrics_keys() | {"metricsProvider.httpPort": None, "metricsProvider.httpsPort": port,
-                                            "metricsProvider.ssl.keyStore.location": store("server.pem"),
-                                            "metricsProvider.ssl.trustStore.location": store("ca.pem")})
+    server = start_server(
+        metrics_keys()
+        | {
+            "metricsProvider.httpPort": None,
+            "metricsProvider.httpsPort": port,
+            "metricsProvider.ssl.keyStore.location": store("server.pem"),
+            "metricsProvider.ssl.trustStore.location": store("ca.pem"),
+        }
+    )
     assert b"znode_count" in fetch(server, "/metrics", port=port, tls=client_context("client.pem")).body
     for tls in None, client_context(), client_context("untrusted.pem"):
         with pytest.raises((OSError, http.client.BadStatusLine)):
@@ -99,24 +118,53 @@ SETS = f'SERVER_JVMFLAGS="$SERVER_JVMFLAGS {FLAG}"'
 RESETS = "SERVER_JVMFLAGS=-Xmx1g"
 # Bash ends up with the flag after each of these. The server may refuse to start, but must not ignore it.
 MAY_REFUSE = [
-    "if ! . HERE/file; then :; fi", "if false; then :; elif . HERE/file; then :; fi", "[ -f HERE/file ]&&. HERE/file", "command . HERE/file",
-    "X=1 . HERE/file", "export $(grep -v '^#' HERE/pair)", 'while read -r l; do export "$l"; done <HERE/pair',
-    ': "${SERVER_JVMFLAGS:=$(cat HERE/flag)}"', 'mapfile -t A <HERE/flag\nSERVER_JVMFLAGS="$A"', f'A=({FLAG})\nSERVER_JVMFLAGS="${{A[*]}}"',
-    f"case x in x) {SETS};; esac", f"f() {{ {SETS}; }}\nf", "read -r SERVER_JVMFLAGS <HERE/flag",
+    "if ! . HERE/file; then :; fi",
+    "if false; then :; elif . HERE/file; then :; fi",
+    "[ -f HERE/file ]&&. HERE/file",
+    "command . HERE/file",
+    "X=1 . HERE/file",
+    "export $(grep -v '^#' HERE/pair)",
+    'while read -r l; do export "$l"; done <HERE/pair',
+    ': "${SERVER_JVMFLAGS:=$(cat HERE/flag)}"',
+    'mapfile -t A <HERE/flag\nSERVER_JVMFLAGS="$A"',
+    f'A=({FLAG})\nSERVER_JVMFLAGS="${{A[*]}}"',
+    f"case x in x) {SETS};; esac",
+    f"f() {{ {SETS}; }}\nf",
+    "read -r SERVER_JVMFLAGS <HERE/flag",
 ]
 MUST_APPLY = [
-    ". ~/file", f'X=$(echo "(")\n{SETS}', f": <<END\nDon't edit\nEND\n{SETS}", f': "${{SERVER_JVMFLAGS:={FLAG}}}"',
+    ". ~/file",
+    f'X=$(echo "(")\n{SETS}',
+    f": <<END\nDon't edit\nEND\n{SETS}",
+    f': "${{SERVER_JVMFLAGS:={FLAG}}}"',
     f'{RESETS}\nunset SERVER_JVMFLAGS\nSERVER_JVMFLAGS="${{SERVER_JVMFLAGS:-"{FLAG}"}}"',
-    *(f"{SETS}\n{rest}" for rest in [
-        f'[ -n "$DEBUG" ] &&\n  {RESETS}', f"debug(){{\n{RESETS}\n}}", f"debug() {{ echo x; {RESETS}; }}", f"false && {{ echo\n{RESETS}\n}}",
-        f"(\n{RESETS}\n)", f": <<'END'\n{RESETS}\nEND", f"function f {{\n{RESETS}\n}}", 'JVMFLAGS="${JVMFLAGS-} -Xmx${HEAP:-$((2 * 2))g}"',
-        'SERVER_JVMFLAGS="${SERVER_JVMFLAGS:+$SERVER_JVMFLAGS }-Xmx1g"', 'A=(-Xmx1g -Xms1g)\nJVMFLAGS="${A[*]}"',
-        "if true; then CLIENT_JVMFLAGS=-Dzookeeper.ssl.trustStore.location=/x; fi", "ulimit -n 100 >/dev/null 2>&1"]),
+    *(
+        f"{SETS}\n{rest}"
+        for rest in [
+            f'[ -n "$DEBUG" ] &&\n  {RESETS}',
+            f"debug(){{\n{RESETS}\n}}",
+            f"debug() {{ echo x; {RESETS}; }}",
+            f"false && {{ echo\n{RESETS}\n}}",
+            f"(\n{RESETS}\n)",
+            f": <<'END'\n{RESETS}\nEND",
+            f"function f {{\n{RESETS}\n}}",
+            'JVMFLAGS="${JVMFLAGS-} -Xmx${HEAP:-$((2 * 2))g}"',
+            'SERVER_JVMFLAGS="${SERVER_JVMFLAGS:+$SERVER_JVMFLAGS }-Xmx1g"',
+            'A=(-Xmx1g -Xms1g)\nJVMFLAGS="${A[*]}"',
+            "if true; then CLIENT_JVMFLAGS=-Dzookeeper.ssl.trustStore.location=/x; fi",
+            "ulimit -n 100 >/dev/null 2>&1",
+        ]
+    ),
 ]
 
 
 def test_no_script_drops_a_flag_that_bash_would_set(tmp_path):
-    for name, text in ("file", SETS), ("flag", FLAG), ("pair", f"SERVER_JVMFLAGS={FLAG}"), ("zoo.cfg", f"dataDir={tmp_path}\nclientPort=2181"):
+    for name, text in (
+        ("file", SETS),
+        ("flag", FLAG),
+        ("pair", f"SERVER_JVMFLAGS={FLAG}"),
+        ("zoo.cfg", f"dataDir={tmp_path}\nclientPort=2181"),
+    ):
         (tmp_path / name).write_text(f"{text}\n")
     environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
     for script in MAY_REFUSE + MUST_APPLY:
@@ -130,12 +178,23 @@ def test_no_script_drops_a_flag_that_bash_would_set(tmp_path):
 @pytest.mark.apache
 def test_auth_to_local_gives_apaches_ids(start_server, tmp_path):
     """Each realm selects one rule."""
-    rules = [r"s/@\QR0.TEST\E$//", "s/.*/x/g", r"s/@.*|[0-9]*/_/g", r"s/[^\p{Alpha}]|\</-/g", r"s/(?i)(H)(x)?b(.*?)@.*/$3$2$1\$$10/",
-             r"s/[\Q-.@\E]{1,2}//g", r"s/^\w|\d@[^a-z]+$/./g"]
+    rules = [
+        r"s/@\QR0.TEST\E$//",
+        "s/.*/x/g",
+        r"s/@.*|[0-9]*/_/g",
+        r"s/[^\p{Alpha}]|\</-/g",
+        r"s/(?i)(H)(x)?b(.*?)@.*/$3$2$1\$$10/",
+        r"s/[\Q-.@\E]{1,2}//g",
+        r"s/^\w|\d@[^a-z]+$/./g",
+    ]
     users = [f"hb-as.e12/h1@R{number}.TEST" for number in range(len(rules))]
     value = " ".join(rf"RULE:[2:$1@$0](.*@\QR{number}.TEST\E){rule}" for number, rule in enumerate(rules))
-    keys = sasl_keys(tmp_path, "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
-                     + " ".join(f'"user_{user}"="pw"' for user in users) + "; };")
+    keys = sasl_keys(
+        tmp_path,
+        "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
+        + " ".join(f'"user_{user}"="pw"' for user in users)
+        + "; };",
+    )
     keys |= {"security.auth_to_local": value.replace("\\", "\\\\"), "kerberos.removeRealmFromPrincipal": "true"}
     flags = [f"-Djava.security.auth.login.config={tmp_path}/jaas.conf", "-Dzookeeper.fips-mode=false"]
 
@@ -145,6 +204,7 @@ def test_auth_to_local_gives_apaches_ids(start_server, tmp_path):
             assert client.ask(Op.SASL, buffer(digest_md5(challenge, user, "pw", authzid=user))).err == OK
             return client.ask(Op.WHO_AM_I).body
 
-    ours, theirs = ([identity(server, user) for user in users]
-                    for server in (start_server(keys, kind, jvm_flags=flags) for kind in ("zoo", "apache")))
+    ours, theirs = (
+        [identity(server, user) for user in users] for server in (start_server(keys, kind, jvm_flags=flags) for kind in ("zoo", "apache"))
+    )
     assert ours == theirs and not any(b".TEST" in found for found in ours)

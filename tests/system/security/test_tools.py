@@ -22,8 +22,11 @@ def all_commands_work(server, archive, options, user, **environment):
     shell = ["shell", "-server", server.address, *options]
     commands = [[*shell, "create", "/app", "data"], ["bench", "get", "--hosts", server.address, *BENCH, *options]]
     if server.kind == "zoo":
-        commands += [["backup", "create", server.config_file, "--to", archive, *options], [*shell, "delete", "/app"],
-                     ["backup", "extract", archive, "/app", "--into", server.address, *options]]
+        commands += [
+            ["backup", "create", server.config_file, "--to", archive, *options],
+            [*shell, "delete", "/app"],
+            ["backup", "extract", archive, "/app", "--into", server.address, *options],
+        ]
     for words in [*commands, ["status", server.address, *options], [*shell, "delete", "/app"], [*shell, "whoami"]]:
         done = run(*words, **environment)
         assert done.returncode == 0, done
@@ -36,8 +39,12 @@ def test_every_way_to_give_a_password(start_server, tmp_path, kind):
     flags = [f"-Djava.security.auth.login.config={keys['java.security.auth.login.config']}", "-Dzookeeper.fips-mode=false"]
     server = start_server(keys | REQUIRED, kind, jvm_flags=flags)
     jaas.write_text(CLIENT)
-    ways = [(["--auth", "sasl:jack:secret"], {}), (["--jaas", jaas], {}), ([], {"ZOO_AUTH": "sasl:jack:secret"}),
-            ([], {"CLIENT_JVMFLAGS": f"-Xmx1g -Djava.security.auth.login.config={jaas}"})]
+    ways = [
+        (["--auth", "sasl:jack:secret"], {}),
+        (["--jaas", jaas], {}),
+        ([], {"ZOO_AUTH": "sasl:jack:secret"}),
+        ([], {"CLIENT_JVMFLAGS": f"-Xmx1g -Djava.security.auth.login.config={jaas}"}),
+    ]
     for number, (options, environment) in enumerate(ways):
         all_commands_work(server, tmp_path / f"archive-{number}", options, "jack", **environment)
     for words in (["shell", "-server", server.address, "ls", "/"], ["bench", "get", "--hosts", server.address, *BENCH]):
@@ -59,8 +66,10 @@ def test_only_a_login_that_was_asked_for_must_work(start_server, tmp_path):
 @pytest.mark.kdc
 def test_kerberos_from_a_keytab_and_from_kinit(start_server, cleanup, tmp_path):
     kdc = cleanup.enter_context(contextlib.closing(Kdc(tmp_path / "kdc", ["zookeeper/127.0.0.1", "alice"]))).start()
-    server = start_server(sasl_keys(tmp_path, kdc.section("Server", "zookeeper/127.0.0.1")) | REQUIRED,
-                          environment={"KRB5_CONFIG": str(kdc.config), "KRB5RCACHEDIR": str(tmp_path)})
+    server = start_server(
+        sasl_keys(tmp_path, kdc.section("Server", "zookeeper/127.0.0.1")) | REQUIRED,
+        environment={"KRB5_CONFIG": str(kdc.config), "KRB5RCACHEDIR": str(tmp_path)},
+    )
     (tmp_path / "client.conf").write_text(kdc.section("Client", "alice"))
     flags = f"-Djava.security.auth.login.config={tmp_path}/client.conf -Djava.security.krb5.conf={kdc.config}"
     all_commands_work(server, tmp_path / "one", [], "alice", CLIENT_JVMFLAGS=flags)
@@ -88,6 +97,11 @@ def test_no_message_shows_a_secret(tmp_path):
         ["top", "super:hunter2@localhost:8080"],
         ["shell", "--auth", "hunter2", "ls", "/"],
     ]:
-        done = run(*words, AWS_ENDPOINT_URL="http://key:hunter2@127.0.0.1:1", AWS_ALLOW_HTTP="true", AWS_ACCESS_KEY_ID="a",
-                   AWS_SECRET_ACCESS_KEY="hunter2")
+        done = run(
+            *words,
+            AWS_ENDPOINT_URL="http://key:hunter2@127.0.0.1:1",
+            AWS_ALLOW_HTTP="true",
+            AWS_ACCESS_KEY_ID="a",
+            AWS_SECRET_ACCESS_KEY="hunter2",
+        )
         assert done.returncode != 0 and done.stderr and "hunter2" not in done.stdout + done.stderr, done

@@ -19,8 +19,13 @@ def differences(left, right):
     for number in range(max(len(left), len(right))):
         if number >= len(left) or number >= len(right):
             longer = (left if number < len(left) else right)[number]["step"]
-            found.append((Difference(longer, "step", "there" if number < len(left) else ABSENT,
-                                     "there" if number < len(right) else ABSENT), None, None))
+            found.append(
+                (
+                    Difference(longer, "step", "there" if number < len(left) else ABSENT, "there" if number < len(right) else ABSENT),
+                    None,
+                    None,
+                )
+            )
             break
         one, other = left[number], right[number]
         if one["step"] != other["step"]:
@@ -90,6 +95,9 @@ def record_later(scenario, left, right):
     later = json.loads(LATER_FILE.read_text())
     steps = later["steps"][scenario] = {difference.step: frames for difference, _, frames in differences(left, right)}
     assert None not in steps.values(), "the steps do not line up"
-    blocks = [f"{json.dumps(name)}: {{\n" + ",\n".join(f"  {json.dumps(step)}: {json.dumps(frames)}" for step, frames in steps.items())
-              + "\n}" for name, steps in later["steps"].items() if steps]
+    blocks = [
+        f"{json.dumps(name)}: {{\n" + ",\n".join(f"  {json.dumps(step)}: {json.dumps(frames)}" for step, frames in steps.items()) + "\n}"
+        for name, steps in later["steps"].items()
+        if steps
+    ]
     LATER_FILE.write_text(f'{{"release": {json.dumps(later["release"])}, "steps": {{\n' + ",\n".join(blocks) + "\n}}\n")

@@ -22,22 +22,43 @@ def test_invalid_lists(w):
     """Lists that a server refuses, in create and in setACL."""
     a = w.top()
     lists = {
-        "null": None, "empty": [], "no scheme": [(ALL, "", "x")], "null scheme": [(ALL, None, "x")],
-        "null id": [(ALL, "world", None)], "both null": [(ALL, None, None)],
-        "world of someone": [(ALL, "world", "someone")], "world of nobody": [(ALL, "world", "")],
-        "unknown scheme": [(ALL, "nonesuch", "x")], "auth without identity": [(ALL, "auth", "")],
-        "auth with an id": [(ALL, "auth", "ann:x")], "digest without colon": [(ALL, "digest", "ann")],
-        "digest with two colons": [(ALL, "digest", "a:b:c")], "digest empty": [(ALL, "digest", "")],
-        "digest colon": [(ALL, "digest", ":")], "digest fine": [(ALL, "digest", ANN)],
-        "digest no hash": [(ALL, "digest", "ann:anything")], "digest null": [(ALL, "digest", None)],
-        "ip fine": [(ALL, "ip", "127.0.0.1")], "ip net": [(ALL, "ip", "127.0.0.0/8")], "ip bad": [(ALL, "ip", "no")],
-        "ip too short": [(ALL, "ip", "127.0.0")], "ip bad net": [(ALL, "ip", "127.0.0.0/33")],
-        "ip negative net": [(ALL, "ip", "127.0.0.0/-1")], "ip big part": [(ALL, "ip", "127.0.0.256")],
-        "ip empty": [(ALL, "ip", "")], "ip slash": [(ALL, "ip", "127.0.0.1/")], "ip6": [(ALL, "ip", "::1")],
-        "ip zero net": [(ALL, "ip", "127.0.0.0/0")], "ip letters net": [(ALL, "ip", "127.0.0.0/x")],
-        "x509": [(ALL, "x509", "CN=x")], "sasl": [(ALL, "sasl", "ann")], "super": [(ALL, "super", "x")],
-        "no perms": [(0, "world", "anyone")], "odd perms": [(64, "world", "anyone")],
-        "negative perms": [(-1, "world", "anyone")], "upper case": [(ALL, "WORLD", "anyone")],
+        "null": None,
+        "empty": [],
+        "no scheme": [(ALL, "", "x")],
+        "null scheme": [(ALL, None, "x")],
+        "null id": [(ALL, "world", None)],
+        "both null": [(ALL, None, None)],
+        "world of someone": [(ALL, "world", "someone")],
+        "world of nobody": [(ALL, "world", "")],
+        "unknown scheme": [(ALL, "nonesuch", "x")],
+        "auth without identity": [(ALL, "auth", "")],
+        "auth with an id": [(ALL, "auth", "ann:x")],
+        "digest without colon": [(ALL, "digest", "ann")],
+        "digest with two colons": [(ALL, "digest", "a:b:c")],
+        "digest empty": [(ALL, "digest", "")],
+        "digest colon": [(ALL, "digest", ":")],
+        "digest fine": [(ALL, "digest", ANN)],
+        "digest no hash": [(ALL, "digest", "ann:anything")],
+        "digest null": [(ALL, "digest", None)],
+        "ip fine": [(ALL, "ip", "127.0.0.1")],
+        "ip net": [(ALL, "ip", "127.0.0.0/8")],
+        "ip bad": [(ALL, "ip", "no")],
+        "ip too short": [(ALL, "ip", "127.0.0")],
+        "ip bad net": [(ALL, "ip", "127.0.0.0/33")],
+        "ip negative net": [(ALL, "ip", "127.0.0.0/-1")],
+        "ip big part": [(ALL, "ip", "127.0.0.256")],
+        "ip empty": [(ALL, "ip", "")],
+        "ip slash": [(ALL, "ip", "127.0.0.1/")],
+        "ip6": [(ALL, "ip", "::1")],
+        "ip zero net": [(ALL, "ip", "127.0.0.0/0")],
+        "ip letters net": [(ALL, "ip", "127.0.0.0/x")],
+        "x509": [(ALL, "x509", "CN=x")],
+        "sasl": [(ALL, "sasl", "ann")],
+        "super": [(ALL, "super", "x")],
+        "no perms": [(0, "world", "anyone")],
+        "odd perms": [(64, "world", "anyone")],
+        "negative perms": [(-1, "world", "anyone")],
+        "upper case": [(ALL, "WORLD", "anyone")],
         "good and bad": [(ALL, "world", "anyone"), (ALL, "nonesuch", "x")],
         "bad and good": [(ALL, "nonesuch", "x"), (ALL, "world", "anyone")],
         "twice the same": [(ALL, "world", "anyone"), (ALL, "world", "anyone")],
@@ -111,8 +132,7 @@ def try_everything(c, p):
 def test_each_permission_alone(w):
     """world:anyone with one permission, and with all but one."""
     a = w.top()
-    for perms in (0, READ, WRITE, CREATE, DELETE, ADMIN, ALL & ~READ, ALL & ~WRITE, ALL & ~CREATE, ALL & ~DELETE,
-                  ALL & ~ADMIN, ALL):
+    for perms in (0, READ, WRITE, CREATE, DELETE, ADMIN, ALL & ~READ, ALL & ~WRITE, ALL & ~CREATE, ALL & ~DELETE, ALL & ~ADMIN, ALL):
         p = w.path(f"perms{perms}")
         a.create(p, b"data", [(perms, "world", "anyone")])
         try_everything(a, p)
@@ -172,8 +192,7 @@ def test_masking(w):
     a = w.top()
     for perms in (READ, ADMIN, READ | ADMIN, WRITE, 0):
         p = w.path(f"p{perms}")
-        a.create(p, b"", [(perms, "world", "anyone"), (ALL, "digest", ANN), (READ, "digest", BOB),
-                          (READ, "ip", "10.0.0.1")])
+        a.create(p, b"", [(perms, "world", "anyone"), (ALL, "digest", ANN), (READ, "digest", BOB), (READ, "ip", "10.0.0.1")])
         a.get_acl(p)
     a.create(w.path("odd"), b"", [(READ, "world", "anyone"), (ALL, "digest", "ann:a"), (ALL, "digest", ":h")])
     a.get_acl(w.path("odd"))
@@ -185,10 +204,21 @@ def test_masking(w):
 def test_ip_scheme(w):
     """Addresses and networks."""
     a = w.top()
-    for number, (who, perms) in enumerate((("127.0.0.1", ALL), ("127.0.0.2", ALL), ("127.0.0.0/8", ALL),
-                                           ("127.0.0.0/31", ALL), ("127.0.0.2/31", ALL), ("126.0.0.0/7", ALL),
-                                           ("10.0.0.0/8", ALL), ("0.0.0.0/0", ALL), ("127.255.255.255/9", ALL),
-                                           ("127.0.0.1/32", ALL), ("127.0.0.1", READ))):
+    for number, (who, perms) in enumerate(
+        (
+            ("127.0.0.1", ALL),
+            ("127.0.0.2", ALL),
+            ("127.0.0.0/8", ALL),
+            ("127.0.0.0/31", ALL),
+            ("127.0.0.2/31", ALL),
+            ("126.0.0.0/7", ALL),
+            ("10.0.0.0/8", ALL),
+            ("0.0.0.0/0", ALL),
+            ("127.255.255.255/9", ALL),
+            ("127.0.0.1/32", ALL),
+            ("127.0.0.1", READ),
+        )
+    ):
         p = w.path(f"ip{number}")
         a.create(p, who.encode(), [(perms, "ip", who)])
         a.get(p)
@@ -220,10 +250,29 @@ def test_super_user(w):
 
 def test_bad_auth(w):
     """Unknown schemes and bad credentials get a response, and then the connection is closed."""
-    tries = [("nonesuch", b"x"), ("", b""), (None, b"x"), ("world", b"anyone"), ("auth", b""), ("digest", b"nocolon"),
-             ("digest", b""), ("digest", None), ("digest", b":"), ("digest", b"ann:"), ("digest", b":secret"),
-             ("digest", b"a:b:c"), ("digest", b"\xff\xfe:x"), ("DIGEST", b"a:b"), ("x509", b"x"), ("sasl", b"x"),
-             ("super", b"super:secret"), ("ip", b"1.2.3.4"), ("ip", b""), ("ip", None), ("key", b"1")]
+    tries = [
+        ("nonesuch", b"x"),
+        ("", b""),
+        (None, b"x"),
+        ("world", b"anyone"),
+        ("auth", b""),
+        ("digest", b"nocolon"),
+        ("digest", b""),
+        ("digest", None),
+        ("digest", b":"),
+        ("digest", b"ann:"),
+        ("digest", b":secret"),
+        ("digest", b"a:b:c"),
+        ("digest", b"\xff\xfe:x"),
+        ("DIGEST", b"a:b"),
+        ("x509", b"x"),
+        ("sasl", b"x"),
+        ("super", b"super:secret"),
+        ("ip", b"1.2.3.4"),
+        ("ip", b""),
+        ("ip", None),
+        ("key", b"1"),
+    ]
     for number, (scheme, credentials) in enumerate(tries):
         c = w.connect(f"c{number}")
         if c.auth(scheme, credentials)[-1].get("err") == "OK":

@@ -80,16 +80,69 @@ def test_paths(w):
     """Names that are refused, and odd ones that are not."""
     a = w.top()
     r = w.root
-    bad = [None, "", "/", "relative", "no/slash", f"{r}/", f"{r}/x/", f"{r}//x", "//", "//x", f"{r}/.", f"{r}/..",
-           f"{r}/./x", f"{r}/../x", f"{r}/x/.", f"{r}/x/..", "/.", "/..", f"{r}/nul\0", f"{r}/\0", "\0", f"{r}/\0/x",
-           f"{r}/a\x01b", f"{r}/a\x1fb", f"{r}/a\x7fb", f"{r}/a\x9fb", f"{r}/a\ud7ff", f"{r}/a\ud800",
-           f"{r}/a\udbff", f"{r}/a\udfff", f"{r}/a\ue000", f"{r}/a\uf8ff", f"{r}/a\uf900", f"{r}/a\uffef",
-           f"{r}/a\ufff0", f"{r}/a\uffff", f"{r}/a\ufffd"]
+    bad = [
+        None,
+        "",
+        "/",
+        "relative",
+        "no/slash",
+        f"{r}/",
+        f"{r}/x/",
+        f"{r}//x",
+        "//",
+        "//x",
+        f"{r}/.",
+        f"{r}/..",
+        f"{r}/./x",
+        f"{r}/../x",
+        f"{r}/x/.",
+        f"{r}/x/..",
+        "/.",
+        "/..",
+        f"{r}/nul\0",
+        f"{r}/\0",
+        "\0",
+        f"{r}/\0/x",
+        f"{r}/a\x01b",
+        f"{r}/a\x1fb",
+        f"{r}/a\x7fb",
+        f"{r}/a\x9fb",
+        f"{r}/a\ud7ff",
+        f"{r}/a\ud800",
+        f"{r}/a\udbff",
+        f"{r}/a\udfff",
+        f"{r}/a\ue000",
+        f"{r}/a\uf8ff",
+        f"{r}/a\uf900",
+        f"{r}/a\uffef",
+        f"{r}/a\ufff0",
+        f"{r}/a\uffff",
+        f"{r}/a\ufffd",
+    ]
     for path in bad:
         a.create(path)
-    good = [f"{r}/x", f"{r}/...", f"{r}/.x", f"{r}/x.", f"{r}/..x", f"{r}/x..y", f"{r}/ ", f"{r}/ x ", f"{r}/\u00e9",
-            f"{r}/\u4e2d\u6587", f"{r}/\U0001f600", f"{r}/a\u00a0b", f"{r}/-", f"{r}/%20", f"{r}/\\", f"{r}/\"'",
-            f"{r}/" + "n" * 3000, f"{r}/\u0085", f"{r}/a b", f"{r}/zookeeper"]
+    good = [
+        f"{r}/x",
+        f"{r}/...",
+        f"{r}/.x",
+        f"{r}/x.",
+        f"{r}/..x",
+        f"{r}/x..y",
+        f"{r}/ ",
+        f"{r}/ x ",
+        f"{r}/\u00e9",
+        f"{r}/\u4e2d\u6587",
+        f"{r}/\U0001f600",
+        f"{r}/a\u00a0b",
+        f"{r}/-",
+        f"{r}/%20",
+        f"{r}/\\",
+        f"{r}/\"'",
+        f"{r}/" + "n" * 3000,
+        f"{r}/\u0085",
+        f"{r}/a b",
+        f"{r}/zookeeper",
+    ]
     for path in good:
         a.create(path)
     a.children(r)
@@ -105,8 +158,20 @@ def test_broken_utf8(w):
     """How paths with invalid UTF-8 are returned."""
     a = w.top()
     r = w.root.encode()
-    for tail in (b"/\xff", b"/\xc3", b"/\xc3(", b"/\xe2\x82", b"/\xf0\x9f\x98", b"/\xed\xa0\x80", b"/\xc0\x80", b"/\x80",
-                 b"/ok\xfeok", b"/\xf8\x88\x80\x80\x80", b"/\xf4\x90\x80\x80", b"/\xe0\x80\xaf"):
+    for tail in (
+        b"/\xff",
+        b"/\xc3",
+        b"/\xc3(",
+        b"/\xe2\x82",
+        b"/\xf0\x9f\x98",
+        b"/\xed\xa0\x80",
+        b"/\xc0\x80",
+        b"/\x80",
+        b"/ok\xfeok",
+        b"/\xf8\x88\x80\x80\x80",
+        b"/\xf4\x90\x80\x80",
+        b"/\xe0\x80\xaf",
+    ):
         a.create(r + tail, b"1")
         a.exists(r + tail)
     a.children(w.root)
@@ -221,11 +286,12 @@ def test_truncated_records(w):
     a.call(Op.CREATE, whole + b"trailing", "create with bytes behind it")
     a.exists(w.path("t"))
     for what, body in (
-            ("a short ACL vector", f.string(w.path("u")) + f.buffer(b"") + f.i32(5) + f.i32(0)),
-            ("ACL count -2", f.string(w.path("u")) + f.buffer(b"") + f.i32(-2) + f.i32(0)),
-            ("data length -2", f.string(w.path("u")) + f.i32(-2) + f.i32(0) + f.i32(0)),
-            ("path length -2", f.i32(-2) + f.buffer(b"") + f.vector(f.OPEN, f.acl) + f.i32(0)),
-            ("a huge path length", f.i32(0x7FFFFFFF))):
+        ("a short ACL vector", f.string(w.path("u")) + f.buffer(b"") + f.i32(5) + f.i32(0)),
+        ("ACL count -2", f.string(w.path("u")) + f.buffer(b"") + f.i32(-2) + f.i32(0)),
+        ("data length -2", f.string(w.path("u")) + f.i32(-2) + f.i32(0) + f.i32(0)),
+        ("path length -2", f.i32(-2) + f.buffer(b"") + f.vector(f.OPEN, f.acl) + f.i32(0)),
+        ("a huge path length", f.i32(0x7FFFFFFF)),
+    ):
         a.call(Op.CREATE, body, f"create with {what}")
         w.rebase()
     a.exists(w.path("u"))

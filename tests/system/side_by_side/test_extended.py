@@ -27,8 +27,7 @@ def test_ttl_disabled(w):
 def test_ttl_values(w):
     """Which TTLs are accepted, and how a stat shows them."""
     a = w.top()
-    for number, ttl in enumerate((1, 1000, 60_000, 0xFFFFFFFFFF, 0xFFFFFFFFFF + 1, 1 << 40, 0, -1, -1000, 1 << 62,
-                                  -(1 << 63))):
+    for number, ttl in enumerate((1, 1000, 60_000, 0xFFFFFFFFFF, 0xFFFFFFFFFF + 1, 1 << 40, 0, -1, -1000, 1 << 62, -(1 << 63))):
         a.create_ttl(w.path(f"t{number}"), ttl if ttl < 0 or ttl > 100_000 else ttl + 3_600_000)
         a.get(w.path(f"t{number}"))
     a.create_ttl(w.path("s-"), 3_600_000, b"seq", flags=6)

@@ -4,23 +4,78 @@ import re
 
 import pytest
 
-ALL = ("conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr", "stat",
-       "stmk", "wchc", "wchp", "wchs")
+ALL = (
+    "conf",
+    "cons",
+    "crst",
+    "dirs",
+    "dump",
+    "envi",
+    "gtmk",
+    "hash",
+    "isro",
+    "mntr",
+    "ruok",
+    "srst",
+    "srvr",
+    "stat",
+    "stmk",
+    "wchc",
+    "wchp",
+    "wchs",
+)
 # Values of mntr that the scenario determines; the rest is load, memory and time.
-EXACT = ("zk_znode_count", "zk_watch_count", "zk_ephemerals_count", "zk_approximate_data_size",
-         "zk_num_alive_connections", "zk_server_state", "zk_outstanding_requests", "zk_global_sessions",
-         "zk_local_sessions", "zk_peer_state", "zk_read_only", "zk_auth_failed_count", "zk_pending_session_queue")
+EXACT = (
+    "zk_znode_count",
+    "zk_watch_count",
+    "zk_ephemerals_count",
+    "zk_approximate_data_size",
+    "zk_num_alive_connections",
+    "zk_server_state",
+    "zk_outstanding_requests",
+    "zk_global_sessions",
+    "zk_local_sessions",
+    "zk_peer_state",
+    "zk_read_only",
+    "zk_auth_failed_count",
+    "zk_pending_session_queue",
+)
 # Metrics that dashboards use ("Metric names" in src/guide/compatibility.md). The others are recorded separately.
 WATCHED = EXACT + (
-    "zk_version", "zk_avg_latency", "zk_min_latency", "zk_max_latency", "zk_packets_received", "zk_packets_sent",
-    "zk_open_file_descriptor_count", "zk_max_file_descriptor_count", "zk_uptime", "zk_last_client_response_size",
-    "zk_max_client_response_size", "zk_min_client_response_size", "zk_watch_bytes", "zk_connection_rejected",
-    "zk_connection_request_count", "zk_connection_drop_count", "zk_stale_sessions_expired", "zk_snap_count",
-    "zk_commit_count", "zk_unrecoverable_error_count", "zk_digest_mismatches_count", "zk_ensemble_auth_fail",
-    "zk_bytes_received_count", "zk_response_packet_cache_hits", "zk_response_packet_cache_misses",
-    "zk_large_requests_rejected", "zk_throttled_ops", "zk_stale_requests",
-    *(f"zk_{kind}_{name}" for name in ("fsynctime", "snapshottime", "dbinittime", "readlatency", "updatelatency",
-                                       "connection_token_deficit") for kind in ("avg", "min", "max", "cnt", "sum")))
+    "zk_version",
+    "zk_avg_latency",
+    "zk_min_latency",
+    "zk_max_latency",
+    "zk_packets_received",
+    "zk_packets_sent",
+    "zk_open_file_descriptor_count",
+    "zk_max_file_descriptor_count",
+    "zk_uptime",
+    "zk_last_client_response_size",
+    "zk_max_client_response_size",
+    "zk_min_client_response_size",
+    "zk_watch_bytes",
+    "zk_connection_rejected",
+    "zk_connection_request_count",
+    "zk_connection_drop_count",
+    "zk_stale_sessions_expired",
+    "zk_snap_count",
+    "zk_commit_count",
+    "zk_unrecoverable_error_count",
+    "zk_digest_mismatches_count",
+    "zk_ensemble_auth_fail",
+    "zk_bytes_received_count",
+    "zk_response_packet_cache_hits",
+    "zk_response_packet_cache_misses",
+    "zk_large_requests_rejected",
+    "zk_throttled_ops",
+    "zk_stale_requests",
+    *(
+        f"zk_{kind}_{name}"
+        for name in ("fsynctime", "snapshottime", "dbinittime", "readlatency", "updatelatency", "connection_token_deficit")
+        for kind in ("avg", "min", "max", "cnt", "sum")
+    ),
+)
 # Metrics that only a JVM has.
 JVM = re.compile(r"zk_jvm_|zk_.*jvm")
 
@@ -59,9 +114,19 @@ def keyed(text, separator, exact=(), skip=None):
 
 
 def conf_shape(text):
-    return keyed(text, "=", exact=("tickTime", "maxClientCnxns", "minSessionTimeout", "maxSessionTimeout", "serverId",
-                                   "clientPortListenBacklog", "secureClientPort")) | {
-        key: "(path)" for key in ("dataDir", "dataLogDir")}
+    return keyed(
+        text,
+        "=",
+        exact=(
+            "tickTime",
+            "maxClientCnxns",
+            "minSessionTimeout",
+            "maxSessionTimeout",
+            "serverId",
+            "clientPortListenBacklog",
+            "secureClientPort",
+        ),
+    ) | {key: "(path)" for key in ("dataDir", "dataLogDir")}
 
 
 def envi_shape(text):
@@ -135,6 +200,7 @@ def test_b_busy(w):
                 group = [line]
         groups.append(group)
         return [line for g in sorted(groups) for line in [*g[:1], *sorted(g[1:])]]
+
     w.four(b"wchs")
     w.four(b"wchc", tree)
     w.four(b"wchp", tree)
@@ -163,6 +229,7 @@ def test_exact_counts(w):
 
     def counts(text):
         return [line for line in text.split("\n") if line.startswith(("Node count", "Connections", "Mode", "Outstanding"))]
+
     w.four(b"srvr", counts)
     w.four(b"stat", counts)
     b = w.connect("b")

@@ -13,12 +13,20 @@ def exists(xid, path="/alive"):
 def test_garbage_first(w):
     """The first frame is not a connect request."""
     starts = {
-        "zeros": bytes(4), "length 1": f.frame(b"x"), "length 10": f.frame(b"0123456789"),
-        "length 43 of zeros": f.frame(bytes(43)), "length 44 of ones": f.frame(b"\xff" * 44),
-        "length -1": f.i32(-1), "length -2147483648": f.i32(-2147483648), "length 2147483647": f.i32(2147483647),
-        "length over jute.maxbuffer": f.i32(0xFFFFF + 1), "a far too large length": f.i32(0x01000000),
-        "HTTP": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "TLS": bytes.fromhex("16030100a5010000a10303") + bytes(40),
-        "a request": exists(1), "a ping": f.frame(f.request(-2, Op.PING)),
+        "zeros": bytes(4),
+        "length 1": f.frame(b"x"),
+        "length 10": f.frame(b"0123456789"),
+        "length 43 of zeros": f.frame(bytes(43)),
+        "length 44 of ones": f.frame(b"\xff" * 44),
+        "length -1": f.i32(-1),
+        "length -2147483648": f.i32(-2147483648),
+        "length 2147483647": f.i32(2147483647),
+        "length over jute.maxbuffer": f.i32(0xFFFFF + 1),
+        "a far too large length": f.i32(0x01000000),
+        "HTTP": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+        "TLS": bytes.fromhex("16030100a5010000a10303") + bytes(40),
+        "a request": exists(1),
+        "a ping": f.frame(f.request(-2, Op.PING)),
     }
     for name, data in starts.items():
         c = w.socket(name)
@@ -30,10 +38,17 @@ def test_garbage_first(w):
 def test_garbage_later(w):
     """The same on a connection with a session."""
     starts = {
-        "length 0": f.i32(0), "length 1": f.frame(b"x"), "length 4": f.frame(b"xxxx"), "length 7": f.frame(bytes(7)),
-        "length 8 of zeros": f.frame(bytes(8)), "length -1": f.i32(-1), "length -2147483648": f.i32(-2147483648),
-        "length 2147483647": f.i32(2147483647), "length over jute.maxbuffer": f.i32(0xFFFFF + 1),
-        "ones": b"\xff" * 64, "a four-letter word": b"ruok",
+        "length 0": f.i32(0),
+        "length 1": f.frame(b"x"),
+        "length 4": f.frame(b"xxxx"),
+        "length 7": f.frame(bytes(7)),
+        "length 8 of zeros": f.frame(bytes(8)),
+        "length -1": f.i32(-1),
+        "length -2147483648": f.i32(-2147483648),
+        "length 2147483647": f.i32(2147483647),
+        "length over jute.maxbuffer": f.i32(0xFFFFF + 1),
+        "ones": b"\xff" * 64,
+        "a four-letter word": b"ruok",
     }
     for name, data in starts.items():
         c = w.connect(name)
@@ -102,7 +117,7 @@ def test_half_frames(w):
     a.send_raw(exists(52)[5:], "the other half", waiting=[(52, Op.EXISTS)])
     a.answers(1)
     for index in range(len(whole)):
-        a.sock.send(whole[index:index + 1])
+        a.sock.send(whole[index : index + 1])
     a.send_raw(b"", "a frame byte by byte", waiting=[(50, Op.EXISTS)])
     a.answers(1)
     b = w.connect("b")
@@ -117,15 +132,19 @@ def test_half_frames(w):
 def test_requests_behind_the_connect(w):
     """Requests sent together with the connect request, without waiting for its answer."""
     a = w.socket("a")
-    a.send_raw(f.frame(f.connect_request()) + exists(1) + exists(2, "/none"), "connect and two reads",
-               waiting=[(1, Op.EXISTS), (2, Op.EXISTS)])
+    a.send_raw(
+        f.frame(f.connect_request()) + exists(1) + exists(2, "/none"), "connect and two reads", waiting=[(1, Op.EXISTS), (2, Op.EXISTS)]
+    )
     a.read_connect()
     a.answers(2)
     b = w.socket("b")
-    b.send_raw(f.frame(f.connect_request()) +
-               f.frame(f.request(1, Op.CREATE, f.create_body(w.root, b"", f.OPEN, 1))) +
-               f.frame(f.request(2, Op.GET_DATA, f.path_watch(w.root, False))), "connect, create, get",
-               waiting=[(1, Op.CREATE), (2, Op.GET_DATA)])
+    b.send_raw(
+        f.frame(f.connect_request())
+        + f.frame(f.request(1, Op.CREATE, f.create_body(w.root, b"", f.OPEN, 1)))
+        + f.frame(f.request(2, Op.GET_DATA, f.path_watch(w.root, False))),
+        "connect, create, get",
+        waiting=[(1, Op.CREATE), (2, Op.GET_DATA)],
+    )
     b.read_connect()
     b.answers(2)
     c = w.connect("c", like=b)
@@ -150,8 +169,9 @@ def test_pipelined(w):
         a.create(w.path("s-"), flags=2)
         a.children2(w.root)
         a.sync("/")
-        a.multi((Op.CREATE, f.create_body(w.path("m"), b"", f.OPEN, 0), "create m"),
-                (Op.DELETE, f.path_version(w.path("m"), -1), "delete m"))
+        a.multi(
+            (Op.CREATE, f.create_body(w.path("m"), b"", f.OPEN, 0), "create m"), (Op.DELETE, f.path_version(w.path("m"), -1), "delete m")
+        )
         a.exists(w.path("m"))
         a.who_am_i()
         a.get_acl(w.root)
@@ -189,8 +209,11 @@ def test_behind_close_session(w):
     b = w.connect("b")
     b.create(w.path("e"), flags=1)
     b.session_over = True
-    b.send_raw(f.frame(f.request(5, Op.CLOSE_SESSION)) + exists(6) + exists(7), "closeSession and two reads",
-               waiting=[(5, Op.CLOSE_SESSION), (6, Op.EXISTS), (7, Op.EXISTS)])
+    b.send_raw(
+        f.frame(f.request(5, Op.CLOSE_SESSION)) + exists(6) + exists(7),
+        "closeSession and two reads",
+        waiting=[(5, Op.CLOSE_SESSION), (6, Op.EXISTS), (7, Op.EXISTS)],
+    )
     b.expect_closed(leave_out="SESSIONEXPIRED")
     a.exists(w.path("e"))
 
@@ -201,11 +224,13 @@ def test_writes_behind_close_session(w):
     a = w.top()
     c = w.connect("c")
     c.session_over = True
-    c.send_raw(f.frame(f.request(1, Op.CREATE, f.create_body(w.path("before"), b"", f.OPEN, 0))) +
-               f.frame(f.request(2, Op.CLOSE_SESSION)) +
-               f.frame(f.request(3, Op.CREATE, f.create_body(w.path("after"), b"", f.OPEN, 0))),
-               "create, closeSession, create",
-               waiting=[(1, Op.CREATE), (2, Op.CLOSE_SESSION), (3, Op.CREATE)])
+    c.send_raw(
+        f.frame(f.request(1, Op.CREATE, f.create_body(w.path("before"), b"", f.OPEN, 0)))
+        + f.frame(f.request(2, Op.CLOSE_SESSION))
+        + f.frame(f.request(3, Op.CREATE, f.create_body(w.path("after"), b"", f.OPEN, 0))),
+        "create, closeSession, create",
+        waiting=[(1, Op.CREATE), (2, Op.CLOSE_SESSION), (3, Op.CREATE)],
+    )
     c.expect_closed(leave_out="SESSIONEXPIRED")
     a.children(w.root)
     a.exists(w.path("after"))

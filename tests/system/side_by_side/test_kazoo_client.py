@@ -16,9 +16,19 @@ with suppress(ImportError):  # the marker reports it
 
 pytestmark = pytest.mark.kazoo
 
-KINDS = {"czxid": "zxid", "mzxid": "zxid", "pzxid": "zxid", "ctime": "time", "mtime": "time", "aversion": "plain",
-         "version": "plain", "cversion": "plain", "ephemeralOwner": "session", "dataLength": "plain",
-         "numChildren": "plain"}
+KINDS = {
+    "czxid": "zxid",
+    "mzxid": "zxid",
+    "pzxid": "zxid",
+    "ctime": "time",
+    "mtime": "time",
+    "aversion": "plain",
+    "version": "plain",
+    "cversion": "plain",
+    "ephemeralOwner": "session",
+    "dataLength": "plain",
+    "numChildren": "plain",
+}
 
 
 class Kazoo:
@@ -54,8 +64,7 @@ class Kazoo:
         return value if isinstance(value, (str, int, float, bool, type(None))) else type(value).__name__
 
     def __call__(self, method, *arguments, **options):
-        shown = ", ".join([repr(a) for a in arguments if not callable(a)] +
-                          [f"{k}={v!r}" for k, v in options.items() if not callable(v)])
+        shown = ", ".join([repr(a) for a in arguments if not callable(a)] + [f"{k}={v!r}" for k, v in options.items() if not callable(v)])
         try:
             result = getattr(self.client, method)(*arguments, **options)
             frame = {"kind": "kazoo", "result": self.plain(result)}
@@ -71,8 +80,9 @@ class Kazoo:
         for method, *arguments in operations:
             getattr(transaction, method)(*arguments)
         results = transaction.commit()
-        self.w.record(self.who, f"transaction {[o[0] for o in operations]}",
-                      [{"kind": "kazoo", "results": [self.plain(r) for r in results]}])
+        self.w.record(
+            self.who, f"transaction {[o[0] for o in operations]}", [{"kind": "kazoo", "results": [self.plain(r) for r in results]}]
+        )
 
 
 class Heard:
@@ -215,6 +225,7 @@ def test_locks(w):
     def take():
         rival.acquire(timeout=10)
         taken.set()
+
     thread = threading.Thread(target=take)
     thread.start()
     w.poll("the rival queues", lambda: len(k.client.get_children(w.path("lock"))) == 2)

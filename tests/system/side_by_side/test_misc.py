@@ -21,8 +21,7 @@ def test_check_alone(w):
     a = w.top()
     a.create(w.path("x"))
     # Debian's 3.8.0 logs it and never answers.
-    a.send_raw(f.frame(f.request(70, Op.CHECK, f.path_version(w.path("x"), 0))), "a check that would succeed",
-               waiting=[(70, Op.CHECK)])
+    a.send_raw(f.frame(f.request(70, Op.CHECK, f.path_version(w.path("x"), 0))), "a check that would succeed", waiting=[(70, Op.CHECK)])
     a.aftermath(1.0)
     for name, path, version in (("b", w.path("x"), 5), ("c", w.path("none"), 0), ("d", None, 0)):
         w.rebase()
@@ -40,8 +39,9 @@ def test_delete_container(w):
     """deleteContainer is internal to the server. Checks its effect on znodes if a client sends it anyway."""
     a = w.top()
     a.create(w.path("plain"))
-    for number, (path, child) in enumerate((("empty", None), ("full", "full/x"), ("plain", None), ("none", None),
-                                            ("/", None), (None, None))):
+    for number, (path, child) in enumerate(
+        (("empty", None), ("full", "full/x"), ("plain", None), ("none", None), ("/", None), (None, None))
+    ):
         if path in ("empty", "full"):
             a.create_container(w.path(path))
         if child:
@@ -147,18 +147,30 @@ def test_odd_xids(w):
 def test_truncated_requests(w):
     """Every operation with no body, and with half of one."""
     whole = {
-        Op.DELETE: f.path_version(w.root, -1), Op.EXISTS: f.path_watch(w.root, False),
-        Op.GET_DATA: f.path_watch(w.root, False), Op.SET_DATA: f.set_data_body(w.root, b"x", -1),
-        Op.GET_ACL: f.string(w.root), Op.SET_ACL: f.set_acl_body(w.root, f.OPEN, -1),
-        Op.GET_CHILDREN: f.path_watch(w.root, False), Op.GET_CHILDREN2: f.path_watch(w.root, False),
-        Op.SYNC: f.string(w.root), Op.CREATE2: f.create_body(w.path("x"), b"", f.OPEN, 0),
+        Op.DELETE: f.path_version(w.root, -1),
+        Op.EXISTS: f.path_watch(w.root, False),
+        Op.GET_DATA: f.path_watch(w.root, False),
+        Op.SET_DATA: f.set_data_body(w.root, b"x", -1),
+        Op.GET_ACL: f.string(w.root),
+        Op.SET_ACL: f.set_acl_body(w.root, f.OPEN, -1),
+        Op.GET_CHILDREN: f.path_watch(w.root, False),
+        Op.GET_CHILDREN2: f.path_watch(w.root, False),
+        Op.SYNC: f.string(w.root),
+        Op.CREATE2: f.create_body(w.path("x"), b"", f.OPEN, 0),
         Op.CREATE_CONTAINER: f.create_body(w.path("x"), b"", f.OPEN, 4),
         Op.CREATE_TTL: f.create_ttl_body(w.path("x"), b"", f.OPEN, 5, 1000),
-        Op.CHECK_WATCHES: f.path_version(w.root, 3), Op.REMOVE_WATCHES: f.path_version(w.root, 3),
-        Op.SET_WATCHES: f.set_watches_body(0), Op.SET_WATCHES2: f.set_watches_body(0, persistent=()),
-        Op.GET_EPHEMERALS: f.string("/"), Op.GET_ALL_CHILDREN_NUMBER: f.string("/"),
-        Op.ADD_WATCH: f.path_version(w.root, 0), Op.MULTI: f.multi_body([]), Op.MULTI_READ: f.multi_body([]),
-        Op.AUTH: f.auth_body("digest", b"u:p"), Op.SASL: f.buffer(b"x"), Op.RECONFIG: bytes(12) + f.i32(0),
+        Op.CHECK_WATCHES: f.path_version(w.root, 3),
+        Op.REMOVE_WATCHES: f.path_version(w.root, 3),
+        Op.SET_WATCHES: f.set_watches_body(0),
+        Op.SET_WATCHES2: f.set_watches_body(0, persistent=()),
+        Op.GET_EPHEMERALS: f.string("/"),
+        Op.GET_ALL_CHILDREN_NUMBER: f.string("/"),
+        Op.ADD_WATCH: f.path_version(w.root, 0),
+        Op.MULTI: f.multi_body([]),
+        Op.MULTI_READ: f.multi_body([]),
+        Op.AUTH: f.auth_body("digest", b"u:p"),
+        Op.SASL: f.buffer(b"x"),
+        Op.RECONFIG: bytes(12) + f.i32(0),
     }
     w.top("first")
     for op, body in whole.items():

@@ -19,12 +19,23 @@ def test_success(w):
     a = w.top()
     a.create(w.path("x"), b"0")
     a.multi(part_create(w.path("a"), b"1"))
-    a.multi(part_create(w.path("b"), b"1"), part_create(w.path("b/c"), b"2"), part_set(w.path("x"), b"3"),
-            part_check(w.path("x"), 1), part_delete(w.path("a")))
-    a.multi(part_create(w.path("c2"), op=Op.CREATE2), part_create(w.path("k"), flags=4, op=Op.CREATE_CONTAINER),
-            part_create(w.path("k1"), flags=4), part_create(w.path("e"), flags=1), part_create(w.path("s-"), flags=2),
-            part_create(w.path("es-"), flags=3), part_create(w.path("s2-"), flags=2, op=Op.CREATE2),
-            part_create(w.path("nul"), None))
+    a.multi(
+        part_create(w.path("b"), b"1"),
+        part_create(w.path("b/c"), b"2"),
+        part_set(w.path("x"), b"3"),
+        part_check(w.path("x"), 1),
+        part_delete(w.path("a")),
+    )
+    a.multi(
+        part_create(w.path("c2"), op=Op.CREATE2),
+        part_create(w.path("k"), flags=4, op=Op.CREATE_CONTAINER),
+        part_create(w.path("k1"), flags=4),
+        part_create(w.path("e"), flags=1),
+        part_create(w.path("s-"), flags=2),
+        part_create(w.path("es-"), flags=3),
+        part_create(w.path("s2-"), flags=2, op=Op.CREATE2),
+        part_create(w.path("nul"), None),
+    )
     a.children2(w.root)
     a.get(w.path("x"))
     a.get(w.path("b/c"))
@@ -40,11 +51,12 @@ def test_empty(w):
     a.exists(w.root)
     a.multi_read()
     for what, body in (
-            ("nothing, not even an end", f.multi_body([], end=False)),
-            ("no end", f.multi_body([(Op.CREATE, f.create_body(w.path("x"), b"", f.OPEN, 0))], end=False)),
-            ("bytes behind it", f.multi_body([]) + b"trailing"),
-            ("only a done create header", f.multi_header(Op.CREATE, True, 0)),
-            ("a part cut short", f.multi_header(Op.CREATE, False, -1) + f.i32(3))):
+        ("nothing, not even an end", f.multi_body([], end=False)),
+        ("no end", f.multi_body([(Op.CREATE, f.create_body(w.path("x"), b"", f.OPEN, 0))], end=False)),
+        ("bytes behind it", f.multi_body([]) + b"trailing"),
+        ("only a done create header", f.multi_header(Op.CREATE, True, 0)),
+        ("a part cut short", f.multi_header(Op.CREATE, False, -1) + f.i32(3)),
+    ):
         a.call(Op.MULTI, body, f"multi with {what}")
         a.exists(w.root)
         a.exists(w.path("x"))
@@ -56,11 +68,22 @@ def test_failures(w):
     a = w.top()
     a.create(w.path("x"), b"0")
     a.create(w.path("x/y"), b"0")
-    bad = [part_create(w.path("x")), part_create(w.path("none/z")), part_delete(w.path("none")),
-           part_delete(w.path("x")), part_delete(w.path("x/y"), 5), part_set(w.path("none")),
-           part_set(w.path("x"), b"", 9), part_check(w.path("none")), part_check(w.path("x"), 9),
-           part_create(w.path("bad/")), part_delete("/"), part_create(w.path("acl"), b"", []),
-           part_set("", b""), part_check(w.path("x"), -2)]
+    bad = [
+        part_create(w.path("x")),
+        part_create(w.path("none/z")),
+        part_delete(w.path("none")),
+        part_delete(w.path("x")),
+        part_delete(w.path("x/y"), 5),
+        part_set(w.path("none")),
+        part_set(w.path("x"), b"", 9),
+        part_check(w.path("none")),
+        part_check(w.path("x"), 9),
+        part_create(w.path("bad/")),
+        part_delete("/"),
+        part_create(w.path("acl"), b"", []),
+        part_set("", b""),
+        part_check(w.path("x"), -2),
+    ]
     good = [part_create(w.path("g1")), part_set(w.path("x"), b"changed"), part_create(w.path("g-"), flags=2)]
     for part in bad:
         a.multi(part)
@@ -83,8 +106,14 @@ def test_failures_of_form(w):
     a = w.top()
     a.create(w.path("x"), b"0")
     good = part_create(w.path("g1"))
-    for part in (part_create(None), part_check(None), part_set(None), part_delete(None),
-                 part_create(w.path("flags"), flags=9), part_create(w.path("acl2"), b"", None)):
+    for part in (
+        part_create(None),
+        part_check(None),
+        part_set(None),
+        part_delete(None),
+        part_create(w.path("flags"), flags=9),
+        part_create(w.path("acl2"), b"", None),
+    ):
         for parts in ((part,), (good, part), (good, part, good)):
             a.multi(*parts)
             w.rebase()
@@ -104,8 +133,7 @@ def test_parts_see_each_other(w):
     a.get(p)
     a.multi(part_create(f"{p}/n"), part_set(f"{p}/n", b"new", 0), part_check(f"{p}/n", 1))
     a.get(f"{p}/n")
-    a.multi(part_create(f"{p}/s-", flags=2), part_create(f"{p}/s-", flags=2), part_delete(f"{p}/n"),
-            part_create(f"{p}/s-", flags=2))
+    a.multi(part_create(f"{p}/s-", flags=2), part_create(f"{p}/s-", flags=2), part_delete(f"{p}/n"), part_create(f"{p}/s-", flags=2))
     a.children2(p)
     a.multi(part_create(p))
     a.multi(part_create(f"{p}/e", flags=1), part_create(f"{p}/e/child"))
@@ -125,8 +153,12 @@ def test_ephemerals(w):
     """Ephemeral nodes made and deleted in multis belong to the session."""
     a = w.top()
     b = w.connect("b")
-    b.multi(part_create(w.path("e1"), flags=1), part_create(w.path("e2"), flags=1), part_create(w.path("e-"), flags=3),
-            part_delete(w.path("e1")))
+    b.multi(
+        part_create(w.path("e1"), flags=1),
+        part_create(w.path("e2"), flags=1),
+        part_create(w.path("e-"), flags=3),
+        part_delete(w.path("e1")),
+    )
     b.ephemerals("/")
     a.exists(w.path("e2"))
     b.multi(part_create(w.path("e3"), flags=1), part_check(w.path("none")))
@@ -146,8 +178,13 @@ def test_watches(w):
     b.exists(w.path("n"), True)
     b.children(w.root, True)
     b.get(w.path("d"), True)
-    a.multi(part_set(w.path("x"), b"1"), part_create(w.path("n")), part_set(w.path("x"), b"2"),
-            part_delete(w.path("d")), part_delete(w.path("n")))
+    a.multi(
+        part_set(w.path("x"), b"1"),
+        part_create(w.path("n")),
+        part_set(w.path("x"), b"2"),
+        part_delete(w.path("d")),
+        part_delete(w.path("n")),
+    )
     b.drain()
     b.get(w.path("x"), True)
     b.exists(w.path("n"), True)
@@ -178,13 +215,20 @@ def test_acl(w):
 def test_bad_parts(w):
     """Parts that a multi cannot hold."""
     kinds = {
-        "exists": (Op.EXISTS, f.path_watch("/", False)), "sync": (Op.SYNC, f.string("/")),
-        "setACL": (Op.SET_ACL, f.set_acl_body("/", f.OPEN, -1)), "ping": (Op.PING, b""),
-        "multi": (Op.MULTI, f.multi_body([])), "unknown": (77, b""), "notification": (0, b""),
-        "closeSession": (Op.CLOSE_SESSION, b""), "getData": (Op.GET_DATA, f.path_watch("/", False)),
+        "exists": (Op.EXISTS, f.path_watch("/", False)),
+        "sync": (Op.SYNC, f.string("/")),
+        "setACL": (Op.SET_ACL, f.set_acl_body("/", f.OPEN, -1)),
+        "ping": (Op.PING, b""),
+        "multi": (Op.MULTI, f.multi_body([])),
+        "unknown": (77, b""),
+        "notification": (0, b""),
+        "closeSession": (Op.CLOSE_SESSION, b""),
+        "getData": (Op.GET_DATA, f.path_watch("/", False)),
         "getChildren": (Op.GET_CHILDREN, f.path_watch("/", False)),
-        "deleteContainer": (Op.DELETE_CONTAINER, f.string("/none")), "error": (Op.ERROR, f.i32(0)),
-        "reconfig": (Op.RECONFIG, bytes(16)), "addWatch": (Op.ADD_WATCH, f.path_version("/", 0)),
+        "deleteContainer": (Op.DELETE_CONTAINER, f.string("/none")),
+        "error": (Op.ERROR, f.i32(0)),
+        "reconfig": (Op.RECONFIG, bytes(16)),
+        "addWatch": (Op.ADD_WATCH, f.path_version("/", 0)),
         "createSession": (Op.CREATE_SESSION, f.i32(1)),
     }
     w.top("first")
@@ -215,16 +259,27 @@ def test_multi_read(w):
     a.create(w.path("closed"), b"", [(0, "world", "anyone")])
     a.multi_read(part_get(w.path("x")))
     a.multi_read(part_get(w.path("x")), part_children(w.path("x")), part_get(w.path("x/y")), part_children(w.root))
-    a.multi_read(part_get(w.path("none")), part_get(w.path("x")), part_children(w.path("none")),
-                 part_get(w.path("closed")), part_children(w.path("closed")), part_children("/zookeeper"))
+    a.multi_read(
+        part_get(w.path("none")),
+        part_get(w.path("x")),
+        part_children(w.path("none")),
+        part_get(w.path("closed")),
+        part_children(w.path("closed")),
+        part_children("/zookeeper"),
+    )
     a.multi_read(part_get(w.path("none")))
     a.multi_read(part_get("relative"), part_get(w.path("x")))
     a.multi_read(part_get(None), part_get(w.path("x")))
     a.exists("/alive")
-    kinds = {"exists": (Op.EXISTS, f.path_watch("/", False)), "create": (Op.CREATE, f.create_body("/x", b"", f.OPEN, 0)),
-             "check": (Op.CHECK, f.path_version("/", 0)), "unknown": (77, b""), "delete": part_delete(w.path("x"))[:2],
-             "getChildren2": (Op.GET_CHILDREN2, f.path_watch("/", False)),
-             "set": part_set(w.path("x"))[:2]}
+    kinds = {
+        "exists": (Op.EXISTS, f.path_watch("/", False)),
+        "create": (Op.CREATE, f.create_body("/x", b"", f.OPEN, 0)),
+        "check": (Op.CHECK, f.path_version("/", 0)),
+        "unknown": (77, b""),
+        "delete": part_delete(w.path("x"))[:2],
+        "getChildren2": (Op.GET_CHILDREN2, f.path_watch("/", False)),
+        "set": part_set(w.path("x"))[:2],
+    }
     for name, (op, body) in kinds.items():
         c = w.connect(name)
         c.multi_read(part_of(op, body, name))
@@ -233,8 +288,10 @@ def test_multi_read(w):
         d.multi_read(part_get(w.path("x")), part_of(op, body, name))
         d.exists("/alive")
     b = w.connect("b")
-    b.multi_read(part_of(Op.GET_DATA, f.path_watch(w.path("x"), True), "get x with a watch"),
-                 part_of(Op.GET_CHILDREN, f.path_watch(w.path("x"), True), "children of x with a watch"))
+    b.multi_read(
+        part_of(Op.GET_DATA, f.path_watch(w.path("x"), True), "get x with a watch"),
+        part_of(Op.GET_CHILDREN, f.path_watch(w.path("x"), True), "children of x with a watch"),
+    )
     a.set(w.path("x"), b"2")
     a.create(w.path("x/z"))
     b.drain("watches left by multiRead")
@@ -245,8 +302,9 @@ def test_large(w):
     a = w.top()
     a.multi(*(part_create(w.path(f"n{n:03}"), b"x" * 10) for n in range(300)), what="multi of 300 creates")
     a.children2(w.root)
-    a.multi(*(part_set(w.path(f"n{n:03}"), b"y") for n in range(300)), part_check(w.path("none")),
-            what="multi of 300 sets and a failing check")
+    a.multi(
+        *(part_set(w.path(f"n{n:03}"), b"y") for n in range(300)), part_check(w.path("none")), what="multi of 300 sets and a failing check"
+    )
     a.multi(*(part_delete(w.path(f"n{n:03}")) for n in range(300)), what="multi of 300 deletes")
     a.exists(w.root)
     a.create(w.path("s-"), flags=2)

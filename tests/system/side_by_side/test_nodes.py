@@ -53,8 +53,23 @@ def test_delete(w):
     a.delete(w.path("p/c"))
     a.exists(w.path("p"))
     a.delete(w.path("p"))
-    for path in ("/", "", None, "//", "relative", f"{w.root}/", f"{w.root}//x", w.path("\0"), w.path("."),
-                 "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/none", "/none/x", w.path("a/b")):
+    for path in (
+        "/",
+        "",
+        None,
+        "//",
+        "relative",
+        f"{w.root}/",
+        f"{w.root}//x",
+        w.path("\0"),
+        w.path("."),
+        "/zookeeper",
+        "/zookeeper/quota",
+        "/zookeeper/config",
+        "/zookeeper/none",
+        "/none/x",
+        w.path("a/b"),
+    ):
         a.delete(path)
     a.exists(w.root)
     a.call(Op.DELETE, f.string(w.path("x")), "delete without a version")
@@ -79,8 +94,19 @@ def test_delete_touches_parent(w):
 def test_exists_and_get(w):
     a = w.top()
     a.create(w.path("x"), b"data")
-    for path in (w.path("x"), w.path("none"), w.path("none/deeper"), w.root, "", None, "relative", f"{w.root}/",
-                 w.path("\0"), w.path("x") + "\0", "//"):
+    for path in (
+        w.path("x"),
+        w.path("none"),
+        w.path("none/deeper"),
+        w.root,
+        "",
+        None,
+        "relative",
+        f"{w.root}/",
+        w.path("\0"),
+        w.path("x") + "\0",
+        "//",
+    ):
         a.exists(path)
         a.get(path)
         a.get_acl(path)

@@ -31,6 +31,7 @@ def fill(w, a, quota):
 
     def look():
         a.get(stats)
+
     look()
     a.create(w.path("a"), b"12345")
     look()
@@ -52,8 +53,7 @@ def fill(w, a, quota):
     look()
     a.set(w.root, b"root of the quota")
     look()
-    a.multi(part_create(w.path("m1"), b"mm"), part_create(w.path("m2"), b"mmm"), part_set(w.path("m1"), b"mmmm"),
-            part_delete(w.path("m2")))
+    a.multi(part_create(w.path("m1"), b"mm"), part_create(w.path("m2"), b"mmm"), part_set(w.path("m1"), b"mmmm"), part_delete(w.path("m2")))
     look()
     a.multi(part_create(w.path("m3"), b"m"), part_check(w.path("none")))
     look()
@@ -78,8 +78,18 @@ def test_stats_are_kept(w):
 
 def test_stats_from_the_start(w):
     """The limits znode is created first, then a stats znode with arbitrary content."""
-    for number, text in enumerate((b"", b"count=0,bytes=0", b"count=100,bytes=100", b"garbage", b"count=x,bytes=1",
-                                   b"count=1", None, b"count=0,bytes=0=;byteHardLimit=-1;countHardLimit=-1")):
+    for number, text in enumerate(
+        (
+            b"",
+            b"count=0,bytes=0",
+            b"count=100,bytes=100",
+            b"garbage",
+            b"count=x,bytes=1",
+            b"count=1",
+            None,
+            b"count=0,bytes=0=;byteHardLimit=-1;countHardLimit=-1",
+        )
+    ):
         a = w.connect(f"a{number}")
         if number == 0:
             a.create(w.root)
@@ -202,8 +212,15 @@ def test_both_hard(w):
     a.get(f"{quota}/zookeeper_stats")
     a.set(f"{quota}/zookeeper_limits", limits(1, 1, 30, 100))
     a.create(w.path("e"), b"12345")
-    for text in (b"", b"garbage", None, b"count=1,bytes=1=;byteHardLimit=x;countHardLimit=1",
-                 b"count=1", b"count=2,bytes=-1=;countHardLimit=2", b"byteHardLimit=1"):
+    for text in (
+        b"",
+        b"garbage",
+        None,
+        b"count=1,bytes=1=;byteHardLimit=x;countHardLimit=1",
+        b"count=1",
+        b"count=2,bytes=-1=;countHardLimit=2",
+        b"byteHardLimit=1",
+    ):
         a.set(f"{quota}/zookeeper_limits", text)
         a.get(f"{quota}/zookeeper_limits")
         a.create(w.path("f"), b"12345")

@@ -275,4 +275,5 @@ def test_too_many_connections(w):
             pass
         probe.close()
         return session != 0
+
     w.poll("a place is given again", admitted)

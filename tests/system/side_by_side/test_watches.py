@@ -217,8 +217,12 @@ def test_containers_and_types(w):
     """Every way to create fires the same events."""
     a = w.top()
     b = w.connect("b")
-    for name, flags, op in (("plain", 0, Op.CREATE2), ("container", 4, Op.CREATE_CONTAINER), ("ephemeral", 1, Op.CREATE),
-                            ("c4", 4, Op.CREATE2)):
+    for name, flags, op in (
+        ("plain", 0, Op.CREATE2),
+        ("container", 4, Op.CREATE_CONTAINER),
+        ("ephemeral", 1, Op.CREATE),
+        ("c4", 4, Op.CREATE2),
+    ):
         b.exists(w.path(name), True)
         b.children2(w.root, True)
         a.create(w.path(name), b"", f.OPEN, flags, op)
@@ -271,7 +275,8 @@ def test_set_watches(w):
     names = dict(
         data=[w.path(n) for n in ("same", "changed", "deleted", "never")],
         exist=[w.path(n) for n in ("created", "exist-same", "none")],
-        child=[w.path(n) for n in ("kids", "kids-deleted", "kids-same")])
+        child=[w.path(n) for n in ("kids", "kids-deleted", "kids-same")],
+    )
     b = w.connect("b")
     b.set_watches(seen, **names)
     a.set(w.path("same"), b"1")
@@ -303,14 +308,14 @@ def test_set_watches_shapes(w):
     a.set_watches(zxid, data=["/", "", "relative", w.path("\0")], child=["/"], exist=["/none/x"])
     b = w.connect("b")
     b.set_watches2(zxid)
-    b.set_watches2(zxid, data=[w.root], child=[w.root], exist=[w.path("n")], persistent=[w.root],
-                   recursive=[w.root])
+    b.set_watches2(zxid, data=[w.root], child=[w.root], exist=[w.path("n")], persistent=[w.root], recursive=[w.root])
     a.set(w.root, b"1")
     a.create(w.path("n"))
     a.create(w.path("n/m"))
     b.drain()
-    for number, body in enumerate((f.i64(zxid) + f.i32(-1) * 3, f.i64(zxid) + f.i32(0) + f.i32(-1) + f.i32(0),
-                                   f.i64(zxid) + f.i32(1) + f.i32(-1) + f.i32(0) * 2)):
+    for number, body in enumerate(
+        (f.i64(zxid) + f.i32(-1) * 3, f.i64(zxid) + f.i32(0) + f.i32(-1) + f.i32(0), f.i64(zxid) + f.i32(1) + f.i32(-1) + f.i32(0) * 2)
+    ):
         c = w.connect(f"null{number}")
         c.call(Op.SET_WATCHES, body, f"setWatches with nulls, {number}", xid=-8)
         c.exists("/alive")
@@ -329,8 +334,7 @@ def test_set_watches2_catches_up(w):
         a.set(w.path(name), b"1")
         a.create(w.path(f"{name}/c"))
     b = w.connect("b")
-    b.set_watches2(seen, data=[w.path("x")], child=[w.path("x")], persistent=[w.path("p"), w.path("none")],
-                   recursive=[w.path("r")])
+    b.set_watches2(seen, data=[w.path("x")], child=[w.path("x")], persistent=[w.path("p"), w.path("none")], recursive=[w.path("r")])
     for name in ("p", "r", "x"):
         a.set(w.path(name), b"2")
         a.set(w.path(f"{name}/c"), b"2")

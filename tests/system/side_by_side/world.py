@@ -23,9 +23,9 @@ from tests.system.lib.frames import CLOSED, SILENT, Op
 from tests.system.lib.servers import four_letters
 from tests.system.lib.wait import wait_for
 
-ANSWER_SECONDS = 20.0        # how long an answer may take before it counts as "silent"
+ANSWER_SECONDS = 20.0  # how long an answer may take before it counts as "silent"
 ANSWER_SECONDS_BROKEN = 0.5  # the same for a connection that has timed out before
-CLOSE_SECONDS = 6.0          # less than the 10 s after which a connection without a session times out
+CLOSE_SECONDS = 6.0  # less than the 10 s after which a connection without a session times out
 BARRIER_XID = 0x70000000
 
 OP_NAMES = {value: name.lower() for name, value in vars(Op).items() if isinstance(value, int)}
@@ -202,8 +202,7 @@ class Connection:
         recorded = {"kind": "connect", "len": len(payload)}
         for name, kind, value in fields:
             if kind == "password":
-                value = ("null" if value is None else "zero" if value == bytes(16) else
-                         "16 bytes" if len(value) == 16 else repr(value))
+                value = "null" if value is None else "zero" if value == bytes(16) else "16 bytes" if len(value) == 16 else repr(value)
                 recorded[name] = value
             else:
                 recorded[name] = self.world.plain(kind, value)
@@ -223,8 +222,12 @@ class Connection:
         if len(payload) < 16:
             return {"kind": "undecodable", "bytes": repr(payload)}, None
         (xid, zxid, err), reader = f.decode_header(payload)
-        header = {"xid": "barrier" if xid >= BARRIER_XID else xid, "zxid": self.world.zxid(zxid),
-                  "err": f.ERRORS.get(err, err), "len": len(payload)}
+        header = {
+            "xid": "barrier" if xid >= BARRIER_XID else xid,
+            "zxid": self.world.zxid(zxid),
+            "err": f.ERRORS.get(err, err),
+            "len": len(payload),
+        }
         if xid == -1:
             try:
                 return {"kind": "event", **header, **self.world.fields(f.decode_event(reader))}, None
@@ -234,8 +237,7 @@ class Connection:
         if position is None:
             return {"kind": "answer to nothing", **header, "bytes": repr(payload[16:])}, xid
         _, op = self.waiting.pop(position)
-        return {"kind": "answer", "op": OP_NAMES.get(op, op), **header,
-                **self.world.fields(f.decode_body(op, reader))}, xid
+        return {"kind": "answer", "op": OP_NAMES.get(op, op), **header, **self.world.fields(f.decode_body(op, reader))}, xid
 
     def _collect(self, answers, seconds=None):
         """Reads frames until `answers` responses have arrived or the connection closes."""
@@ -411,8 +413,9 @@ class Connection:
     # --- the operations ---
 
     def create(self, path, data=b"", acl=f.OPEN, flags=0, op=Op.CREATE):
-        return self.call(op, f.create_body(path, data, acl, flags),
-                         f"{OP_NAMES[op]} {shown(path)} {shown(data)} {shown_acl(acl)}flags={flags}")
+        return self.call(
+            op, f.create_body(path, data, acl, flags), f"{OP_NAMES[op]} {shown(path)} {shown(data)} {shown_acl(acl)}flags={flags}"
+        )
 
     def create2(self, path, data=b"", acl=f.OPEN, flags=0):
         return self.create(path, data, acl, flags, Op.CREATE2)
@@ -421,8 +424,7 @@ class Connection:
         return self.create(path, data, acl, flags, Op.CREATE_CONTAINER)
 
     def create_ttl(self, path, ttl, data=b"", acl=f.OPEN, flags=5):
-        return self.call(Op.CREATE_TTL, f.create_ttl_body(path, data, acl, flags, ttl),
-                         f"create_ttl {shown(path)} ttl={ttl} flags={flags}")
+        return self.call(Op.CREATE_TTL, f.create_ttl_body(path, data, acl, flags, ttl), f"create_ttl {shown(path)} ttl={ttl} flags={flags}")
 
     def delete(self, path, version=-1):
         return self.call(Op.DELETE, f.path_version(path, version), f"delete {shown(path)} v={version}")
@@ -434,23 +436,19 @@ class Connection:
         return self.call(Op.GET_DATA, f.path_watch(path, watch), f"get {shown(path)}{' watch' * bool(watch)}")
 
     def set(self, path, data=b"", version=-1):
-        return self.call(Op.SET_DATA, f.set_data_body(path, data, version),
-                         f"set {shown(path)} {shown(data)} v={version}")
+        return self.call(Op.SET_DATA, f.set_data_body(path, data, version), f"set {shown(path)} {shown(data)} v={version}")
 
     def get_acl(self, path):
         return self.call(Op.GET_ACL, f.string(path), f"get_acl {shown(path)}")
 
     def set_acl(self, path, acl, version=-1):
-        return self.call(Op.SET_ACL, f.set_acl_body(path, acl, version),
-                         f"set_acl {shown(path)} {shown_acl(acl) or 'open '}v={version}")
+        return self.call(Op.SET_ACL, f.set_acl_body(path, acl, version), f"set_acl {shown(path)} {shown_acl(acl) or 'open '}v={version}")
 
     def children(self, path, watch=False):
-        return self.call(Op.GET_CHILDREN, f.path_watch(path, watch),
-                         f"children {shown(path)}{' watch' * bool(watch)}")
+        return self.call(Op.GET_CHILDREN, f.path_watch(path, watch), f"children {shown(path)}{' watch' * bool(watch)}")
 
     def children2(self, path, watch=False):
-        return self.call(Op.GET_CHILDREN2, f.path_watch(path, watch),
-                         f"children2 {shown(path)}{' watch' * bool(watch)}")
+        return self.call(Op.GET_CHILDREN2, f.path_watch(path, watch), f"children2 {shown(path)}{' watch' * bool(watch)}")
 
     def sync(self, path="/"):
         return self.call(Op.SYNC, f.string(path), f"sync {shown(path)}")
@@ -470,18 +468,24 @@ class Connection:
         return self.multi(*parts, what=what, op=Op.MULTI_READ)
 
     def auth(self, scheme, credentials, kind=0):
-        return self.call(Op.AUTH, f.auth_body(scheme, credentials, kind),
-                         f"auth {shown(scheme)} {shown(credentials)}", xid=-4)
+        return self.call(Op.AUTH, f.auth_body(scheme, credentials, kind), f"auth {shown(scheme)} {shown(credentials)}", xid=-4)
 
     def set_watches(self, zxid, data=(), exist=(), child=()):
-        return self.call(Op.SET_WATCHES, f.set_watches_body(zxid, data, exist, child),
-                         f"set_watches {self.world.zxid(zxid)} data={list(data)} exist={list(exist)} "
-                         f"child={list(child)}", xid=-8)
+        return self.call(
+            Op.SET_WATCHES,
+            f.set_watches_body(zxid, data, exist, child),
+            f"set_watches {self.world.zxid(zxid)} data={list(data)} exist={list(exist)} child={list(child)}",
+            xid=-8,
+        )
 
     def set_watches2(self, zxid, data=(), exist=(), child=(), persistent=(), recursive=()):
-        return self.call(Op.SET_WATCHES2, f.set_watches_body(zxid, data, exist, child, persistent, recursive),
-                         f"set_watches2 {self.world.zxid(zxid)} data={list(data)} exist={list(exist)} "
-                         f"child={list(child)} persistent={list(persistent)} recursive={list(recursive)}", xid=-8)
+        return self.call(
+            Op.SET_WATCHES2,
+            f.set_watches_body(zxid, data, exist, child, persistent, recursive),
+            f"set_watches2 {self.world.zxid(zxid)} data={list(data)} exist={list(exist)} "
+            f"child={list(child)} persistent={list(persistent)} recursive={list(recursive)}",
+            xid=-8,
+        )
 
     def add_watch(self, path, mode):
         return self.call(Op.ADD_WATCH, f.path_version(path, mode), f"add_watch {shown(path)} mode={mode}")
@@ -505,8 +509,11 @@ class Connection:
         return self.call(Op.SASL, f.buffer(token), f"sasl {shown(token)}")
 
     def reconfig(self, joining=None, leaving=None, members=None, version=-1):
-        return self.call(Op.RECONFIG, f.string(joining) + f.string(leaving) + f.string(members) + f.i64(version),
-                         f"reconfig join={joining} leave={leaving} members={members}")
+        return self.call(
+            Op.RECONFIG,
+            f.string(joining) + f.string(leaving) + f.string(members) + f.i64(version),
+            f"reconfig join={joining} leave={leaving} members={members}",
+        )
 
     def delete_container(self, path):
         return self.call(Op.DELETE_CONTAINER, f.string(path), f"delete_container {shown(path)}")
@@ -526,6 +533,7 @@ class Connection:
 
 
 # --- the parts of a multi: (op, body, text) ---
+
 
 def part_create(path, data=b"", acl=f.OPEN, flags=0, op=Op.CREATE):
     return op, f.create_body(path, data, acl, flags), f"{OP_NAMES[op]} {name_of(path)} flags={flags}"

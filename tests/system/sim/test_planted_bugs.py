@@ -20,42 +20,92 @@ FORWARDING, KEPT = "replica/member/forwarding.rs", "replica/member/kept.rs"
 # The test that must fail, a part of its complaint, and the edits: a file in src/core, the right code, and the wrong code.
 # The sabotages in plan.rs cover the other rules for kept connections: a doubled resend, and a silent catch-up.
 BUGS = {
-    "a response overtakes the events of a burst": ("seeds", "client", [
-        ("shard/commits/mod.rs", "self.send_pending(fan_out, Watcher(reply.connection.slot));", "")]),
-    "a watcher is served before its postponed events": ("seeds", "client", [
-        ("shard/commits/postponed.rs", "self.affects_watches(id, watches)", "false")]),
-    "shared events overtake earlier responses": ("seeds", "client", [
-        ("shard/connection/output.rs", "if !self.tail.is_empty() {", "if false {")]),
-    "a follower without a leader keeps its clients while their sessions expire": ("seeds", "leaves its client connected", [
-        ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
-        ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
-        ("replica/member/state.rs", "self.election.can_reach_quorum()", "true"),
-        ("replica/member/state.rs", "self.role.has_leader_in_sight()", "true"),
-        ("session/holds.rs", "(self.since + span).max(self.at_least_until)", "Instant(0)")]),
-    "a member without a lease keeps its clients": ("seeds", "leaves its client connected", [
-        ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
-        ("replica/member/state.rs", ".chain(self.lease.timer())", "")]),
-    "a leader whose disk hangs never leaves": ("seeds", "is HungDisk, and still has its followers", [
-        ("replica/member/leading/state/ending.rs", "= cx.hanging_disk.is_hanging();", "= false;")]),
-    "the leader takes a write from the session's former member": ("a_late_write_from_the_former_member", "request", [
-        ("session/mod.rs", "*session.owner.get_or_insert(owner) == owner", "true")]),
-    "a learner forwards the writes of a former connection": ("a_late_write_of_the_former_connection", "request", [
-        (FORWARDING, "self.has_moved(common, &write)", "false")]),
-    "a learner resumes a session without a sync": ("a_resumed_session_waits", "request", [
-        (FORWARDING, "self.waiting.push_resume(session, connection, timeout_ms);\n        request_sync(zab, session);",
-         "self.waiting.forget(session); clients::reply_resumed(common, connection, session, timeout_ms);")]),
-    "the leader resumes a session without a sync": ("a_deposed_leader_does_not_resume", "request", [
-        (LEADING, "self.on_sync(common);", "")]),
-    "a sync does not wait for a quorum": ("a_deposed_leader_does_not_resume", "request", [
-        ("zab/leader/broadcast.rs", "let number = self.pings.sent + 1;", "let number = self.pings.confirmed;")]),
-    "the leader logs no move": ("a_kept_write_does_not_follow", "request", [
-        (LEADING, "may_be_elsewhere(previous)", "false")]),
-    "a member does not send its kept writes again": ("a_kept_write_commits_once", "is not answered", [
-        (KEPT, "self.forwarded.into_writes()", "self.forwarded.into_writes().take(0)")]),
-    "a member keeps its connections within an epoch": ("a_member_that_joins_the_same_leader", "the same request", [
-        (KEPT, "epoch > self.epoch", "true")]),
-    "a member keeps its connections after a truncation": ("a_member_whose_log_is_truncated", "kept", [
-        (FOLLOWING, '"the leader replaces the tree"', "return")]),
+    "a response overtakes the events of a burst": (
+        "seeds",
+        "client",
+        [("shard/commits/mod.rs", "self.send_pending(fan_out, Watcher(reply.connection.slot));", "")],
+    ),
+    "a watcher is served before its postponed events": (
+        "seeds",
+        "client",
+        [("shard/commits/postponed.rs", "self.affects_watches(id, watches)", "false")],
+    ),
+    "shared events overtake earlier responses": (
+        "seeds",
+        "client",
+        [("shard/connection/output.rs", "if !self.tail.is_empty() {", "if false {")],
+    ),
+    "a follower without a leader keeps its clients while their sessions expire": (
+        "seeds",
+        "leaves its client connected",
+        [
+            ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
+            ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
+            ("replica/member/state.rs", "self.election.can_reach_quorum()", "true"),
+            ("replica/member/state.rs", "self.role.has_leader_in_sight()", "true"),
+            ("session/holds.rs", "(self.since + span).max(self.at_least_until)", "Instant(0)"),
+        ],
+    ),
+    "a member without a lease keeps its clients": (
+        "seeds",
+        "leaves its client connected",
+        [
+            ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
+            ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
+        ],
+    ),
+    "a leader whose disk hangs never leaves": (
+        "seeds",
+        "is HungDisk, and still has its followers",
+        [("replica/member/leading/state/ending.rs", "= cx.hanging_disk.is_hanging();", "= false;")],
+    ),
+    "the leader takes a write from the session's former member": (
+        "a_late_write_from_the_former_member",
+        "request",
+        [("session/mod.rs", "*session.owner.get_or_insert(owner) == owner", "true")],
+    ),
+    "a learner forwards the writes of a former connection": (
+        "a_late_write_of_the_former_connection",
+        "request",
+        [(FORWARDING, "self.has_moved(common, &write)", "false")],
+    ),
+    "a learner resumes a session without a sync": (
+        "a_resumed_session_waits",
+        "request",
+        [
+            (
+                FORWARDING,
+                "self.waiting.push_resume(session, connection, timeout_ms);\n        request_sync(zab, session);",
+                "self.waiting.forget(session); clients::reply_resumed(common, connection, session, timeout_ms);",
+            )
+        ],
+    ),
+    "the leader resumes a session without a sync": (
+        "a_deposed_leader_does_not_resume",
+        "request",
+        [(LEADING, "self.on_sync(common);", "")],
+    ),
+    "a sync does not wait for a quorum": (
+        "a_deposed_leader_does_not_resume",
+        "request",
+        [("zab/leader/broadcast.rs", "let number = self.pings.sent + 1;", "let number = self.pings.confirmed;")],
+    ),
+    "the leader logs no move": ("a_kept_write_does_not_follow", "request", [(LEADING, "may_be_elsewhere(previous)", "false")]),
+    "a member does not send its kept writes again": (
+        "a_kept_write_commits_once",
+        "is not answered",
+        [(KEPT, "self.forwarded.into_writes()", "self.forwarded.into_writes().take(0)")],
+    ),
+    "a member keeps its connections within an epoch": (
+        "a_member_that_joins_the_same_leader",
+        "the same request",
+        [(KEPT, "epoch > self.epoch", "true")],
+    ),
+    "a member keeps its connections after a truncation": (
+        "a_member_whose_log_is_truncated",
+        "kept",
+        [(FOLLOWING, '"the leader replaces the tree"', "return")],
+    ),
 }
 
 
@@ -74,8 +124,15 @@ def sources():
 def find(sources, test, complaint):
     """Returns the first violation with this complaint. The same tests pass without a bug, in `cargo test --release`."""
     variables, output = {"ZOO_SIM_FROM": "0", "ZOO_SIM_SEEDS": str(SEEDS)}, ""
-    with subprocess.Popen(["cargo", "test", "--test", "sim", "--", "--nocapture", test], cwd=sources, env=os.environ | variables,
-                          text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0) as cargo:
+    with subprocess.Popen(
+        ["cargo", "test", "--test", "sim", "--", "--nocapture", test],
+        cwd=sources,
+        env=os.environ | variables,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        process_group=0,
+    ) as cargo:
         try:
             for line in cargo.stdout:
                 # A seed's violation has its own line, and a scenario's is the left side of an assertion.

@@ -21,8 +21,8 @@ WIPED_SECONDS = 3 * CONFIG["initLimit"] * CONFIG["tickTime"] / 1000
 class Faults:
     def __init__(self, stage, bulk):
         self.stage, self.ensemble, self.bulk = stage, stage.ensemble, bulk
-        self.struck = Counter()     # by kind, once the effect was seen
-        self.spans = []             # (fault, start, end)
+        self.struck = Counter()  # by kind, once the effect was seen
+        self.spans = []  # (fault, start, end)
 
     def run(self, faults):
         """Runs one round, and waits until all members serve again."""
@@ -49,8 +49,10 @@ class Faults:
     def _make_leader(self, identity):
         member = self.ensemble[identity]
         # The command fails while the members still recover from an earlier fault.
-        self.stage.wait(f"{member.name} takes the leadership",
-                        lambda: member.mode() == "leader" or zoo_server("transfer", "--to", member.address).returncode == 0)
+        self.stage.wait(
+            f"{member.name} takes the leadership",
+            lambda: member.mode() == "leader" or zoo_server("transfer", "--to", member.address).returncode == 0,
+        )
 
     def _wait_replaced(self, victim):
         """L4: the others serve without the victim."""
@@ -146,6 +148,7 @@ class Faults:
             # The server frees space by purging.
             fill(disk)
             return "disk_full" in self._health(victim)
+
         self.ensemble.note(f"fill the disk of server {victim}")
         with self.bulk.surge():
             self.stage.wait(f"server {victim} reports a full disk", is_reported)
@@ -190,6 +193,7 @@ class Faults:
     def archive_away(self, *_):
         def failures():
             return {identity: self.stage.figure(identity, "zk_backup_failures") for identity in self.ensemble.running()}
+
         before = failures()
         with away(self.stage.archive_link):
             self.stage.wait("archiving fails", lambda: any(count > before[each] for each, count in failures().items()))
@@ -201,8 +205,9 @@ class Faults:
         """To the victim, or away from it if it leads."""
         member = self.ensemble[victim]
         if member.mode() == "leader":
-            self.stage.wait(f"{member.name} yields", lambda: zoo_server("transfer", member.address).returncode == 0
-                            or member.mode() == "follower")
+            self.stage.wait(
+                f"{member.name} yields", lambda: zoo_server("transfer", member.address).returncode == 0 or member.mode() == "follower"
+            )
         else:
             self._make_leader(victim)
         yield
@@ -215,8 +220,10 @@ class Faults:
 
     def _change_role(self, victim, role, usual):
         reconfig(self.ensemble, {victim: role})
-        self.stage.wait(f"server {victim} serves as {role}", lambda: self.ensemble[victim].mode() in
-                        (["observer"] if role == "observer" else ["leader", "follower"]))
+        self.stage.wait(
+            f"server {victim} serves as {role}",
+            lambda: self.ensemble[victim].mode() in (["observer"] if role == "observer" else ["leader", "follower"]),
+        )
         yield
         reconfig(self.ensemble, {victim: usual})
 

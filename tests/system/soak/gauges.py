@@ -44,7 +44,7 @@ class Gauges(threading.Thread):
         super().__init__(name="gauges", daemon=True)
         self.stage, self.latencies = stage, latencies
         self.began, self.is_over = time.monotonic(), threading.Event()
-        self.series = defaultdict(lambda: defaultdict(list))    # quantity to name to [(second, value or None)]
+        self.series = defaultdict(lambda: defaultdict(list))  # quantity to name to [(second, value or None)]
         self.files, self.removed = set(), Counter()
 
     def run(self):

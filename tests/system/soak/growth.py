@@ -14,18 +14,20 @@ import statistics
 JUDGED_SECONDS_MIN = 30 * 60
 # An absolute part, and a share of the level.
 TOLERANCES = {
-    "memory": (2.0, 0.02),          # MiB; the allocator keeps freed memory in varying amounts
-    "descriptors": (2.0, 0.0),      # a segment and a snapshot may be open or not
-    "disk": (24.0, 0.0),            # MiB; a segment and a snapshot
-    "archive": (20.0, 0.0),         # MiB; it shrinks in steps, by a snapshot and the log of half a minute
+    "memory": (2.0, 0.02),  # MiB; the allocator keeps freed memory in varying amounts
+    "descriptors": (2.0, 0.0),  # a segment and a snapshot may be open or not
+    "disk": (24.0, 0.0),  # MiB; a segment and a snapshot
+    "archive": (20.0, 0.0),  # MiB; it shrinks in steps, by a snapshot and the log of half a minute
 }
 
 
 def levels(quantity, samples, seconds):
     """The levels of the third and the last quarter. `samples` has (second, value), with None while a member is down."""
+
     def level(start, end):
         lower, _, upper = statistics.quantiles([value for at, value in samples if start <= at < end and value is not None], n=4)
         return upper if quantity == "memory" else lower
+
     return level(seconds / 2, seconds * 3 / 4), level(seconds * 3 / 4, seconds)
 
 

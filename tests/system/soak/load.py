@@ -16,9 +16,23 @@ from tests.system.soak.sessions import JavaSession, KazooSession, start_java
 from tests.system.soak.stage import PATIENCE, SPARED
 
 # Each must be above zero at the end. Otherwise a check had nothing to check.
-EVIDENCE = ("register operations", "reads after sync", "successful CAS", "refused CAS", "writes without a response", "creates",
-            "multis", "fenced locks", "locks that a rival took over", "one-time events", "one-time events after a reconnect",
-            "persistent events", "ephemerals of living sessions", "ephemerals of ended sessions", "bulk writes")
+EVIDENCE = (
+    "register operations",
+    "reads after sync",
+    "successful CAS",
+    "refused CAS",
+    "writes without a response",
+    "creates",
+    "multis",
+    "fenced locks",
+    "locks that a rival took over",
+    "one-time events",
+    "one-time events after a reconnect",
+    "persistent events",
+    "ephemerals of living sessions",
+    "ephemerals of ended sessions",
+    "bulk writes",
+)
 
 
 class Load:
@@ -28,8 +42,8 @@ class Load:
         self.stage, self.seed, self.output = stage, seed, output
         self.is_over = threading.Event()
         self.checked, self.problems = Counter(), []
-        self.latencies = deque(maxlen=10_000)       # of the latest writes, in seconds
-        self.owners = set()                         # the sessions whose ephemeral znode was acknowledged
+        self.latencies = deque(maxlen=10_000)  # of the latest writes, in seconds
+        self.owners = set()  # the sessions whose ephemeral znode was acknowledged
         self.ended_sessions = deque()
         self.numbers = itertools.count()
         self.round, self.unchecked, self.last_operations = None, deque(), []
@@ -52,8 +66,21 @@ class Load:
         yield workers.Feeder(self, "kazoo-feeder", self.libraries["kazoo"])
 
     def start(self):
-        self._create(["/soak", ROUNDS, STANDOFFS, workers.EPHEMERALS, workers.LOCKS, workers.GUARDED, watches.HEAD, watches.ITEMS,
-                      f"{watches.ITEMS}/0", bulk.BULK, *(f"{workers.LOCKS}/{library}" for library in self.libraries)])
+        self._create(
+            [
+                "/soak",
+                ROUNDS,
+                STANDOFFS,
+                workers.EPHEMERALS,
+                workers.LOCKS,
+                workers.GUARDED,
+                watches.HEAD,
+                watches.ITEMS,
+                f"{watches.ITEMS}/0",
+                bulk.BULK,
+                *(f"{workers.LOCKS}/{library}" for library in self.libraries),
+            ]
+        )
         self._create(list(STANDOFF_PATHS.values()))
         self._create([f"{workers.GUARDED}/{library}" for library in self.libraries], b"-1")
         self._create(bulk.KEYS, bytes(bulk.VALUE_LEN))
@@ -91,15 +118,18 @@ class Load:
 
     def _with_client(self, what, action):
         """Repeats `action` until it returns a true value. Even without a fault, a busy machine can cause an election."""
+
         def attempt():
             with suppress(Gone, compare.Moving), Client(self.stage.ensemble[SPARED[0]]) as client:
                 return client.sync() == OK and action(client)
+
         return self.stage.wait(what, attempt)
 
     def _create(self, paths, value=FIRST_VALUE):
         bodies = [create_body(path, value, OPEN, 0) for path in paths]
-        self._with_client(f"{paths[0]} is created",
-                          lambda client: {answer.err for answer in client.ask_all(Op.CREATE, bodies)} <= {OK, NODE_EXISTS})
+        self._with_client(
+            f"{paths[0]} is created", lambda client: {answer.err for answer in client.ask_all(Op.CREATE, bodies)} <= {OK, NODE_EXISTS}
+        )
 
     def _next_round(self):
         round_ = Round(next(self.numbers), [worker.name for worker in self.workers if isinstance(worker, workers.Writer)])
@@ -114,12 +144,15 @@ class Load:
         def stuck():
             self._complain(self.problems)
             return [worker.name for worker, goal in goals.items() if worker.steps < goal]
+
         self.stage.wait(lambda: f"these clients make progress: {stuck()}", lambda: not stuck())
 
     def _wait_ephemerals_gone(self):
         ended = {self.ended_sessions.popleft() for _ in range(len(self.ended_sessions))}
-        self._with_client(f"the ephemerals of these ended sessions are gone: {ended}",
-                          lambda client: ended.isdisjoint(map(int, client.children(workers.EPHEMERALS))))
+        self._with_client(
+            f"the ephemerals of these ended sessions are gone: {ended}",
+            lambda client: ended.isdisjoint(map(int, client.children(workers.EPHEMERALS))),
+        )
         self.checked["ephemerals of ended sessions"] += len(ended & self.owners)
         self.owners -= ended
 
@@ -130,5 +163,6 @@ class Load:
         self.checked.update(round_.counts())
         self.last_operations = self.unchecked.popleft().last_operations()
         bodies = [path_version(path, -1) for path in reversed(tree)]
-        self._with_client(f"{round_.folder} is deleted",
-                          lambda client: {answer.err for answer in client.ask_all(Op.DELETE, bodies)} <= {OK, NO_NODE})
+        self._with_client(
+            f"{round_.folder} is deleted", lambda client: {answer.err for answer in client.ask_all(Op.DELETE, bodies)} <= {OK, NO_NODE}
+        )

@@ -28,8 +28,8 @@ HOLDER_MS, RIVAL_MS = 6000, 30_000
 class Hold:
     lock: str
     token: int
-    found: int                                      # the token in the guarded znode
-    versions: list = field(default_factory=list)    # of that znode: as read, and after each acknowledged write
+    found: int  # the token in the guarded znode
+    versions: list = field(default_factory=list)  # of that znode: as read, and after each acknowledged write
 
 
 def fencing_complaints(holds):
@@ -47,8 +47,10 @@ def fencing_complaints(holds):
 
 def overlap(first, second, now):
     """For how many seconds two holders both believed. Each is a list of (when, whether it believes from then on)."""
+
     def spans(changes):
         return [(start, end) for (start, believes), (end, _) in itertools.pairwise([*changes, (now, False)]) if believes]
+
     return sum(max(0.0, min(one[1], other[1]) - max(one[0], other[0])) for one in spans(first) for other in spans(second))
 
 
@@ -58,8 +60,10 @@ class Standoffs:
     def __init__(self, stage, stack, checked):
         self.stage, self.checked = stage, checked
         self.kazoo, latches = stack.enter_context(Host()), stack.enter_context(curator.build(stage.folder, *stage.java_client())())
-        self.libraries = [("kazoo", self.kazoo, functools.partial(self.kazoo.hold, "lock", tls=stage.kazoo_tls())),
-                          ("curator", latches, functools.partial(latches.hold, "latch"))]
+        self.libraries = [
+            ("kazoo", self.kazoo, functools.partial(self.kazoo.hold, "lock", tls=stage.kazoo_tls())),
+            ("curator", latches, functools.partial(latches.hold, "latch")),
+        ]
         self.pairs = []
 
     def begin(self):
@@ -97,8 +101,10 @@ class Standoffs:
 
     def _describe(self, path, host, holder, rival):
         """Shows whether a server or a client is stuck."""
-        lines = [f"{name}: session {each.session and hex(each.session[0])}, over: {each.over.is_set()}, {each.changes}"
-                 for name, each in (("holder", holder), ("rival", rival))]
+        lines = [
+            f"{name}: session {each.session and hex(each.session[0])}, over: {each.over.is_set()}, {each.changes}"
+            for name, each in (("holder", holder), ("rival", rival))
+        ]
         with Client(self.stage.ensemble[SPARED[0]]) as client:
             lines += [f"{name}: session {client.get(f'{path}/{name}').stat['ephemeralOwner']:#x}" for name in client.children(path)]
         if host is not self.kazoo:

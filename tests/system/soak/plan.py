@@ -14,8 +14,7 @@ DOWN = ("kill", "stop", "disk error", "damage", "wipe")
 LOSE_DATA = ("damage", "wipe")
 RECONFIGURATIONS = ("demote", "promote", "remove")
 OUTAGES = ("split", "power cut")
-KINDS = (*DOWN, "pause", "stutter", "cut", "one-way cut", "disk hang", "disk full", "archive away", "transfer",
-         *RECONFIGURATIONS, *OUTAGES)
+KINDS = (*DOWN, "pause", "stutter", "cut", "one-way cut", "disk hang", "disk full", "archive away", "transfer", *RECONFIGURATIONS, *OUTAGES)
 # A power cut kills these.
 MORTAL = tuple(identity for identity in MEMBERS if identity not in SPARED)
 
@@ -23,9 +22,9 @@ MORTAL = tuple(identity for identity in MEMBERS if identity not in SPARED)
 class Fault(NamedTuple):
     kind: str
     victim: int = None
-    leads: bool = False         # the victim gets the leadership first
-    seconds: float = 0.0        # how long it lasts after it has shown its effect, before the next step
-    seed: int = 0               # for its details
+    leads: bool = False  # the victim gets the leadership first
+    seconds: float = 0.0  # how long it lasts after it has shown its effect, before the next step
+    seed: int = 0  # for its details
 
     def __str__(self):
         return self.kind + (f" {self.victim}" if self.victim else "") + (" (leader)" if self.leads else "")
@@ -51,8 +50,13 @@ def fits(kind, earlier):
 
 def draw(kind, earlier, chance):
     """Returns a fault of this kind, or None if it does not fit."""
-    victims = {"promote": [OBSERVER], "archive away": [None], **dict.fromkeys(OUTAGES, [None]), **dict.fromkeys(DOWN, MORTAL),
-               **dict.fromkeys(("demote", "remove", "transfer"), set(MEMBERS) - {OBSERVER})}.get(kind, MEMBERS)
+    victims = {
+        "promote": [OBSERVER],
+        "archive away": [None],
+        **dict.fromkeys(OUTAGES, [None]),
+        **dict.fromkeys(DOWN, MORTAL),
+        **dict.fromkeys(("demote", "remove", "transfer"), set(MEMBERS) - {OBSERVER}),
+    }.get(kind, MEMBERS)
     victims = [each for each in victims if each is None or each not in [fault.victim for fault in earlier]]
     if not victims or not fits(kind, earlier):
         return None

@@ -18,7 +18,7 @@ class Round:
         self.plain, self.numbered = f"{self.folder}/plain", f"{self.folder}/numbered"
         self.pairs = {writer: Pair((f"{self.folder}/{writer}-a", f"{self.folder}/{writer}-b")) for writer in writers}
         self.operations, self.holds = [], []
-        self.adds = defaultdict(list)       # by worker
+        self.adds = defaultdict(list)  # by worker
 
     def paths(self):
         """The znodes that must exist at the start, with FIRST_VALUE."""
@@ -28,14 +28,29 @@ class Round:
         """`tree` has the round's znodes, read after a sync and after all operations. `earlier` is the round before's
         `last_operations`, because sessions outlast rounds."""
         now = time.monotonic()
-        last_reads = [Operation("judge", 0, "sure read", key, now, tree[key][0], completed=now, outcome=DONE,
-                                version=tree[key][1]["version"], mzxid=tree[key][1]["mzxid"]) for key in self.keys]
+        last_reads = [
+            Operation(
+                "judge",
+                0,
+                "sure read",
+                key,
+                now,
+                tree[key][0],
+                completed=now,
+                outcome=DONE,
+                version=tree[key][1]["version"],
+                mzxid=tree[key][1]["mzxid"],
+            )
+            for key in self.keys
+        ]
         operations = self.operations + last_reads
-        return [*history.register_complaints(operations, dict.fromkeys(self.keys, (0, FIRST_VALUE))),
-                *history.order_complaints([*earlier, *operations]),
-                *history.add_complaints(self.all_adds(), tree, (self.plain, self.numbered)),
-                *history.pair_complaints(self.pairs.values(), tree),
-                *fencing_complaints(self.holds)]
+        return [
+            *history.register_complaints(operations, dict.fromkeys(self.keys, (0, FIRST_VALUE))),
+            *history.order_complaints([*earlier, *operations]),
+            *history.add_complaints(self.all_adds(), tree, (self.plain, self.numbered)),
+            *history.pair_complaints(self.pairs.values(), tree),
+            *fencing_complaints(self.holds),
+        ]
 
     def all_adds(self):
         return [add for adds in self.adds.values() for add in adds]
@@ -45,11 +60,16 @@ class Round:
 
     def counts(self):
         counts = Counter(f"{operation.kind} {operation.outcome}" for operation in self.operations)
-        return {"register operations": len(self.operations), "reads after sync": counts["sure read done"],
-                "successful CAS": counts["cas done"], "refused CAS": counts["cas refused"],
-                "writes without a response": counts[f"write {UNKNOWN}"] + counts[f"cas {UNKNOWN}"],
-                "creates": sum(add.outcome == DONE for add in self.all_adds()),
-                "multis": sum(pair.acknowledged for pair in self.pairs.values()), "fenced locks": len(self.holds)}
+        return {
+            "register operations": len(self.operations),
+            "reads after sync": counts["sure read done"],
+            "successful CAS": counts["cas done"],
+            "refused CAS": counts["cas refused"],
+            "writes without a response": counts[f"write {UNKNOWN}"] + counts[f"cas {UNKNOWN}"],
+            "creates": sum(add.outcome == DONE for add in self.all_adds()),
+            "multis": sum(pair.acknowledged for pair in self.pairs.values()),
+            "fenced locks": len(self.holds),
+        }
 
     def text(self):
         return "".join(f"{entry}\n" for entry in [*self.operations, *self.all_adds(), *self.pairs.values(), *self.holds])

@@ -32,8 +32,11 @@ class Over(Exception):
 
 def failure(code):
     # A leader with a full disk answers SYSTEM_ERROR.
-    known = {**dict.fromkeys((BAD_VERSION, NO_NODE, NODE_EXISTS), Rejected), SESSION_EXPIRED: Over,
-             **dict.fromkeys((CONNECTION_LOSS, SESSION_MOVED, SYSTEM_ERROR), Unknown)}
+    known = {
+        **dict.fromkeys((BAD_VERSION, NO_NODE, NODE_EXISTS), Rejected),
+        SESSION_EXPIRED: Over,
+        **dict.fromkeys((CONNECTION_LOSS, SESSION_MOVED, SYSTEM_ERROR), Unknown),
+    }
     return known[code](code) if code in known else AssertionError(f"no fault explains the error {code}")
 
 
@@ -45,13 +48,20 @@ class Znode(NamedTuple):
 
 
 class KazooSession:
-    EVENTS = {"CREATED": "NodeCreated", "CHANGED": "NodeDataChanged", "DELETED": "NodeDeleted", "CHILD": "NodeChildrenChanged",
-              "NONE": "Dropped"}     # kazoo forgets its watches with the connection
+    EVENTS = {
+        "CREATED": "NodeCreated",
+        "CHANGED": "NodeDataChanged",
+        "DELETED": "NodeDeleted",
+        "CHILD": "NodeChildrenChanged",
+        "NONE": "Dropped",
+    }  # kazoo forgets its watches with the connection
 
     def __init__(self, stage):
         from kazoo.client import KazooClient
-        self.client = KazooClient(stage.hosts(), TIMEOUT_MS / 1000, connection_retry=PROMPT | {"max_delay": 0.5, "backoff": 2},
-                                  **stage.kazoo_tls())
+
+        self.client = KazooClient(
+            stage.hosts(), TIMEOUT_MS / 1000, connection_retry=PROMPT | {"max_delay": 0.5, "backoff": 2}, **stage.kazoo_tls()
+        )
         # Watchers run in the connection's thread, so that an event is noted before a later response returns.
         self.client.handler.dispatch_callback = lambda callback: callback.func(*callback.args)
         # kazoo has no public way to stop from a listener, and would open another session.
@@ -67,6 +77,7 @@ class KazooSession:
     @contextmanager
     def _errors(self):
         from kazoo.exceptions import ConnectionClosedError, LockTimeout, ZookeeperError
+
         try:
             yield
         except (ConnectionClosedError, LockTimeout) as error:
@@ -106,10 +117,14 @@ class KazooSession:
     def multi(self, operations):
         """Each operation is (kind, path, value, version)."""
         from kazoo.exceptions import RolledBackError
+
         multi = self.client.transaction()
         for kind, path, value, version in operations:
-            {"create": lambda: multi.create(path, value), "set": lambda: multi.set_data(path, value, version),
-             "delete": lambda: multi.delete(path, version)}[kind]()
+            {
+                "create": lambda: multi.create(path, value),
+                "set": lambda: multi.set_data(path, value, version),
+                "delete": lambda: multi.delete(path, version),
+            }[kind]()
         with self._errors():
             for result in multi.commit():
                 if isinstance(result, Exception) and not isinstance(result, RolledBackError):
@@ -127,6 +142,7 @@ class KazooSession:
 
     def unlock(self):
         from kazoo.retry import RetryFailedError
+
         try:
             with self._errors():
                 self.held.release()
@@ -136,6 +152,7 @@ class KazooSession:
     def close(self, abandon=False):
         """An abandoned session is left to expire."""
         from kazoo.protocol.connection import _SESSION_EXPIRED
+
         if abandon and self.client.connected:
             # As in kazoo's own tests, the client drops its connection, and believes that the session has expired.
             self.client._call(_SESSION_EXPIRED, self.client.handler.async_result())

@@ -19,8 +19,11 @@ SPARED = (1, 2)
 SECURE_PORT = 2281
 DISK_MEGABYTES = 500
 # Short segments and frequent snapshots, so that the servers roll and purge their logs all the time.
-CONFIG = SAMPLE_CONFIG | reconfig.CONFIG | {
-    "preAllocSize": 16 << 10, "snapCount": 10_000, "zoo.shards": 2, "zoo.pin": "false", "4lw.commands.whitelist": "*,ydld,rqld"}
+CONFIG = (
+    SAMPLE_CONFIG
+    | reconfig.CONFIG
+    | {"preAllocSize": 16 << 10, "snapCount": 10_000, "zoo.shards": 2, "zoo.pin": "false", "4lw.commands.whitelist": "*,ydld,rqld"}
+)
 # The bound of every wait. It is far above all timeouts, so that only a lack of progress reaches it.
 PATIENCE = 180.0
 
@@ -34,9 +37,14 @@ class Stage:
         self.archive.mkdir()
         self.archive_link.symlink_to(self.archive)
         self.disks = {identity: stack.enter_context(mounted("ext4", DISK_MEGABYTES)) for identity in MEMBERS}
-        self.ensemble = Ensemble(["zoo"] * len(MEMBERS), observers={OBSERVER}, network="namespaces", label="soak",
-                                 config=CONFIG | archiving(self.archive_link, interval="2s", keep="60s"),
-                                 folders={identity: os.path.join(disk, "data") for identity, disk in self.disks.items()})
+        self.ensemble = Ensemble(
+            ["zoo"] * len(MEMBERS),
+            observers={OBSERVER},
+            network="namespaces",
+            label="soak",
+            config=CONFIG | archiving(self.archive_link, interval="2s", keep="60s"),
+            folders={identity: os.path.join(disk, "data") for identity, disk in self.disks.items()},
+        )
         stack.callback(self.ensemble.close)
         authority = Authority(self.folder)
         self.trusted, self.certificate = str(authority.certificate), str(authority.issue("DNS:client"))
@@ -44,9 +52,12 @@ class Stage:
             # The raw client expects the name localhost.
             keys = authority.keys(f"IP:{member.host},DNS:localhost")
             member.secure_port = SECURE_PORT
-            member.keys |= keys | {"secureClientPort": SECURE_PORT, "secureClientPortAddress": member.host,
-                                   "ssl.keyStore.location": keys["ssl.quorum.keyStore.location"],
-                                   "ssl.trustStore.location": self.trusted}
+            member.keys |= keys | {
+                "secureClientPort": SECURE_PORT,
+                "secureClientPortAddress": member.host,
+                "ssl.keyStore.location": keys["ssl.quorum.keyStore.location"],
+                "ssl.trustStore.location": self.trusted,
+            }
 
     def wait(self, what, condition):
         # Most conditions ask the servers, so the usual rate would be a load of its own.
@@ -65,9 +76,13 @@ class Stage:
 
     def java_client(self):
         """The JVM flags and the class path for a Java client with TLS."""
-        flags = ["-Dzookeeper.client.secure=true", "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
-                 f"-Dzookeeper.ssl.keyStore.location={self.certificate}", f"-Dzookeeper.ssl.trustStore.location={self.trusted}",
-                 "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
+        flags = [
+            "-Dzookeeper.client.secure=true",
+            "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+            f"-Dzookeeper.ssl.keyStore.location={self.certificate}",
+            f"-Dzookeeper.ssl.trustStore.location={self.trusted}",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+        ]
         # Debian's client can deadlock if a TLS connection opens just as it times out (ZOOKEEPER-4293).
         return flags, f"{releases.fetch(releases.NEWEST).class_path}:{curator.CLASS_PATH}"
 

@@ -40,23 +40,43 @@ def test_correct_events():
     assert play(Persistent(), "? r1 +2 =2 ? -1 +3 r2 ? disconnect r3 ? r7 +8 disconnect +9 =9 -8 ? r9") == {"persistent events": 8}
 
 
-@pytest.mark.parametrize("script, violation", [
-    ("w1 ? r2", "lost"), ("w1 disconnect ? r2", "lost"), ("w1 changed ? r1", "without a change"), ("w1 changed changed", "spurious"),
-    ("w1 other", "spurious"), ("w1 changed ? r2 changed", "spurious")])
+@pytest.mark.parametrize(
+    "script, violation",
+    [
+        ("w1 ? r2", "lost"),
+        ("w1 disconnect ? r2", "lost"),
+        ("w1 changed ? r1", "without a change"),
+        ("w1 changed changed", "spurious"),
+        ("w1 other", "spurious"),
+        ("w1 changed ? r2 changed", "spurious"),
+    ],
+)
 def test_wrong_one_time_events(script, violation):
     with pytest.raises(AssertionError, match=violation):
         play(OneTime(CHANGED), script)
 
 
-@pytest.mark.parametrize("script, violation", [
-    ("? r1 =2", "lost"), ("+2 -1", "lost"), ("? r1 ? +2 =2 r2", "lost"), ("? r1 disconnect ? r5 ? r6", "lost"), ("+2 +2", "repeated"),
-    ("+3 disconnect +2", "out of order"), ("? r2 -1", "after the data"), ("+2 ? r1", "without a change"), ("changed", "spurious")])
+@pytest.mark.parametrize(
+    "script, violation",
+    [
+        ("? r1 =2", "lost"),
+        ("+2 -1", "lost"),
+        ("? r1 ? +2 =2 r2", "lost"),
+        ("? r1 disconnect ? r5 ? r6", "lost"),
+        ("+2 +2", "repeated"),
+        ("+3 disconnect +2", "out of order"),
+        ("? r2 -1", "after the data"),
+        ("+2 ? r1", "without a change"),
+        ("changed", "spurious"),
+    ],
+)
 def test_wrong_persistent_events(script, violation):
     with pytest.raises(AssertionError, match=violation):
         play(Persistent(), script)
 
 
 # --- locks ---------------------------------------------------------------------------------------------
+
 
 def test_fencing():
     first = Hold("a", 5, 4, [10, 11, 12])
@@ -75,6 +95,7 @@ def test_overlap():
 
 
 # --- rounds --------------------------------------------------------------------------------------------
+
 
 def znode(value, version=0, mzxid=1):
     return value, {"version": version, "mzxid": mzxid, "czxid": 1}
@@ -96,14 +117,21 @@ def correct():
     return round_, tree
 
 
-@pytest.mark.parametrize("plant, violation", [
-    (lambda round_, tree: tree.update({round_.keys[0]: znode(FIRST_VALUE)}), "not linearisable"),
-    (lambda round_, _: round_.operations.append(operation("sure read", round_.keys[0], 5, FIRST_VALUE, 0, 1, 1, 8)), "not linearisable"),
-    (lambda round_, _: round_.operations.append(operation("read", round_.keys[0], 5, FIRST_VALUE, 0, 1, 20)), "saw version 1"),
-    (lambda round_, tree: tree.pop(f"{round_.plain}/c"), "lost"),
-    (lambda round_, tree: tree.update({round_.pairs["w"].paths[0]: znode(b"1")}), "always written together"),
-    (lambda round_, _: round_.holds.append(Hold("a", 5, 6, [10])), "later holder"),
-], ids=["lost write", "stale read after sync", "session goes back", "lost create", "half a multi", "lock"])
+@pytest.mark.parametrize(
+    "plant, violation",
+    [
+        (lambda round_, tree: tree.update({round_.keys[0]: znode(FIRST_VALUE)}), "not linearisable"),
+        (
+            lambda round_, _: round_.operations.append(operation("sure read", round_.keys[0], 5, FIRST_VALUE, 0, 1, 1, 8)),
+            "not linearisable",
+        ),
+        (lambda round_, _: round_.operations.append(operation("read", round_.keys[0], 5, FIRST_VALUE, 0, 1, 20)), "saw version 1"),
+        (lambda round_, tree: tree.pop(f"{round_.plain}/c"), "lost"),
+        (lambda round_, tree: tree.update({round_.pairs["w"].paths[0]: znode(b"1")}), "always written together"),
+        (lambda round_, _: round_.holds.append(Hold("a", 5, 6, [10])), "later holder"),
+    ],
+    ids=["lost write", "stale read after sync", "session goes back", "lost create", "half a multi", "lock"],
+)
 def test_wrong_rounds(correct, plant, violation):
     plant(*correct)
     assert violation in correct[0].complaints(correct[1])[0]
@@ -117,13 +145,24 @@ def test_a_session_goes_back_between_rounds(correct):
 
 # --- growth and the plan -------------------------------------------------------------------------------
 
-@pytest.mark.parametrize("quantity, level, swing, leak", [
-    ("memory", 100, 30, 25), ("descriptors", 40, 3, 15), ("disk", 100, 40, 130), ("archive", 50, 20, 100)])
+
+@pytest.mark.parametrize(
+    "quantity, level, swing, leak", [("memory", 100, 30, 25), ("descriptors", 40, 3, 15), ("disk", 100, 40, 130), ("archive", 50, 20, 100)]
+)
 def test_growth(quantity, level, swing, leak):
     """An hour with a warm-up, swings, spikes and a time without samples. `leak` is per hour."""
+
     def samples(leak):
-        return [(at, None if 3000 < at < 3060 else level * min(at / 900, 1) + swing * (at % 70) / 70 + 500 * (3300 < at < 3400)
-                 + leak * at / 3600) for at in range(0, 3600, 2)]
+        return [
+            (
+                at,
+                None
+                if 3000 < at < 3060
+                else level * min(at / 900, 1) + swing * (at % 70) / 70 + 500 * (3300 < at < 3400) + leak * at / 3600,
+            )
+            for at in range(0, 3600, 2)
+        ]
+
     assert not growth.grows(quantity, samples(0), 3600)
     assert growth.grows(quantity, samples(leak), 3600)
 
@@ -131,6 +170,7 @@ def test_growth(quantity, level, swing, leak):
 def test_an_emptied_history_neither_feigns_nor_hides_a_leak():
     def samples(leak, start):
         return [(at, 100 - 60 * (start < at < start + 400) + leak * at / 3600) for at in range(0, 3600, 2)]
+
     assert not growth.grows("memory", samples(0, 2000), 3600)
     assert growth.grows("memory", samples(25, 2900), 3600)
 
@@ -144,4 +184,6 @@ def test_plans_stay_within_the_promises():
     for faults in itertools.chain(*decks):
         victims = [fault.victim for fault in faults if fault.victim]
         assert len(set(victims)) == len(victims) <= 2 and sum(fault.kind in plan.LOSE_DATA for fault in faults) <= 1, seed
-        assert not any(fault.victim in SPARED and fault.kind in plan.DOWN or fault.victim == OBSERVER and fault.leads for fault in faults), seed
+        assert not any(
+            fault.victim in SPARED and fault.kind in plan.DOWN or fault.victim == OBSERVER and fault.leads for fault in faults
+        ), seed

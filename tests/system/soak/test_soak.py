@@ -109,7 +109,7 @@ def stage(cleanup, monkeypatch, caplog):
 
 
 @pytest.mark.full
-@pytest.mark.timeout(0)     # the length is an option, and every wait has its own bound
+@pytest.mark.timeout(0)  # the length is an option, and every wait has its own bound
 @pytest.mark.namespaces
 @pytest.mark.ext4
 @pytest.mark.openssl
@@ -146,8 +146,11 @@ def test_soak(stage, output, cleanup, new_server, seed):
     compare.same_everywhere(ensemble)
     restored = check_restore(stage, new_server())
 
-    removed = {"snapshots": gauges.removed[SPARED[0], "snapshot"], "segments": gauges.removed[SPARED[0], "log"],
-               "archived log objects": gauges.removed["archive", "log"]}
+    removed = {
+        "snapshots": gauges.removed[SPARED[0], "snapshot"],
+        "segments": gauges.removed[SPARED[0], "log"],
+        "archived log objects": gauges.removed["archive", "log"],
+    }
     latency = {name: [value for _, value in samples] for name, samples in gauges.series["latency"].items()}
     figure(f"{seconds / 60:.1f} minutes, seed {seed}, {number + 1} rounds, {ensemble.term()[1]} epochs, no violation")
     figure("faults: " + ", ".join(f"{faults.struck[kind]} {kind}" for kind in plan.KINDS))

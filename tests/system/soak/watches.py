@@ -12,8 +12,12 @@ HEAD, ITEMS = "/soak/head", "/soak/items"
 
 
 def step_operations(step):
-    return [("create", f"{ITEMS}/{step}", b"new", -1), ("set", f"{ITEMS}/{step}", b"set", -1),
-            ("delete", f"{ITEMS}/{step - 1}", b"-", -1), ("set", HEAD, b"%d" % step, step - 1)]
+    return [
+        ("create", f"{ITEMS}/{step}", b"new", -1),
+        ("set", f"{ITEMS}/{step}", b"set", -1),
+        ("delete", f"{ITEMS}/{step - 1}", b"-", -1),
+        ("set", HEAD, b"%d" % step, step - 1),
+    ]
 
 
 class Checker:
@@ -34,8 +38,8 @@ class OneTime(Checker):
 
     def __init__(self, expected, checked=None):
         super().__init__(checked)
-        self.expected = expected            # the event, as (kind, path)
-        self.armed_at = None                # the step that the read with the watch has shown
+        self.expected = expected  # the event, as (kind, path)
+        self.armed_at = None  # the step that the read with the watch has shown
         self.has_fired = self.had_fired = self.has_moved = False
 
     def arm(self, step):
@@ -77,8 +81,8 @@ class Persistent(Checker):
 
     def __init__(self, checked=None):
         super().__init__(checked)
-        self.last = -1                      # the number of the newest event: three times its step, plus its place
-        self.is_continuous = False          # the connection has lasted since `last`
+        self.last = -1  # the number of the newest event: three times its step, plus its place
+        self.is_continuous = False  # the connection has lasted since `last`
         self.asked_after = -1
         self.is_read_valid = False
 

@@ -18,8 +18,8 @@ EPHEMERALS, LOCKS, GUARDED = "/soak/ephemerals", "/soak/locks", "/soak/guarded"
 class Worker(threading.Thread):
     """Subclasses have a `step`, which returns True if it proves progress."""
 
-    PAUSE = 0.1             # the mean time between two steps, in seconds
-    LIFE = 120.0            # the mean life of a session
+    PAUSE = 0.1  # the mean time between two steps, in seconds
+    LIFE = 120.0  # the mean life of a session
 
     def __init__(self, load, name, new_session):
         super().__init__(name=name, daemon=True)
@@ -82,8 +82,16 @@ class Writer(Worker):
         self.load.owners.add(self.session.id)
 
     def step(self):
-        steps = {self.write: 4, self.swap: 4, self.read: 2, self.synced_read: 4, self.add: 2, self.remove: 1, self.write_pair: 1,
-                 self.check_ephemeral: 1}
+        steps = {
+            self.write: 4,
+            self.swap: 4,
+            self.read: 2,
+            self.synced_read: 4,
+            self.add: 2,
+            self.remove: 1,
+            self.write_pair: 1,
+            self.check_ephemeral: 1,
+        }
         return self.chance.choices(list(steps), steps.values())[0](self.load.round)
 
     def record(self, round_, kind, key, request, value=None, expected=None):

@@ -16,14 +16,42 @@ from tests.system import TEST_ENV
 from tests.system.lib.servers import APACHE_CLASS_PATH, APACHE_MAIN, Server
 
 JARS = "/usr/share/java"
-SHARED_JARS = ["slf4j-api", "slf4j-simple", "snappy-java", "metrics-core", "commons-cli", "commons-io", "netty-buffer",
-               "netty-common", "netty-handler", "netty-transport", "netty-codec", "netty-resolver", "netty-transport-native-epoll",
-               "jackson-annotations", "jackson-core", "jackson-databind"]
-JVM_FLAGS = ["-Xmx2g", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Duser.timezone=UTC",
-             "-Dzookeeper.jmx.log4j.disable=true"]
+SHARED_JARS = [
+    "slf4j-api",
+    "slf4j-simple",
+    "snappy-java",
+    "metrics-core",
+    "commons-cli",
+    "commons-io",
+    "netty-buffer",
+    "netty-common",
+    "netty-handler",
+    "netty-transport",
+    "netty-codec",
+    "netty-resolver",
+    "netty-transport-native-epoll",
+    "jackson-annotations",
+    "jackson-core",
+    "jackson-databind",
+]
+JVM_FLAGS = [
+    "-Xmx2g",
+    "-Xms32m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Xshare:auto",
+    "-Duser.timezone=UTC",
+    "-Dzookeeper.jmx.log4j.disable=true",
+]
 # Sessions must outlive the time between a kill and the moment when both servers have been read.
-CONFIG = {"maxSessionTimeout": 3_600_000, "extendedTypesEnabled": "true", "skipACL": "yes", "preAllocSize": 1024,
-          "znode.container.checkIntervalMs": 3_600_000, "maxClientCnxns": 0}
+CONFIG = {
+    "maxSessionTimeout": 3_600_000,
+    "extendedTypesEnabled": "true",
+    "skipACL": "yes",
+    "preAllocSize": 1024,
+    "znode.container.checkIntervalMs": 3_600_000,
+    "maxClientCnxns": 0,
+}
 # On a busy machine, Java may need a minute instead of a second.
 START_SECONDS_MAX = 120.0
 RELEASES_FOLDER = os.path.join(TEST_ENV, "apache")

@@ -7,8 +7,12 @@ import pytest
 
 from tests.system.takeover.releases import SOURCES, fetch
 
-RELEASES = [pytest.param(name, marks=[pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}"),
-                                      *([pytest.mark.full] if name in SOURCES else [])]) for name in ("debian", *SOURCES)]
+RELEASES = [
+    pytest.param(
+        name, marks=[pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}"), *([pytest.mark.full] if name in SOURCES else [])]
+    )
+    for name in ("debian", *SOURCES)
+]
 
 
 @pytest.fixture(params=RELEASES)

@@ -13,21 +13,34 @@ import time
 from contextlib import contextmanager
 
 from tests.system.lib.client import OK, Client, Disorder, Gone, Refused
-from tests.system.lib.frames import (ALL, OPEN, READ, WRITE, Op, auth_body, create_body, create_ttl_body, multi_body, path_version,
-                              set_acl_body, set_data_body)
+from tests.system.lib.frames import (
+    ALL,
+    OPEN,
+    READ,
+    WRITE,
+    Op,
+    auth_body,
+    create_body,
+    create_ttl_body,
+    multi_body,
+    path_version,
+    set_acl_body,
+    set_data_body,
+)
 from tests.system.takeover.apache import START_SECONDS_MAX, spawned, version_of
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 # The timeouts differ by far more than the time between two starts, so that a lost timeout is detected.
 TIMEOUTS_MS = [300_000, 900_000, 1_800_000, 3_600_000]
 LOG_HEADER = 16
-OWN_RANGE = 300             # the number of znode names that a writer uses
+OWN_RANGE = 300  # the number of znode names that a writer uses
 WRITERS = 4
 LOAD_SECONDS_MAX = 30.0
 FREQUENT_SNAPSHOTS = {"snapCount": 500}
 
 
 # --- the bases -----------------------------------------------------------------------------------------------
+
 
 @contextmanager
 def serving(kind, folder, config):
@@ -79,7 +92,13 @@ def every_kind(host, release):
     """At least one znode, session and transaction of every kind that the release has."""
     client = Client(host, timeout_ms=TIMEOUTS_MS[0])
     must(client.ask(Op.AUTH, auth_body("digest", b"ann:secret")).err)
-    for path, data in (("/k", b"top"), ("/k/empty", b""), ("/k/null", None), ("/k/large", os.urandom(900_000)), ("/k/ümläut 日本", b"\0\xff")):
+    for path, data in (
+        ("/k", b"top"),
+        ("/k/empty", b""),
+        ("/k/null", None),
+        ("/k/large", os.urandom(900_000)),
+        ("/k/ümläut 日本", b"\0\xff"),
+    ):
         must(client.create(path, data).err)
     for number in range(5):
         must(client.set("/k", b"version %d" % number).err)
@@ -113,8 +132,13 @@ def _gone_parents(client):
 
 
 def _acls(client):
-    lists = {"open": OPEN, "read": [(READ, "world", "anyone")], "auth": [(ALL, "auth", "")], "ip": [(WRITE | READ, "ip", "10.0.0.0/8")],
-             "many": [(ALL, "digest", "bob:Zm9v"), (READ, "world", "anyone"), (ALL, "ip", "127.0.0.1")]}
+    lists = {
+        "open": OPEN,
+        "read": [(READ, "world", "anyone")],
+        "auth": [(ALL, "auth", "")],
+        "ip": [(WRITE | READ, "ip", "10.0.0.0/8")],
+        "many": [(ALL, "digest", "bob:Zm9v"), (READ, "world", "anyone"), (ALL, "ip", "127.0.0.1")],
+    }
     for name, acls in lists.items():
         must(client.create(f"/k/acl-{name}", b"", 0, acls).err)
     for name in ("read", "open"):
@@ -131,9 +155,14 @@ def _quota(client):
 
 
 def _multis(client):
-    parts = [(Op.CREATE, create_body("/k/multi", b"1", OPEN, 0)), (Op.CREATE, create_body("/k/multi/child", b"2", OPEN, 0)),
-             (Op.SET_DATA, set_data_body("/k/multi", b"3", 0)), (Op.CHECK, path_version("/k/multi", 1)),
-             (Op.CREATE, create_body("/k/multi/short", b"", OPEN, 0)), (Op.DELETE, path_version("/k/multi/short", -1))]
+    parts = [
+        (Op.CREATE, create_body("/k/multi", b"1", OPEN, 0)),
+        (Op.CREATE, create_body("/k/multi/child", b"2", OPEN, 0)),
+        (Op.SET_DATA, set_data_body("/k/multi", b"3", 0)),
+        (Op.CHECK, path_version("/k/multi", 1)),
+        (Op.CREATE, create_body("/k/multi/short", b"", OPEN, 0)),
+        (Op.DELETE, path_version("/k/multi/short", -1)),
+    ]
     must(client.ask(Op.MULTI, multi_body(parts)).err)
     client.ask(Op.MULTI, multi_body([(Op.SET_DATA, set_data_body("/k/multi", b"never", -1)), (Op.CHECK, path_version("/k/multi", 99))]))
 
@@ -147,11 +176,14 @@ def _containers_and_ttls(client):
 
 # --- load ----------------------------------------------------------------------------------------------------
 
+
 def under_load(host, rng, answers_max):
     """Runs writers with pipelined requests, multis and session churn. The server is killed after a random number of
     responses, not after a time, so that busy and idle machines produce the same folders."""
     answered = [0] * WRITERS
-    threads = [threading.Thread(target=write_until_gone, args=(host, number, rng.randrange(1 << 32), answered)) for number in range(WRITERS)]
+    threads = [
+        threading.Thread(target=write_until_gone, args=(host, number, rng.randrange(1 << 32), answered)) for number in range(WRITERS)
+    ]
     for thread in threads:
         thread.start()
     due, deadline = rng.randrange(answers_max // 10, answers_max), time.monotonic() + LOAD_SECONDS_MAX
@@ -197,12 +229,19 @@ def random_request(rng, top):
     if kind < 0.8:
         return Op.SET_ACL, set_acl_body(path, [(ALL, "digest", f"user{rng.randrange(30)}:Zm9v"), (READ, "world", "anyone")], -1)
     other = f"{top}/multi-{rng.randrange(OWN_RANGE)}"
-    return Op.MULTI, multi_body([(Op.CREATE, create_body(other, b"", OPEN, 0)), (Op.CREATE, create_body(f"{other}/a", b"", OPEN, 0)),
-                                 (Op.SET_DATA, set_data_body(other, b"both", -1)), (Op.DELETE, path_version(f"{other}/a", -1)),
-                                 *([(Op.DELETE, path_version(other, -1))] if kind < 0.95 else [])])
+    return Op.MULTI, multi_body(
+        [
+            (Op.CREATE, create_body(other, b"", OPEN, 0)),
+            (Op.CREATE, create_body(f"{other}/a", b"", OPEN, 0)),
+            (Op.SET_DATA, set_data_body(other, b"both", -1)),
+            (Op.DELETE, path_version(f"{other}/a", -1)),
+            *([(Op.DELETE, path_version(other, -1))] if kind < 0.95 else []),
+        ]
+    )
 
 
 # --- Apache's files ------------------------------------------------------------------------------------------
+
 
 def version_2(folder, kind):
     apart = os.path.join(folder, "log", "version-2")
@@ -242,7 +281,7 @@ def overwrite(path, at, data):
 
 def drop_logs_after(folder, path):
     """Deletes the later logs, so that this one is the last."""
-    for later in files(folder, "log")[files(folder, "log").index(path) + 1:]:
+    for later in files(folder, "log")[files(folder, "log").index(path) + 1 :]:
         os.remove(later)
 
 

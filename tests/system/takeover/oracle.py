@@ -29,6 +29,7 @@ OWN_FAULT = "Failed to fetch acls for"
 @dataclass
 class Refusal:
     """The server does not start. `reason` is its last error, `log` the end of its log."""
+
     reason: str
     log: str = field(repr=False)
 
@@ -36,12 +37,12 @@ class Refusal:
 @dataclass
 class State:
     zxid: int
-    sessions: dict          # id to the seconds until it expires
-    ephemerals: dict        # session to its paths, as `dump` has them
-    tree: dict              # path to (data, stat)
-    acls: dict              # path to the bytes of its ACL
-    reconnects: dict        # session to whether Apache's password resumes it
-    start_seconds: float    # the session timeouts restart at some point during startup
+    sessions: dict  # id to the seconds until it expires
+    ephemerals: dict  # session to its paths, as `dump` has them
+    tree: dict  # path to (data, stat)
+    acls: dict  # path to the bytes of its ACL
+    reconnects: dict  # session to whether Apache's password resumes it
+    start_seconds: float  # the session timeouts restart at some point during startup
     # From `hash`; it also covers the hidden owners of container and TTL znodes (None before 3.6).
     digest: str
 
@@ -99,9 +100,16 @@ def read_state(host, begin):
     acls = read_acls(client, list(tree))
     digest = read_digest(host, client)
     client.end()
-    return State(zxid, sessions, ephemerals, tree, acls,
-                 {session: reconnects(host, session) for session in sorted(sessions)[:RECONNECTS]},
-                 start_seconds, digest)
+    return State(
+        zxid,
+        sessions,
+        ephemerals,
+        tree,
+        acls,
+        {session: reconnects(host, session) for session in sorted(sessions)[:RECONNECTS]},
+        start_seconds,
+        digest,
+    )
 
 
 def read_dump(text):
@@ -174,8 +182,11 @@ def _of_sessions(first, other):
         elif abs(here - there - apart) > EXPIRY_TOLERANCE_S:
             lines.append(f"session {session:#x} expires in {here:.0f} s and in {there:.0f} s")
     for what, here, there in (("ephemerals", first.ephemerals, other.ephemerals), ("can reconnect", first.reconnects, other.reconnects)):
-        lines += [f"session {session:#x}, {what}: {here.get(session)} and {there.get(session)}"
-                  for session in sorted(set(here) | set(there)) if here.get(session) != there.get(session)]
+        lines += [
+            f"session {session:#x}, {what}: {here.get(session)} and {there.get(session)}"
+            for session in sorted(set(here) | set(there))
+            if here.get(session) != there.get(session)
+        ]
     return lines
 
 
@@ -188,8 +199,11 @@ def _of_trees(first, other):
         (value, stat), (value2, stat2) = first.tree[path], other.tree[path]
         if value != value2:
             lines.append(f"{path} holds {_short(value)} and {_short(value2)}")
-        lines += [f"{path}: {name} is {stat[name]:#x} and {stat2[name]:#x}" for name in stat
-                  if stat[name] != stat2[name] and name not in LOCAL.get(path, ())]
+        lines += [
+            f"{path}: {name} is {stat[name]:#x} and {stat2[name]:#x}"
+            for name in stat
+            if stat[name] != stat2[name] and name not in LOCAL.get(path, ())
+        ]
         if first.acls[path] != other.acls[path]:
             lines.append(f"{path}: its ACL is {first.acls[path]!r} and {other.acls[path]!r}")
     return lines

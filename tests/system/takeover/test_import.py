@@ -19,8 +19,24 @@ import pytest
 from tests.system.lib.disks import temporary_folder
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.takeover.apache import version_of
-from tests.system.takeover.folders import (FREQUENT_SNAPSHOTS, LOG_HEADER, busy, drop_logs_after, files, flip, give, last_with_records,
-                                    million, overwrite, quiet, records, serving, under_load, unused, version_2)
+from tests.system.takeover.folders import (
+    FREQUENT_SNAPSHOTS,
+    LOG_HEADER,
+    busy,
+    drop_logs_after,
+    files,
+    flip,
+    give,
+    last_with_records,
+    million,
+    overwrite,
+    quiet,
+    records,
+    serving,
+    under_load,
+    unused,
+    version_2,
+)
 from tests.system.takeover.oracle import Refusal, copy_folder, differences, lacks_an_acl, outcome
 
 NOBODY, SOMEBODY = 65534, 12345
@@ -143,6 +159,7 @@ def takeover(release, place, bases, seed):
 
 # --- intact folders ------------------------------------------------------------------------------------------
 
+
 def test_every_kind_of_znode(takeover):
     """Every kind of znode, session and transaction; killed while idle"""
     takeover.make(quiet)
@@ -194,8 +211,9 @@ def test_never_written(takeover):
     takeover.check()
 
 
-@pytest.mark.parametrize("method, separate_log", [pytest.param("gz", False, id="gzip", marks=pytest.mark.full),
-                                                  pytest.param("snappy", True, id="snappy")])
+@pytest.mark.parametrize(
+    "method, separate_log", [pytest.param("gz", False, id="gzip", marks=pytest.mark.full), pytest.param("snappy", True, id="snappy")]
+)
 def test_compressed_snapshots(takeover, method, separate_log):
     """Killed under load. One case also has a dataLogDir, so that the default suite covers it."""
     if version_of(takeover.release) < (3, 6):
@@ -211,6 +229,7 @@ def test_million_znodes(takeover):
 
 
 # --- damaged folders -----------------------------------------------------------------------------------------
+
 
 @pytest.mark.full
 def test_torn_tail(takeover, rng):
@@ -267,6 +286,7 @@ def test_record_inside_a_torn_record(takeover):
     def set_data(data):
         payload = struct.pack(">qiqqi", 1, 1, zxid + 1, 0, Op.SET_DATA) + set_data_body("/k", data, 99)
         return struct.pack(">qi", zlib.adler32(payload), len(payload)) + payload + b"B"
+
     overwrite(path, at + size, set_data(set_data(b"forged") + b"x" * 20_000)[:8192])
     takeover.check()
 
@@ -338,7 +358,7 @@ def test_missing_log(takeover):
     first = int(kept.rsplit(".", 1)[1], 16)
     logs = files(folder, "log")
     later = [path for path in logs if int(path.rsplit(".", 1)[1], 16) > first]
-    for path in logs[:logs.index(later[0]) + 1]:
+    for path in logs[: logs.index(later[0]) + 1]:
         os.remove(path)
     # The log's deletes are lost, so a later create can meet a znode that still exists. Releases up to 3.9.3 ignore such
     # a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
@@ -360,6 +380,7 @@ def test_gap_between_logs(takeover):
 
 
 # --- permissions ---------------------------------------------------------------------------------------------
+
 
 @pytest.mark.full
 @pytest.mark.root

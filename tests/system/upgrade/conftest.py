@@ -29,6 +29,7 @@ def earlier():
         subprocess.run(["tar", "-x"], cwd=folder, input=source.stdout, check=True)
         # Its speed does not matter.
         quick = ["--config", "profile.release.opt-level=1", "--config", "profile.release.codegen-units=16"]
-        subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "zoo-server", "--target-dir", "target", *quick],
-                       cwd=folder, check=True)
+        subprocess.run(
+            ["cargo", "build", "--release", "--locked", "--bin", "zoo-server", "--target-dir", "target", *quick], cwd=folder, check=True
+        )
     return str(binary)

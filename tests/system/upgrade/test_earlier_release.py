@@ -30,6 +30,7 @@ def new_earlier_ensemble(new_ensemble, earlier):
         for member in ensemble.members.values():
             member.binary = earlier
         return ensemble
+
     return new
 
 
@@ -40,6 +41,7 @@ def start_load(cleanup, seed, tmp_path):
         cleanup.callback(load.close)
         load.start()
         return load
+
     return start
 
 
@@ -172,8 +174,10 @@ def test_metrics_keep_their_names_and_types(new_earlier_ensemble, tmp_path):
 
 def test_keys_are_still_documented():
     """A unit test ties the guide's keys to the code."""
+
     def keys(text):
         return set(re.findall(r"^\| `([\w.]+)` \|", text, re.MULTILINE))
+
     before = subprocess.run(["git", "show", f"{EARLIER}:src/guide/configuration.md"], cwd=ROOT, capture_output=True, text=True)
     if before.returncode != 0:
         pytest.skip(f"needs the commit {EARLIER}: use a clone with its history")

@@ -46,6 +46,7 @@ def add_snapshots(server):
     def has_two():
         write(server, 12)
         return len(data_files(server.data_folder, "snapshot.")) >= 2
+
     wait_for("two snapshots", has_two)
 
 
@@ -81,9 +82,17 @@ def test_a_standalone_server_refuses_later_files(start_server, tmp_path):
     server.stop()
     assert zoo_server("export", server.config_file).returncode == 0
     Path(server.data_folder, "initialize").touch()
-    commands = ["run CFG", "export CFG", "import --use version-2 CFG", "purge CFG -n 3", f"repair CFG --from {server.data_folder}",
-                f"backup create CFG --to {tmp_path}"]
-    check_refusals(server, commands, {"snapshot", "log", "origin"} | {path.stem for path in Path(server.data_folder).glob("zoo-1/epochs.*")})
+    commands = [
+        "run CFG",
+        "export CFG",
+        "import --use version-2 CFG",
+        "purge CFG -n 3",
+        f"repair CFG --from {server.data_folder}",
+        f"backup create CFG --to {tmp_path}",
+    ]
+    check_refusals(
+        server, commands, {"snapshot", "log", "origin"} | {path.stem for path in Path(server.data_folder).glob("zoo-1/epochs.*")}
+    )
     server.start()
     server.check_healthy()
 

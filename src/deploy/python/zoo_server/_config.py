@@ -30,8 +30,16 @@ DEFAULTS: dict[str, object] = {
 # Keys that open another port, and the key of its address. The server objects to such an address without the port.
 ADDRESSES = {"secureClientPort": "secureClientPortAddress", "metricsProvider.className": "metricsProvider.httpHost"}
 
-RESERVED = ("clientPort", "clientPortAddress", "dataDir", "dataLogDir", "dynamicConfigFile", "leaderServes", "peerType",
-            "standaloneEnabled")
+RESERVED = (
+    "clientPort",
+    "clientPortAddress",
+    "dataDir",
+    "dataLogDir",
+    "dynamicConfigFile",
+    "leaderServes",
+    "peerType",
+    "standaloneEnabled",
+)
 
 # As in Apache ZooKeeper, "true" and "false" have no effect on these keys.
 YES_OR_NO = ("forceSync", "skipACL")
@@ -50,6 +58,7 @@ def with_defaults(config: Mapping[str, object] | None) -> dict[str, object]:
 
 def render(config: Mapping[str, object]) -> str:
     """Returns the text of a Java properties file."""
+
     def text(key: str, value: object) -> str:
         if isinstance(value, bool):
             return ("no", "yes")[value] if key in YES_OR_NO else ("false", "true")[value]

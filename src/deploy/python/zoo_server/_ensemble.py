@@ -22,8 +22,9 @@ class Ensemble(Temporary):
     #: The connection string with all members.
     hosts: str
 
-    def __init__(self, voters: int = 3, *, observers: int = 0, config: Mapping[str, object] | None = None,
-                 timeout: float = TIMEOUT_SECONDS) -> None:
+    def __init__(
+        self, voters: int = 3, *, observers: int = 0, config: Mapping[str, object] | None = None, timeout: float = TIMEOUT_SECONDS
+    ) -> None:
         if voters < 1 or observers < 0:
             raise ValueError(f"an ensemble needs voters >= 1 and observers >= 0, not {voters} and {observers}")
         config = {**with_defaults(config), "standaloneEnabled": False}

@@ -32,8 +32,9 @@ def wait_until(condition: Callable[[], object], seconds: float) -> bool:
 
 def check_config(file: Path) -> None:
     """Raises ServerError for an invalid zoo.cfg, and for unknown keys, which a running server would ignore."""
-    done = subprocess.run([BINARY, "run", file, "--check"], env={}, stdin=subprocess.DEVNULL, capture_output=True,
-                          encoding="utf-8", errors="replace")
+    done = subprocess.run(
+        [BINARY, "run", file, "--check"], env={}, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace"
+    )
     if done.returncode != 0:
         raise ServerError(f"the server rejects its configuration:\n{done.stderr.rstrip()}")
 
@@ -48,8 +49,14 @@ class Process:
         # gevent's Popen runs the fork handlers, and ours closes the original pipe.
         with open(folder / "log", "ab") as log, open(os.dup(janitor_pipe.fileno()), "wb") as pipe:
             # An empty environment hides JVMFLAGS and the like. A new session keeps Ctrl-C away, as in a debugger.
-            self._child = subprocess.Popen(["/bin/sh", "-c", _LAUNCH, "sh", self._pid_file, BINARY, "run", folder / "zoo.cfg"],
-                                           env={}, stdin=pipe, stdout=log, stderr=log, start_new_session=True)
+            self._child = subprocess.Popen(
+                ["/bin/sh", "-c", _LAUNCH, "sh", self._pid_file, BINARY, "run", folder / "zoo.cfg"],
+                env={},
+                stdin=pipe,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         self.pid = self._child.pid
 
     def exit_code(self) -> int | None:

@@ -48,10 +48,14 @@ class Workspace:
         self.folder = Path(tempfile.mkdtemp(prefix="zoo-server-")).absolute()
         try:
             # In a session of its own, it survives a signal to our process group.
-            self._janitor = subprocess.Popen(["/bin/sh", "-c", _JANITOR, "zoo-server-janitor", self.folder],
-                                             env={"PATH": os.pathsep.join([os.defpath, *os.get_exec_path()])},
-                                             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                                             start_new_session=True)
+            self._janitor = subprocess.Popen(
+                ["/bin/sh", "-c", _JANITOR, "zoo-server-janitor", self.folder],
+                env={"PATH": os.pathsep.join([os.defpath, *os.get_exec_path()])},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+            )
         except OSError:
             self.folder.rmdir()
             raise

@@ -24,6 +24,10 @@ def summary(trials, faults):
 
 
 def details(trials, faults):
-    rows = [[fault, name, len(runs), *(entry([[score] for score in column]) for column in zip(*runs))]
-            for fault in faults for word, name in ENSEMBLES.items() if (runs := trials.finished(word, fault))]
+    rows = [
+        [fault, name, len(runs), *(entry([[score] for score in column]) for column in zip(*runs))]
+        for fault in faults
+        for word, name in ENSEMBLES.items()
+        if (runs := trials.finished(word, fault))
+    ]
     return markdown([f"Of {len(ROUTES)} sessions", "Ensemble", "Trials", *CELLS], rows)

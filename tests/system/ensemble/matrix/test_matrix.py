@@ -20,8 +20,15 @@ from tests.system.ensemble.matrix.trials import APACHE, Trials
 from tests.system.ensemble.sickness import FAULTS
 from tests.system.lib import curator
 
-pytestmark = [pytest.mark.full, pytest.mark.quiet, pytest.mark.curator, pytest.mark.kazoo, pytest.mark.socket_kill, pytest.mark.ext4,
-              pytest.mark.timeout(7200)]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.quiet,
+    pytest.mark.curator,
+    pytest.mark.kazoo,
+    pytest.mark.socket_kill,
+    pytest.mark.ext4,
+    pytest.mark.timeout(7200),
+]
 
 OURS = "ZZZ"
 COUNTS = [int(os.environ["ZOO_TEST_TRIALS"])] if "ZOO_TEST_TRIALS" in os.environ else [1, 5]
@@ -41,8 +48,12 @@ def worse_cells(ours, apache):
 
 
 def unsafe_cells(word, runs):
-    return [f"{cell}: two holders for {score.twice_running:g} s, while the holder's member ran"
-            for scores in runs for cell, score in zip(CELLS, scores) if word == OURS and score.twice_running]
+    return [
+        f"{cell}: two holders for {score.twice_running:g} s, while the holder's member ran"
+        for scores in runs
+        for cell, score in zip(CELLS, scores)
+        if word == OURS and score.twice_running
+    ]
 
 
 def judge(trials, word, fault):
@@ -58,8 +69,11 @@ def judge(trials, word, fault):
 @pytest.fixture(scope="module")
 def verdicts(request, tmp_path_factory):
     rows = [item.callspec.params["row"] for item in request.session.items if item.module is request.module]
-    trials = Trials(curator.build(tmp_path_factory.mktemp("curator")), int(os.environ.get("ZOO_TEST_PARALLEL", 6)),
-                    os.environ.get("ZOO_TEST_APACHE_SCORES"))
+    trials = Trials(
+        curator.build(tmp_path_factory.mktemp("curator")),
+        int(os.environ.get("ZOO_TEST_PARALLEL", 6)),
+        os.environ.get("ZOO_TEST_APACHE_SCORES"),
+    )
     with ThreadPoolExecutor(len(rows)) as judges, closing(trials):
         yield {row: judges.submit(judge, trials, *row) for row in rows}
     faults = [fault for fault in ALL_FAULTS if any(fault in row for row in rows)]

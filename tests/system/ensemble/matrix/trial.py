@@ -45,9 +45,9 @@ CELLS = [Cell(*each) for each in itertools.product(RECIPES, ("idle", "busy"), (4
 
 
 class Score(NamedTuple):
-    lost: int               # sessions
-    twice: float            # the longest time in seconds for which a lock had two holders
-    twice_running: float    # the same, without the holders of a stopped process
+    lost: int  # sessions
+    twice: float  # the longest time in seconds for which a lock had two holders
+    twice_running: float  # the same, without the holders of a stopped process
 
 
 class Contest:
@@ -102,8 +102,11 @@ def place(ensemble, hosts, sick):
             contests[key].holder.wait_held()
             contests[key].add_rival(sick)
         with compare.connect(ensemble[sickness.LEADER]) as witness:
-            wait_for("all rivals wait", lambda: all(len(witness.children(contests[key].path)) == 2 or not contests[key].is_in_place()
-                                                    for key in due), every=0.1)
+            wait_for(
+                "all rivals wait",
+                lambda: all(len(witness.children(contests[key].path)) == 2 or not contests[key].is_in_place() for key in due),
+                every=0.1,
+            )
         return not due
 
     wait_for("all holders are on their members", are_in_place, 180)

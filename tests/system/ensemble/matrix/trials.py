@@ -14,8 +14,8 @@ APACHE = "AAA"
 class Trials:
     def __init__(self, new_curator_host, parallel, apache_file=None):
         self.new_curator_host, self.pool = new_curator_host, ThreadPoolExecutor(parallel)
-        self.lock = threading.Lock()        # protects the following fields and the file
-        self.futures = defaultdict(list)    # by the ensemble's word and the fault's name
+        self.lock = threading.Lock()  # protects the following fields and the file
+        self.futures = defaultdict(list)  # by the ensemble's word and the fault's name
         self.file = apache_file and Path(apache_file)
         self.saved = json.loads(self.file.read_text()) if self.file and self.file.exists() else {}
         for fault, runs in self.saved.items():

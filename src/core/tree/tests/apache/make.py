@@ -8,13 +8,22 @@
 Needs Java, Debian's package zookeeper, and kazoo. The random choices are seeded, but times and session ids differ each time.
 """
 
-import glob, json, os, random, signal, socket, struct, subprocess, sys, tempfile, time
+import glob
+import json
+import os
+import random
+import signal
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
 from collections import namedtuple
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
-from kazoo.protocol.serialization import write_buffer, write_string, int_struct
-from kazoo.security import make_acl, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_digest_acl
+from kazoo.protocol.serialization import int_struct, write_buffer, write_string
+from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_acl, make_digest_acl
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -72,8 +81,15 @@ def scripted(port):
         zk.create("/a/seq-", b"", sequence=True)
         zk.create("/a/es-", b"", sequence=True, ephemeral=True)
     zk.delete("/a/seq-0000000002")
-    for bad in [lambda: zk.create("/a"), lambda: zk.create("/no/parent"), lambda: zk.delete("/a"), lambda: zk.delete("/no"),
-                lambda: zk.set("/a", b"", version=77), lambda: zk.set("/no", b""), lambda: zk.set_acls("/no", OPEN_ACL_UNSAFE)]:
+    for bad in [
+        lambda: zk.create("/a"),
+        lambda: zk.create("/no/parent"),
+        lambda: zk.delete("/a"),
+        lambda: zk.delete("/no"),
+        lambda: zk.set("/a", b"", version=77),
+        lambda: zk.set("/no", b""),
+        lambda: zk.set_acls("/no", OPEN_ACL_UNSAFE),
+    ]:
         attempt(bad)
     zk.create("/acl", b"", acl=[make_digest_acl("user", "secret", all=True), make_acl("ip", "127.0.0.1", read=True)])
     zk.create("/acl2", b"", acl=READ_ACL_UNSAFE)
@@ -81,7 +97,7 @@ def scripted(port):
     attempt(zk.set, "/acl", b"denied")
     raw(zk, RawCreate(19, "/container", b"c", 4, 0))
     raw(zk, RawCreate(21, "/ttl", b"t", 5, 3600_000))
-    raw(zk, RawCreate(21, "/ttl-seq-", b"t", 6, 0xffffffffff))
+    raw(zk, RawCreate(21, "/ttl-seq-", b"t", 6, 0xFFFFFFFFFF))
     zk.create("/container/child", b"")
     zk.delete("/container/child")
     # Quotas, as zkCli's setquota makes them.
@@ -125,8 +141,14 @@ def randomly(port, zk, rounds):
         what = rand.random()
         if what < 0.45:
             child = f"{path}/{rand.randrange(40)}"
-            if attempt(who.create, child, data, ephemeral=rand.random() < 0.3, sequence=rand.random() < 0.2,
-                       acl=rand.choice([None, READ_ACL_UNSAFE + OPEN_ACL_UNSAFE, [make_acl("auth", "", all=True)]])):
+            if attempt(
+                who.create,
+                child,
+                data,
+                ephemeral=rand.random() < 0.3,
+                sequence=rand.random() < 0.2,
+                acl=rand.choice([None, READ_ACL_UNSAFE + OPEN_ACL_UNSAFE, [make_acl("auth", "", all=True)]]),
+            ):
                 paths.append(child)
         elif what < 0.65:
             attempt(who.delete, path, recursive=False)
@@ -148,9 +170,17 @@ def randomly(port, zk, rounds):
 def state(zk, path, lines):
     data, stat = zk.get(path)
     acls, _ = zk.get_acls(path)
-    lines.append(json.dumps({
-        "path": path, "data": None if data is None else data.hex(), "stat": list(stat),
-        "acl": [[acl.perms, acl.id.scheme, acl.id.id] for acl in acls]}, ensure_ascii=False))
+    lines.append(
+        json.dumps(
+            {
+                "path": path,
+                "data": None if data is None else data.hex(),
+                "stat": list(stat),
+                "acl": [[acl.perms, acl.id.scheme, acl.id.id] for acl in acls],
+            },
+            ensure_ascii=False,
+        )
+    )
     for child in sorted(zk.get_children(path)):
         state(zk, path.rstrip("/") + "/" + child, lines)
 
@@ -159,13 +189,24 @@ def main():
     port = random.SystemRandom().randrange(21000, 31000)
     with tempfile.TemporaryDirectory() as folder:
         with open(f"{folder}/zoo.cfg", "w") as cfg:
-            cfg.write(f"dataDir={folder}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\ntickTime=2000\n"
-                      "4lw.commands.whitelist=*\nadmin.enableServer=false\n")
+            cfg.write(
+                f"dataDir={folder}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\ntickTime=2000\n"
+                "4lw.commands.whitelist=*\nadmin.enableServer=false\n"
+            )
         server = subprocess.Popen(
-            ["java", "-cp", "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar", "-Dzookeeper.extendedTypesEnabled=true",
-             "-Dzookeeper.preAllocSize=64", "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:" + SUPER,
-             "org.apache.zookeeper.server.quorum.QuorumPeerMain", f"{folder}/zoo.cfg"],
-            stdout=open(f"{folder}/out", "w"), stderr=subprocess.STDOUT)
+            [
+                "java",
+                "-cp",
+                "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar",
+                "-Dzookeeper.extendedTypesEnabled=true",
+                "-Dzookeeper.preAllocSize=64",
+                "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:" + SUPER,
+                "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+                f"{folder}/zoo.cfg",
+            ],
+            stdout=open(f"{folder}/out", "w"),
+            stderr=subprocess.STDOUT,
+        )
         try:
             zk = scripted(port)
             randomly(port, zk, int(sys.argv[1]) if len(sys.argv) > 1 else 500)
@@ -173,8 +214,7 @@ def main():
             lines = []
             state(zk, "/", lines)
             counts = ["zk_znode_count", "zk_ephemerals_count", "zk_approximate_data_size", "zk_digest_mismatches_count"]
-            words = word(port, "hash") + "".join(
-                line + "\n" for line in word(port, "mntr").splitlines() if line.split("\t")[0] in counts)
+            words = word(port, "hash") + "".join(line + "\n" for line in word(port, "mntr").splitlines() if line.split("\t")[0] in counts)
             # Not closed, so that its ephemerals are in the state and in the log alike.
             server.send_signal(signal.SIGKILL)
             server.wait()
