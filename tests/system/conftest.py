@@ -21,7 +21,6 @@ from tests.system import IS_EPOLL, ROOT, TEST_ENV
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests/system").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
-from tests.system import shares
 from tests.system.lib import curator, kdc, servers
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
@@ -135,13 +134,27 @@ def require(name):
         pytest.skip(reason)
 
 
+# --- groups --------------------------------------------------------------------------------------------
+
+GROUPS = ("short", "system", "full", "release")
+# What a short test may need. None of it takes root to install.
+BASIC_NEEDS = {"kazoo", "fault_injection", "io_uring", "two_cores"}
+
+
+def group_of(item):
+    """Each test is in one group: the last that it is marked with, or else the first that meets its needs."""
+    markers = {marker.name for marker in item.iter_markers()}
+    if "quiet" in markers or markers & (NEEDS.keys() - BASIC_NEEDS):
+        markers.add("system")
+    return next((group for group in reversed(GROUPS) if group in markers), "short")
+
+
 # --- hooks ---------------------------------------------------------------------------------------------
 
 
 def pytest_addoption(parser):
     parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/system/ensemble/test_walk.py")
-    parser.addoption("--share", metavar="N/M", help="runs only the Nth of M shares of the selected tests")
-    parser.addoption("--save-durations", metavar="FILE", type=Path, help="saves the durations for tests/system/shares.py")
+    parser.addoption("--group", action="append", choices=GROUPS, help="runs only this group of tests/run; may be repeated")
 
 
 def pytest_configure(config):
@@ -166,14 +179,9 @@ def pytest_sessionstart(session):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config, items):
-    if share := config.getoption("share"):
-        number, count = map(int, share.split("/"))
-        if not 1 <= number <= count:
-            raise pytest.UsageError(f"there is no share {share}")
-        units = {item: shares.unit_of(item.nodeid) for item in items}
-        dealt = shares.deal(units.values(), count, shares.read(shares.TABLE))
-        config.hook.pytest_deselected(items=[item for item in items if dealt[units[item]] != number - 1])
-        items[:] = [item for item in items if dealt[units[item]] == number - 1]
+    if groups := config.getoption("group"):
+        config.hook.pytest_deselected(items=[item for item in items if group_of(item) not in groups])
+        items[:] = [item for item in items if group_of(item) in groups]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -216,9 +224,6 @@ def pytest_terminal_summary(terminalreporter):
         listed = ", ".join(names if terminalreporter.verbosity > 0 or len(names) <= 3 else [*names[:3], "..."])
         terminalreporter.write_line(f"SKIPPED {len(names)} ({reason}): {listed}", yellow=True)
     reports = [report for reports in terminalreporter.stats.values() for report in reports if isinstance(report, pytest.TestReport)]
-    if file := terminalreporter.config.getoption("save_durations"):
-        file.write_text("".join(f"{report.duration:.2f} {shares.unit_of(report.nodeid)}\n" for report in reports))
-    # tests/run counts these lines.
     for report in (report for report in reports if report.when == "call"):
         for key, reason in report.user_properties:
             if key == "repeat":
