@@ -49,7 +49,7 @@ def option(name, value):
 
 def add_licenses(inputs, folder):
     shutil.copytree(inputs.notices, folder, dirs_exist_ok=True)
-    shutil.copyfile(ROOT / "src/LICENSE", folder / "LICENSE")
+    shutil.copyfile(ROOT / "LICENSE", folder / "LICENSE")
 
 
 def pack(folder, output):

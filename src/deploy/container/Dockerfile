@@ -16,7 +16,7 @@ RUN cargo build --release --locked --bin zoo-server && cp target/release/zoo-ser
 # A clone may have Windows line ends, a strict umask or no executable files. This stage removes these differences.
 FROM ${RUNTIME_IMAGE} AS files
 WORKDIR /tree/share/zoo-server
-COPY src/LICENSE ./
+COPY LICENSE ./
 COPY src/deploy/bin/ bin/
 COPY src/deploy/container/docker-entrypoint.sh container/
 COPY src/deploy/container/entrypoint/ container/entrypoint/

@@ -31,7 +31,7 @@ cd '%{buildroot}'
 [ ! -d lib ] || mv lib usr
 mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
 rm usr/share/doc/zoo-server/copyright usr/share/doc/zoo-server/changelog.gz
-install -m 644 '%{zoo_root}/src/LICENSE' usr/share/doc/zoo-server
+install -m 644 '%{zoo_root}/LICENSE' usr/share/doc/zoo-server
 
 %post
 %(cat '%{zoo_root}/src/deploy/debian/setup.sh')

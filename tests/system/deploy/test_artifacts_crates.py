@@ -30,7 +30,7 @@ def test_cargo_install(tmp_path):
         crate = top / f"{name}-{dist.VERSION}.crate"
         assert crate.stat().st_size < CRATE_BYTES_MAX
         run("tar", "--extract", "--file", crate, "--directory", registry)
-        assert (registry / crate.stem / "LICENSE").exists() or (registry / crate.stem / "src/LICENSE").exists()
+        assert (registry / crate.stem / "LICENSE").exists()
         checksums = {"files": {}, "package": hashlib.sha256(crate.read_bytes()).hexdigest()}
         (registry / crate.stem / ".cargo-checksum.json").write_text(json.dumps(checksums))
     home = tmp_path / "home"

@@ -453,7 +453,7 @@ def test_restore_in_a_container(docker):
 
 def test_clone_with_windows_line_ends_and_a_strict_umask(docker):
     clone = Path(docker.box.path("clone"))
-    for file in (Path(ROOT, "src/LICENSE"), *Path(ROOT, "src/deploy").glob("bin/*"), *Path(ROOT, "src/deploy/container").rglob("*")):
+    for file in (Path(ROOT, "LICENSE"), *Path(ROOT, "src/deploy").glob("bin/*"), *Path(ROOT, "src/deploy/container").rglob("*")):
         if file.is_file():
             copy = clone / file.relative_to(ROOT)
             copy.parent.mkdir(parents=True, exist_ok=True)

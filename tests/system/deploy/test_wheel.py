@@ -309,7 +309,7 @@ def test_the_wheel_is_valid(wheel, venv, tmp_path):
     run(venv / "mypy", "--strict", "--package", "zoo_server", cwd=tmp_path)
     with zipfile.ZipFile(wheel) as archive:
         info = zipfile.Path(archive, f"zoo_server-{VERSION}.dist-info/")
-        assert (info / "licenses/LICENSE").read_text() == Path(ROOT, "src/LICENSE").read_text()
+        assert (info / "licenses/LICENSE").read_text() == Path(ROOT, "LICENSE").read_text()
         assert (info / "licenses/third-party/THIRD-PARTY.txt").exists() and (info / "sboms/zoo-server.cdx.json").exists()
         metadata = (info / "METADATA").read_text()
     assert "License-File: third-party/THIRD-PARTY.txt\n" in metadata
