@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # The steps that the install scripts of the Debian package and of the RPM share. Both include this text.
 
 create_user() {

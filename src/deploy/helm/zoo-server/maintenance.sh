@@ -3,6 +3,7 @@
 #
 # The ConfigMap NAME-maintenance holds each new pod in its init container. It is no part of the release, so no upgrade
 # and no rollback can begin a maintenance, or repeat a restore.
+# shellcheck disable=SC2086 # lists of pods are split into words
 set -euo pipefail
 
 USAGE="Usage: maintenance.sh [-n NAMESPACE] COMMAND
@@ -111,7 +112,7 @@ restore() {
     set_restore_state "$1" incomplete
     for pod in $pods; do
         echo "$pod: setting the old data aside, and restoring"
-        in_pod "$pod" zoo-server discard /conf/zoo.cfg | sed -n 's/^moved/  &/p' && restore_pod "$pod" "${@:2}" ||
+        { in_pod "$pod" zoo-server discard /conf/zoo.cfg | sed -n 's/^moved/  &/p' && restore_pod "$pod" "${@:2}"; } ||
             fail "the restore is incomplete from $pod on; repeat this command before you start the servers"
     done
     set_restore_state "$1" complete

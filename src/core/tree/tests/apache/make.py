@@ -77,7 +77,7 @@ def scripted(port):
     zk.create("/a/null", b"")
     zk.set("/a/null", None)
     zk.set("/a", b"x" * 1000)
-    for n in range(3):
+    for _ in range(3):
         zk.create("/a/seq-", b"", sequence=True)
         zk.create("/a/es-", b"", sequence=True, ephemeral=True)
     zk.delete("/a/seq-0000000002")

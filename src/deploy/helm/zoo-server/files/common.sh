@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The start of init.sh and reconfig.sh. The pod with ordinal N - 1 is the member with id N.
 set -euo pipefail
 

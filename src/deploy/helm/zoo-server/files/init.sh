@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Prepares a pod before its server starts. The deployment guide explains why these steps never create two leaders.
 #
 # The voters are stored on the volumes, in zoo.cfg.dynamic.VERSION. Only the first such file is written here.
@@ -127,6 +128,7 @@ find_ensemble() {
         elif [ -n "$objection" ]; then
             pause "$objection"
         else
+            # shellcheck disable=SC2086 # a list of ids
             create_ensemble $peers
             return
         fi
@@ -155,6 +157,7 @@ if ! has_membership; then
     [ -n "$has_waited" ] || find_ensemble
 elif [ -z "$CLIENT_ADDRESS" ]; then
     # A volume that has missed the hook, as after `helm uninstall`, would open the plaintext port again.
+    # shellcheck disable=SC2013 # these names have no spaces
     for file in $(grep -l '^server\..*;' /data/zoo.cfg.dynamic.*[0-9a-f]); do
         sed '/^server\./s/;.*//' "$file" | save "$file"
     done

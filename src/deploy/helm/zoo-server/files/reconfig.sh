@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2086 # lists of ids are split into words
 # Makes the first REPLICA_COUNT pods the voters, in one reconfiguration. Helm runs it before an upgrade deletes pods
 # (PHASE=pre), where it adds no voter, and again after the upgrade has created pods (PHASE=post).
 wanted=$(seq "$REPLICA_COUNT")
@@ -15,7 +16,7 @@ closes_port() { [ -z "$CLIENT_ADDRESS" ] && [ "${INSTALLED_CLIENT_TLS:-}" = acce
 if [ "$PHASE" = pre ] && [ "${INSTALLED_COUNT:-0}" -le "$REPLICA_COUNT" ] && ! closes_port; then exit 0; fi
 
 reconfigure() {
-    local config old new voters id staying= future=$wanted
+    local config old new voters id staying='' future=$wanted
     config=$(as_super config $wanted) || return 1
     old=$(sed -n 's/;0\.0\.0\.0:/;/; /^server\./p' <<<"$config" | sort)
     voters=$(sed -n 's/^server\.\([0-9]*\)=.*:participant.*/\1/p' <<<"$old")

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Deletes the outdated pods that a rolling update would never reach. Kubernetes replaces the next pod only when the last
 # one is ready, and that one needs a quorum. While the ensemble serves, this script deletes no pod that runs a server.
 #
@@ -35,7 +36,7 @@ revision=$(field updateRevision "$state")
 
 SECONDS=0
 while true; do
-    serves= running=()
+    serves='' running=()
     for ordinal in $(seq 0 $((REPLICA_COUNT - 1))); do
         pod=$(api api/v1 "pods/$STATEFUL_SET-$ordinal")
         [[ $pod =~ ^\{\"kind\":\"Pod\"|\"code\":404 ]] || { echo "$pod" >&2; exit 1; }
