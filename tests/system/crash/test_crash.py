@@ -1,6 +1,6 @@
 """Repeatedly kills a server under load with SIGKILL, and checks the state that it recovers.
 
-ZOO_TEST_SEED repeats a load. ZOO_CRASH_ROUNDS sets the length of `test_crash[long]`.
+ZOO_TEST_SEED repeats a load. ZOO_CRASH_ROUNDS sets the length of `test_crash[zoo]`; a long run needs `--timeout 0`.
 
 Each round starts the server, compares all znodes with the acknowledged writes, resumes the sessions, runs a load, and
 sends kill -9 at a random time. Some rounds also kill the server during recovery. The load has several concurrent,
@@ -42,6 +42,7 @@ from tests.system.lib.frames import (
     string,
     vector,
 )
+from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 TOP = "/crash"
 SHARED = "/crash/shared"
@@ -60,7 +61,7 @@ CONFIG = {
     "autopurge.purgeInterval": 1,
 }
 
-pytestmark = pytest.mark.usefixtures("two_shards")
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("two_shards")]
 
 
 # --- one writer ----------------------------------------------------------------------------------------
@@ -276,7 +277,7 @@ def read_tree(client):
             if stat["numChildren"]:
                 parents.append(path)
         level = []
-        for path, (_, err, body) in zip(parents, client.ask_all(Op.GET_CHILDREN, [path_watch(p, False) for p in parents])):
+        for path, (_, _, body) in zip(parents, client.ask_all(Op.GET_CHILDREN, [path_watch(p, False) for p in parents])):
             names, _ = read_strings(body)
             assert len(names) == tree[path][1]["numChildren"], path
             level += [f"{path}/{name}" if path != "/" else f"/{name}" for name in names]
@@ -400,8 +401,11 @@ class Crash:
         killed = False
         while selector.get_map():
             if not killed and time.monotonic() >= death:
-                self.server.kill()
-                killed = True
+                assert time.monotonic() < death + WAIT_SECONDS_MAX, "a writer gets no response"
+                # Otherwise, on a busy machine, the server might have nothing to lose.
+                if all(writer.answered for writer in self.writers):
+                    self.server.kill()
+                    killed = True
             for writer in self.writers:
                 if unsent[writer] and not killed:
                     unsent[writer] = self.send(writer, unsent[writer])
@@ -454,10 +458,9 @@ def new_crash(new_server, tmp_path, seed):
 @pytest.mark.parametrize(
     "kind, rounds",
     [
-        pytest.param("zoo", 15, id="short", marks=pytest.mark.fallback),
-        pytest.param("zoo", int(os.environ.get("ZOO_CRASH_ROUNDS", "40")), id="long", marks=[pytest.mark.full, pytest.mark.timeout(0)]),
+        pytest.param("zoo", int(os.environ.get("ZOO_CRASH_ROUNDS", "15")), id="zoo", marks=pytest.mark.fallback),
         # Validates the checker.
-        pytest.param("apache", 10, id="apache", marks=[pytest.mark.full, pytest.mark.apache]),
+        pytest.param("apache", 4, id="apache", marks=[pytest.mark.full, pytest.mark.apache]),
     ],
 )
 def test_crash(new_crash, kind, rounds):

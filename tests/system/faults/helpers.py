@@ -13,6 +13,8 @@ SEED = int(os.environ.get("ZOO_TEST_SEED", "1"))
 # Options of launch.py. ONLY_PIDS is systemd's ProcSubset=pid.
 NO_PROC, NO_SYS = ["--mount", "tmpfs", "", "/proc"], ["--mount", "tmpfs", "", "/sys"]
 ONLY_PIDS = ["--mount", "proc", "subset=pid", "/proc"]
+# For tests that expect no warning. Other tests can make the disk slow.
+NO_DISK_WARNINGS = {"fsync.warningthresholdms": 600_000}
 
 
 def limit(name, soft, hard=None):
@@ -27,6 +29,17 @@ def open_files(server):
             yield os.readlink(descriptor)
 
 
+def wait_idle(server, share_max):
+    """Waits until the server has finished its work, and uses less than this share of a core. One that spins never does."""
+
+    def is_idle():
+        before = server.cpu_seconds()
+        time.sleep(window := 3)
+        return server.cpu_seconds() - before < share_max * window
+
+    wait_for(f"the server uses less than {share_max:.0%} of a core", is_idle)
+
+
 class Bystander:
     """Another client, which writes and reads continuously. `done()` fails the test if this client saw any error."""
 
@@ -34,7 +47,7 @@ class Bystander:
         self.client = Client(server)
         self.path = path
         assert self.client.create(path, b"0").err in (OK, NODE_EXISTS)
-        self.rounds, self.slowest, self.problem = 0, 0.0, None
+        self.rounds, self.problem = 0, None
         self.stop = threading.Event()
         self.thread = threading.Thread(target=self.work, daemon=True)
         self.thread.start()
@@ -42,13 +55,11 @@ class Bystander:
     def work(self):
         try:
             while not self.stop.is_set():
-                begin = time.monotonic()
                 value = str(self.rounds + 1).encode()
                 if (err := self.client.set(self.path, value).err) != OK:
                     raise Gone(f"a write was answered with {err}")
                 if (seen := self.client.get(self.path).data) != value:
                     raise Gone(f"{seen} was read after the write of {value}")
-                self.slowest = max(self.slowest, time.monotonic() - begin)
                 self.rounds += 1
                 self.stop.wait(0.01)  # leaves CPU time for the others on a small machine
         except (Gone, OSError) as problem:

@@ -68,6 +68,7 @@ FIRST_BYTES = {
 }
 
 
+@pytest.mark.system
 def test_bad_first_bytes(start_server):
     """An invalid handshake closes its connection, and an incomplete one times out."""
     server = start_server(CONFIG | {"zookeeper.nio.sessionlessCnxnTimeout": 1000})
@@ -164,6 +165,7 @@ class Talker:
             return None
 
 
+@pytest.mark.system
 def test_bad_requests(start_server):
     """Unknown operations, malformed records, invalid paths and lengths: an error, or that connection is closed."""
     server = start_server(CONFIG)
@@ -255,6 +257,7 @@ def test_oversized_requests(start_server):
 
 
 @pytest.mark.full
+@pytest.mark.fallback
 def test_mutated_requests(start_server):
     """Thousands of seeded mutations of valid requests, with bytes changed, removed, duplicated or added."""
     chance = random.Random(SEED)
@@ -310,10 +313,12 @@ def test_mutated_requests(start_server):
     server.kill()
     server.start()  # all accepted writes must be recoverable
     server.check_healthy()
-    print(
-        f"bad input: {sent} mutated requests (seed {SEED}): {answers} answers, {ends} connections closed, no panic, "
-        f"the bystander's slowest round {bystander.slowest * 1000:.0f} ms"
-    )
+    print(f"{sent} mutated requests (seed {SEED}): {answers} answers, {ends} connections closed")
+
+
+def wait_for_free_slots(server, connections):
+    """Waits until only this many clients are connected. While the server is full, it refuses `mntr` too."""
+    wait_for("the slots are free again", lambda: server.mntr().get("zk_num_alive_connections") == str(connections + 1))
 
 
 def sessions_of_flood(server, count):
@@ -341,11 +346,12 @@ def test_floods_of_connections(start_server, key):
         bystander.progress()
         for socket in inside:
             socket.close(reset=True)
-        wait_for("their slots are free again", lambda: server.connections() <= 1)
+        wait_for_free_slots(server, 1)
     bystander.done()
     server.check_healthy()
 
 
+@pytest.mark.system
 def test_no_files_left(start_server):
     """Near the open file limit, new clients are rejected until others leave, so that the log keeps working."""
     config = {"maxClientCnxns": 0, "snapCount": 100, "preAllocSize": 64}
@@ -371,7 +377,7 @@ def test_no_files_left(start_server):
     assert said.count("too many open files") == 1 and "limit=200" in said and "ulimit -n" in said
     for socket in inside:
         socket.close(reset=True)
-    wait_for("slots are free again", lambda: server.connections() <= 2)
+    wait_for_free_slots(server, 2)
     assert len(sessions_of_flood(server, 50)) == 50
     writer.end()
     bystander.done()
@@ -383,6 +389,7 @@ def sockets(server):
     return sum(file.startswith("socket:") for file in open_files(server))
 
 
+@pytest.mark.system
 def test_vanishing_clients(start_server):
     """Clients disappear in the middle of requests and frames. Their ephemerals expire with their sessions."""
     chance = random.Random(SEED)
@@ -392,7 +399,7 @@ def test_vanishing_clients(start_server):
     with Client(server) as client:
         assert client.create("/e").err == OK
     for number in range(300):
-        client = Client(server, timeout_ms=1000)
+        client = Client(server, timeout_ms=3000)
         client.push(Op.CREATE, create_body(f"/e/{number}", b"", OPEN, 1))
         if number % 3 == 0:
             client.take()

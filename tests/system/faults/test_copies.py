@@ -3,10 +3,12 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.system.backup.helpers import wait_archived
 from tests.system.faults.test_lost_files import SMALL, Writer
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import BLOCK, damaged_files, flip_bit_in, overwrite, used_length, used_segments
+from tests.system.lib.damage import BLOCK, damaged_files, data_files, flip_bit_in, overwrite, used_length, used_segments
 from tests.system.lib.wait import wait_for
 
 
@@ -23,6 +25,8 @@ def test_hot_copy(start_server, new_server):
     live, spare = start_server(SMALL), new_server(SMALL)
     writer = Writer(live)
     write_and_wait_for_marker(live, writer)
+    # Until then, a file has a temporary name.
+    wait_for("the next segment", lambda: data_files(live.data_folder, "log.")[1:])
     earlier = list(writer.acknowledged)
     target = Path(spare.data_folder, "zoo-1")
     target.mkdir(parents=True)
@@ -46,7 +50,7 @@ def test_lost_tail_on_the_original_disk(start_server):
     write_and_wait_for_marker(server, Writer(server))
     server.kill()
     segment = used_segments(server.data_folder)[-1]
-    overwrite(segment, used_length(segment) // BLOCK * BLOCK, bytes(BLOCK))
+    overwrite(segment, (used_length(segment) - 1) // BLOCK * BLOCK, bytes(BLOCK))
     code, said = server.fails_to_start()
     assert code == 3 and "log.marker says that the log was durable" in said
 
@@ -67,6 +71,7 @@ def test_damage_in_the_copy_of_a_crashed_server(start_server, new_server):
         assert code == 3 and "followed by a valid frame" in said
 
 
+@pytest.mark.system
 def test_a_purge_leaves_an_open_file_whole(start_server):
     """A slow copying program keeps reading a file that the server removes"""
     server = start_server({**SMALL, "snapCount": 4})

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tests.system.conftest import is_met
-from tests.system.faults.helpers import KIB, limit, open_files
+from tests.system.faults.helpers import KIB, NO_DISK_WARNINGS, limit, open_files, wait_idle
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import frozen_file_system
@@ -37,7 +37,7 @@ def tool(launch, *arguments):
 @contextlib.contextmanager
 def serving(launch, backend, keys=None):
     """Starts a server, and checks that it uses `backend`, logs nothing alarming and shuts down cleanly."""
-    with Server("zoo", admin_keys() | {"preAllocSize": 1024} | (keys or {}), launch=launch) as server:
+    with Server("zoo", admin_keys() | NO_DISK_WARNINGS | {"preAllocSize": 1024} | (keys or {}), launch=launch) as server:
         server.check_healthy()
         assert f"zoo.io={backend}\n" in server.four_letters("envi")
         # The HTTP thread lowers the priority of its workers.
@@ -155,6 +155,7 @@ def test_backends_share_their_data(new_server):
                 written[path] = os.urandom(500_000 if at % 40 == 0 else 100)
                 assert client.create(path, written[path]).err == OK
         server.kill()
+    assert FALLBACK in server.log(server.log_start)
     tool(NO_IO_URING, "export", server.config_file)
 
 
@@ -179,8 +180,4 @@ def test_frozen_disk_without_io_uring(start_server, mount):
 def test_idle_without_io_uring():
     """An idle server uses less than 1 % of a core."""
     with serving(NO_IO_URING, "epoll") as server:
-        start, cpu = time.monotonic(), server.cpu_seconds()
-        time.sleep(5)  # the window that is measured
-        share = (server.cpu_seconds() - cpu) / (time.monotonic() - start)
-        print(f"idle on epoll: {share:.1%} of a core")
-        assert share < 0.01
+        wait_idle(server, 0.01)

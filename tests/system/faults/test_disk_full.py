@@ -56,6 +56,7 @@ def test_disk_full_while_writing(start_server, mount):
 
 @pytest.mark.full
 @pytest.mark.btrfs
+@pytest.mark.fallback
 def test_disk_full_on_btrfs(start_server, mount):
     """Full btrfs: writes are rejected, reads continue, writes resume, and no acknowledged write is lost after kill -9."""
     promises = Promises()

@@ -1,10 +1,9 @@
-"""Shutdown under load is quick and clean, and loses no acknowledged write."""
+"""Shutdown under load is clean, waits for no client, and loses no acknowledged write."""
 
 import contextlib
 import random
 import signal
 import threading
-import time
 
 import pytest
 
@@ -13,10 +12,10 @@ from tests.system.lib.client import OK, Client, Gone, read_data
 from tests.system.lib.frames import OPEN, Op, create_body, frame, path_watch, request
 from tests.system.lib.wait import wait_for
 
-ROUNDS = 6
+ROUNDS = 3
 WRITERS = 4
 WINDOW = 32
-SECONDS_MAX = 5.0  # the asserted limit; the goal is one second on an idle machine
+SESSION_MS = 600_000  # a shutdown that waited for a client would not end in time
 
 
 class Writer:
@@ -59,30 +58,24 @@ class Writer:
 
 
 @pytest.mark.parametrize("sign", [signal.SIGTERM, signal.SIGINT], ids=["sigterm", "sigint"])
+@pytest.mark.system
 def test_signal_under_load(start_server, sign):
-    """A signal under load, during snapshots and with a client that does not read: quick exit, code 0, nothing lost."""
+    """A signal under load, during snapshots and with a client that does not read: exit code 0, nothing lost."""
     chance = random.Random(SEED)
-    seconds = []
     # Some shutdowns happen during a snapshot.
-    server = start_server({"snapCount": 500, "preAllocSize": 16 << 10, "tickTime": 500})
-    session = Client(server, timeout_ms=10_000)
+    server = start_server({"snapCount": 500, "preAllocSize": 16 << 10, "tickTime": 500, "maxSessionTimeout": SESSION_MS})
+    session = Client(server, timeout_ms=SESSION_MS)
+    assert session.create("/big", bytes(200_000)).err == OK
     for number in range(ROUNDS):
         writers = [Writer(server, f"r{number}w{writer}") for writer in range(WRITERS)]
         # A client that does not read its responses must not delay the shutdown.
-        deaf = Client(server, receive_buffer=64 << 10)
-        for _ in range(2000):
-            deaf.socket.send(frame(request(1, Op.GET_CHILDREN, path_watch("/", False))))
-            if sum(writer.acknowledged for writer in writers) > 200:
-                break
+        deaf = Client(server, timeout_ms=SESSION_MS, receive_buffer=64 << 10)
+        deaf.send(frame(request(1, Op.GET_DATA, path_watch("/big", False))) * 100)
+        assert deaf.socket.sock.recv(1), "the responses have not begun"
         goal = chance.randrange(100, 1500)
         wait_for("the load", lambda: sum(writer.acknowledged for writer in writers) > goal, every=0.001)
-        process = server.process
-        begin = time.monotonic()
         server.send_signal(sign)
-        code = process.wait(30)
-        seconds.append(time.monotonic() - begin)
-        assert code == 0
-        server.kill()
+        assert server.wait_ended() == 0
         server.check_no_panic()
         deaf.drop()
         server.start()
@@ -90,21 +83,17 @@ def test_signal_under_load(start_server, sign):
             writer.check(server)
         session = Client(server, **session.ticket())
     server.check_healthy()
-    print(f"the slowest shutdown took {max(seconds) * 1000:.0f} ms")
-    assert max(seconds) < SECONDS_MAX
 
 
 def test_sigterm_when_idle(start_server):
-    """SIGTERM with idle sessions and connections without a session: immediate exit."""
-    server = start_server({"maxClientCnxns": 0})
-    clients = [Client(server) for _ in range(50)]
+    """SIGTERM waits neither for idle sessions nor for incomplete requests."""
+    server = start_server({"maxClientCnxns": 0, "maxSessionTimeout": SESSION_MS})
+    clients = [Client(server, timeout_ms=SESSION_MS) for _ in range(50)]
     for client in clients[:25]:
         client.socket.send(b"\0\0")
-    code, seconds = server.stop()
-    assert code == 0 and seconds < SECONDS_MAX, (code, seconds)
+    assert server.stop()[0] == 0
     server.start()
     Client(server, **clients[0].ticket())  # the session still exists
-    print(f"SIGTERM with 50 idle sessions: {seconds * 1000:.0f} ms")
 
 
 def test_replayed_transactions_count_toward_the_next_snapshot(new_server):

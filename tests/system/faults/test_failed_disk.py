@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import select
 
 import pytest
 
@@ -98,16 +99,21 @@ def test_fault_variable_is_checked(new_server):
     assert code == 2 and "ZOO_FAULT" in said
 
 
+def has_response(client):
+    return bool(select.select([client.socket.sock], [], [], 0.1)[0])
+
+
+@pytest.mark.system
 def test_reserved_blocks_have_no_space(start_server):
     """A write to a preallocated segment finds no space, as with copy-on-write. Writes wait or fail, reads continue."""
     server = start_server({"preAllocSize": 16 << 10}, environment={"ZOO_FAULT": "full:300"})
     reader, late, writer, acknowledged = Client(server), Client(server), Client(server), 0
     while acknowledged < REQUESTS_MAX:
         writer.push(Op.CREATE, create_body(f"/n{acknowledged}", b"x", OPEN, 0))
-        try:
-            _, err, _ = writer.take(2)
-        except Gone:
+        wait_for("a response or a full disk", lambda: has_response(writer) or "the disk is full" in server.log(), every=0)
+        if not has_response(writer):
             break
+        err = writer.take().err
         if err != OK:
             assert err == SYSTEM_ERROR, f"a write was answered with {err}"
             break
@@ -156,6 +162,7 @@ def test_hanging_disk_is_seen(start_server):
     server.check_healthy()
 
 
+@pytest.mark.system
 def test_session_survives_a_reconnect_during_a_hang(start_server):
     """A client that reconnects while the disk hangs keeps its lock, although the hang outlasts its session timeout."""
     config = {"fsync.warningthresholdms": 800, "tickTime": 200, "maxSessionTimeout": 2400}

@@ -1,12 +1,13 @@
 """The server adapts to its host: CPU quotas, and hidden files in /proc and /sys."""
 
+import contextlib
 import glob
 import os
 import socket
 
 import pytest
 
-from tests.system.faults.helpers import NO_PROC, NO_SYS, ONLY_PIDS, serves_and_keeps
+from tests.system.faults.helpers import NO_DISK_WARNINGS, NO_PROC, NO_SYS, ONLY_PIDS, serves_and_keeps
 from tests.system.lib.servers import Server, four_letters
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
@@ -18,12 +19,13 @@ def threads(launch, keys=None):
         server.check_healthy()
         found = {}
         for folder in glob.glob(f"/proc/{server.pid}/task/*"):
-            with open(f"{folder}/comm") as file:
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"{folder}/comm") as file:  # helper threads end
                 name = file.read().strip()
-            if name in ("zoo-log", "zoo-replica") or name.startswith("zoo-shard"):
-                # A helper thread may have inherited the name.
-                cores = os.sched_getaffinity(int(os.path.basename(folder)))
-                found[name] = found.get(name, cores) & cores
+                if name in ("zoo-log", "zoo-replica") or name.startswith("zoo-shard"):
+                    # A helper thread may have inherited the name.
+                    cores = os.sched_getaffinity(int(os.path.basename(folder)))
+                    found[name] = found.get(name, cores) & cores
+    assert found.keys() >= {"zoo-log", "zoo-shard-0"}
     return found
 
 
@@ -64,7 +66,7 @@ def test_cpu_quota(cgroup):
 @pytest.mark.parametrize("launch", [ONLY_PIDS, NO_PROC, NO_SYS, NO_PROC + NO_SYS], ids=["only_pids", "proc", "sys", "both"])
 def test_hidden_proc_and_sys(start_server, launch):
     """With /proc, /sys or both hidden, it serves on IPv4 and IPv6, answers every kind of query, and logs no warning."""
-    server = start_server(admin_keys() | {"clientPortAddress": None}, launch=launch)
+    server = start_server(admin_keys() | NO_DISK_WARNINGS | {"clientPortAddress": None}, launch=launch)
     serves_and_keeps(server)
     if os.path.exists("/proc/net/if_inet6") and "0" * 31 + "1" in open("/proc/net/if_inet6").read():
         assert four_letters("::1", server.port, b"ruok") == b"imok"

@@ -16,6 +16,8 @@ from tests.system.lib.servers import zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_keys, fetch
 
+pytestmark = pytest.mark.system
+
 EPHEMERAL = 1
 REFUSED = "would not fit in memory"
 
@@ -60,7 +62,7 @@ def test_long_reads_do_not_end_a_full_server(start_server):
     with Client(server) as client:
         while client.create(f"/{count}", bytes(1_000_000)).err == OK:
             count += 1
-    clients = [Client(server) for _ in range(6)]
+    clients = [Client(server, timeout_ms=600_000) for _ in range(6)]
     assert all(map(flags, clients))
     one = multi_body([(Op.EXISTS, path_watch("/" + "?" * 6, True))], end=False)
     watching = b"".join(one.replace(b"??????", b"%06x" % number) for number in range(3_000_000)) + multi_body([])
@@ -89,7 +91,7 @@ def test_the_restart_with_one_arena_keeps_the_command(new_server, tmp_path, way)
 def test_long_reads_that_exceed_the_memory(start_server):
     """Responses may use 128 MiB of 1 GiB. Six clients ask for more at once, and each gets an error."""
     server = limited_server(start_server)
-    clients = [Client(server) for _ in range(6)]
+    clients = [Client(server, timeout_ms=600_000) for _ in range(6)]
     clients[0].create("/fat")
     for number in range(140):
         assert clients[0].create(f"/fat/{number}", bytes(1_000_000)).err == OK

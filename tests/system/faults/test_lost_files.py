@@ -6,6 +6,8 @@ import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files, used_segments
@@ -76,6 +78,7 @@ def purge(*words):
     return done.returncode, done.stdout + done.stderr
 
 
+@pytest.mark.system
 def test_purge_command(start_server, temp_folder):
     """`zoo-server purge` keeps the newest snapshots and their log, beside a running server and on a stopped one."""
     server = start_server({**SMALL, "dataLogDir": temp_folder, "snapCount": 20, "autopurge.purgeInterval": 0})
@@ -131,10 +134,18 @@ def replace_with_copy(path):
     os.rename(f"{path}-copy", path)
 
 
+def delete_snapshots(folder):
+    snapshots = files(folder, "snapshot.")
+    assert snapshots, "there is no snapshot to delete"
+    for path in snapshots:
+        os.remove(path)
+
+
 def current_segment(folder):
     return str(used_segments(folder)[-1])
 
 
+@pytest.mark.system
 def test_lost_next_segment(start_server):
     """A cleanup job deletes the preallocated segment, because it looks old. Later writes must not go into it."""
     server = start_server(SMALL)
@@ -148,6 +159,7 @@ def test_lost_next_segment(start_server):
     writer.check(server)
 
 
+@pytest.mark.system
 def test_lost_files_standalone(new_server, temp_folder):
     """Needed files are lost under load, on an idle server and just before SIGTERM. Every acknowledged write survives."""
     server = new_server({**SMALL, "dataLogDir": temp_folder, "snapCount": 20})
@@ -156,7 +168,7 @@ def test_lost_files_standalone(new_server, temp_folder):
         "delete the segment": lambda: os.remove(current_segment(temp_folder)),
         "replace the segment": lambda: replace_with_copy(current_segment(temp_folder)),
         "truncate the segment": lambda: os.truncate(current_segment(temp_folder), 0),
-        "delete the snapshots": lambda: [os.remove(path) for path in files(data_dir, "snapshot.")],
+        "delete the snapshots": lambda: delete_snapshots(data_dir),
         "remove both folders": lambda: [rename_folder(folder) for folder in (data_dir, temp_folder)],
     }
     server.start()
@@ -167,8 +179,9 @@ def test_lost_files_standalone(new_server, temp_folder):
     wait_for("two snapshots", lambda: first.write(5) or len({*files(data_dir, "snapshot.")} - {*older}) >= 2)
     server.stop()
     # Without the first segment, recovery needs a snapshot. No later snapshot may hide a missing restore.
-    for path in files(temp_folder, "log.")[:-2]:
+    for path in used_segments(temp_folder)[:-1]:
         os.remove(path)
+    assert not current_segment(temp_folder).endswith("log.0000000000000001")
     server.keys["snapCount"] = 1_000_000
     server.start()
     for name, harm in harms.items():
@@ -211,6 +224,7 @@ def accepts_a_write(member):
         return client.create(f"/{client.session:x}").err == OK
 
 
+@pytest.mark.system
 def test_lost_files_ensemble(new_ensemble):
     """All members lose their files at once, as with one cron job on every machine. They keep their data and epochs."""
 

@@ -9,6 +9,8 @@ from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client, Gone
 from tests.system.lib.frames import OPEN, Op, create_body, i32, path_watch, set_watches_body
 from tests.system.lib.wait import wait_for
 
+pytestmark = pytest.mark.system
+
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10}
 
 
@@ -19,7 +21,7 @@ def fill_memory(client, existing=0):
         if err != OK:
             assert err == SYSTEM_ERROR
             return number
-    raise AssertionError("1.5 GB were accepted with a limit of 1 GiB")
+    raise AssertionError("1.5 GB were accepted in spite of the limit")
 
 
 def refuses_and_resumes(server):
@@ -51,15 +53,14 @@ def refuses_and_resumes(server):
 @pytest.mark.full
 def test_memory_of_a_control_group(start_server, cgroup):
     """Near the limit of a parent control group, creates are rejected and deletes work. Then creates resume."""
-    server = start_server(CONFIG, launch=cgroup(GIB))
-    count = refuses_and_resumes(server)
-    print(f"memory: 1 GiB in a control group took {count} znodes of 500 KB, then creates were refused")
+    assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB))) > 200
 
 
 @pytest.mark.full
+@pytest.mark.fallback
 def test_address_space(start_server):
     """The same with `ulimit -v`."""
-    refuses_and_resumes(start_server(CONFIG, launch=limit("AS", GIB)))
+    refuses_and_resumes(start_server(CONFIG, launch=limit("AS", 768 * MIB)))
 
 
 def test_address_space_too_small_to_start(new_server):

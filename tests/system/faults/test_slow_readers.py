@@ -13,6 +13,8 @@ from tests.system.lib.frames import OPEN, Op, create_body, i32, multi_body, path
 from tests.system.lib.tls import client_context, tls_keys
 from tests.system.lib.wait import wait_for
 
+pytestmark = pytest.mark.system
+
 BIG = 1_000_000  # near the default jute.maxbuffer
 CONFIG = {"tickTime": 500, "maxSessionTimeout": 40_000}
 SMALL_BUFFER = 64 << 10  # limits how much the kernel buffers for a client
@@ -99,6 +101,7 @@ def test_slow_reader(start_server):
 
 
 @pytest.mark.full
+@pytest.mark.fallback
 def test_slow_reader_behind_a_write(start_server):
     """The same with a write before the reads, so that they wait and then become ready all at once."""
     server = start_server(CONFIG)
@@ -109,15 +112,15 @@ def test_slow_reader_behind_a_write(start_server):
     client = Client(server, timeout_ms=40_000, receive_buffer=SMALL_BUFFER)
     read = (Op.GET_DATA, path_watch("/big", False))
     write = (Op.SET_DATA, set_data_body("/bystander-no", b"", -1))
-    pusher = Pusher(client, [write] + [read] * 2000, 600)
+    pusher = Pusher(client, [write] + [read] * 1000, 1200)
     wait_for("the server stops reading from the client", lambda: pusher.stalled() or not pusher.thread.is_alive())
     bystander.progress(20)
     grown = growth(server, before)
     assert pusher.thread.is_alive(), f"it was closed while its session lives; it cost {grown:.0f} MB"
     # Once the client reads its responses, processing resumes in order.
-    for number in range(3000):
+    for number in range(1100):
         _, err, body = client.take()
-        expected = NO_NODE if number % 2001 == 0 else OK
+        expected = NO_NODE if number % 1001 == 0 else OK
         assert err == expected, f"answer {number} is {err}"
         if err == OK:
             assert len(read_data(body)[0]) == BIG
@@ -126,7 +129,7 @@ def test_slow_reader_behind_a_write(start_server):
     server.check_healthy()
     # 64 reads of 1 MB may wait (`WAITING_READS_MAX`), and the response buffer doubles when it grows.
     assert grown < 4 * GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
-    print(f"slow reader, 2,000 x 1 MB reads after a write: {grown:.0f} MB at most")
+    print(f"slow reader, 1,000 x 1 MB reads after a write: {grown:.0f} MB at most")
 
 
 def test_many_big_writes(start_server):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.helpers import MIB, limit, serves_and_keeps
+from tests.system.faults.helpers import MIB, NO_DISK_WARNINGS, limit, serves_and_keeps
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import zoo_binary
@@ -34,6 +34,7 @@ def public_binary(temp_folder):
     return binary
 
 
+@pytest.mark.system  # a user's own hard limits may be lower
 def test_ordinary_user(start_server, temp_folder, public_binary):
     """As user nobody with 8 MiB of locked memory and 1,024 files, it serves and raises its soft file limit."""
     launch = limit("MEMLOCK", 8 * MIB) + limit("NOFILE", 1024, 4096)
@@ -43,7 +44,7 @@ def test_ordinary_user(start_server, temp_folder, public_binary):
         launch += ["--user", str(NOBODY)]
         for path in (inner, f"{inner}/data"):
             os.chown(path, NOBODY, NOBODY)
-    server = start_server(launch=launch, binary=public_binary, folder=inner)
+    server = start_server(NO_DISK_WARNINGS, launch=launch, binary=public_binary, folder=inner)
     assert limit_of(server, "Max open files") == (4096, 4096)
     assert limit_of(server, "Max locked memory") == (8 * MIB, 8 * MIB)
     if os.geteuid() == 0:

@@ -10,13 +10,14 @@ import pytest
 from tests.system import ROOT
 from tests.system.clients import test_kazoo_suite
 
+pytestmark = pytest.mark.system
+
 HEAD = """
-import contextlib, itertools, os, resource, signal, pytest
-from tests.system.hostile.arena import TooSlow
+import contextlib, os, resource, signal, time, pytest
+from tests.system.hostile.arena import DELAY_MAX
 from tests.system.lib.wait import wait_for
 
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-attempts = itertools.count(1)
 
 def crash(server, sign=signal.SIGABRT):
     os.kill(server.pid, sign)
@@ -63,34 +64,25 @@ def test_intended(server):
 """
 
 ATTACKS = """
-@pytest.fixture(autouse=True)
-def count_anew():
-    global attempts
-    attempts = itertools.count(1)
+def test_crash(arena):
+    crash(arena.server)
 
-def test_crash_once(arena):
-    if next(attempts) == 1:
-        crash(arena.server)
+def test_lost_connections(arena):
+    arena.server.kill()
+    arena.server.start()
 
-def test_slow_and_crash_once(arena):
-    if next(attempts) == 1:
-        crash(arena.server)
-        raise TooSlow("slow")
+def test_stall(arena):
+    def strike():
+        arena.server.pause()
+        time.sleep(6 * DELAY_MAX)  # waits for a core are subtracted
+        arena.server.send_signal(signal.SIGCONT)
 
-def test_wrong_once(arena):
-    assert next(attempts) > 1, "wrong response"
-
-def test_slow_once(arena):
-    if next(attempts) == 1:
-        raise TooSlow("slow")
-
-def test_always_slow(arena):
-    raise TooSlow("always slow")
+    arena.check_latency(strike)
 """
 
 
 def run_tests(folder, source, *plugins):
-    """Returns each failed test with its message, and the output."""
+    """Returns each failed test with its message."""
     (folder / "test_inner.py").write_text(HEAD + source)
     environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     environment["PYTEST_PLUGINS"] = ",".join(["tests.system.conftest", *plugins])
@@ -105,8 +97,7 @@ def run_tests(folder, source, *plugins):
     print(done.stdout, done.stderr)
     cases = list(ElementTree.parse(folder / "report.xml").iter("testcase"))
     assert len({case.get("name") for case in cases}) == source.count("def test_")
-    failed = {case.get("name"): found.get("message") for case in cases for found in case if found.tag in ("failure", "error")}
-    return failed, done.stdout
+    return {case.get("name"): found.get("message") for case in cases for found in case if found.tag in ("failure", "error")}
 
 
 def check_failures(failed, expected):
@@ -116,7 +107,7 @@ def check_failures(failed, expected):
 
 
 def test_a_server_that_dies_fails_its_test(tmp_path):
-    failed, _ = run_tests(tmp_path, DEATHS)
+    failed = run_tests(tmp_path, DEATHS)
     aborted = (
         "test_unnoticed",
         "test_restarted_by_a_test_that_ignores_errors",
@@ -131,21 +122,11 @@ def test_a_server_that_dies_fails_its_test(tmp_path):
     )
 
 
-def test_an_attack_is_repeated_only_for_a_missed_latency_bound(tmp_path):
-    failed, output = run_tests(tmp_path, ATTACKS, "tests.system.hostile.conftest")
+def test_an_attack_that_harms_others_fails_its_test(tmp_path):
     check_failures(
-        failed,
-        {
-            "test_crash_once": "died with signal 6",
-            "test_slow_and_crash_once": "died with signal 6",
-            "test_wrong_once": "wrong response",
-            "test_always_slow": "always slow",
-        },
+        run_tests(tmp_path, ATTACKS, "tests.system.hostile.conftest"),
+        {"test_crash": "died with signal 6", "test_lost_connections": "lost its connection", "test_stall": "the slowest requests"},
     )
-    assert sorted(line for line in output.splitlines() if line.startswith("REPEATED")) == [
-        *["REPEATED test_always_slow: always slow"] * 2,
-        "REPEATED test_slow_once: slow",
-    ]
 
 
 @pytest.mark.kazoo_suite

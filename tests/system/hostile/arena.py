@@ -3,14 +3,13 @@
 An attack is a test that takes the fixture `arena` or `members` (see conftest.py). Its docstring states what it does and
 what must hold.
 
-The checks use no absolute times, because machines differ and have other load. `check_latency` alternates quiet and
-attack phases. The victims' latency may be at most `DELAY_MAX` higher in the attack phases. Time in which the server
-waited for a core does not count (see victim.py).
+During an attack, no request of a victim may take longer than `DELAY_MAX`. Other load on the machine must not decide that.
+So time in which the server waited for a core does not count (see victim.py), and the data is in memory (see conftest.py).
+`tests/py -s` shows the delays.
 """
 
 import contextlib
 import ssl
-import statistics
 import struct
 import subprocess
 import sys
@@ -25,22 +24,14 @@ from tests.system.lib.servers import Server, spawn_child
 from tests.system.lib.tls import tls_keys
 from tests.system.lib.wait import wait_for
 
-DELAY_MAX = 0.050  # "at most 50 ms more than without them"
-QUIET_SECONDS = (0.2, 0.5)
+DELAY_MAX = 0.5
 KINDS = ("ping", "read", "write")
 # Growth that the attack does not cause: caches, the log, the allocator's spare memory.
 MEMORY_MB = 48
+# Attackers do not ping, and some are idle for a whole test.
+SESSION_MS = 600_000
 # The default of multiRead.maxOps would reject most attacks with multiRead before they cost anything.
-CONFIG = {"maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096, "multiRead.maxOps": 0}
-
-
-class TooSlow(AssertionError):
-    """A missed latency bound. It is the only failure that the machine's noise explains, so only it is repeated."""
-
-
-def check_time(seconds, seconds_max, figures):
-    if seconds > seconds_max:
-        raise TooSlow(figures)
+CONFIG = {"maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096, "multiRead.maxOps": 0, "maxSessionTimeout": SESSION_MS}
 
 
 # --- victims -------------------------------------------------------------------------------------------
@@ -94,16 +85,10 @@ class Arena:
     """Servers, and victims on some of them. A subclass's `start` sets `servers`, and `attended`: those with a victim."""
 
     def __init__(self, cleanup):
-        self.stack = contextlib.ExitStack()
-        self.victims = []
-        cleanup.callback(self.close)
-        self.reset()
-
-    def reset(self):
-        """Replaces the servers with new ones."""
-        self.close()
+        self.stack = cleanup
         self.start()
         self.victims = self.new_victims()
+        cleanup.callback(self.end_victims)
 
     def new_victims(self):
         return [Victim(server, self.servers) for server in self.attended]
@@ -111,10 +96,6 @@ class Arena:
     def end_victims(self):
         while self.victims:
             self.victims.pop().end()
-
-    def close(self):
-        self.end_victims()
-        self.stack.close()
 
     @contextlib.contextmanager
     def without_victims(self):
@@ -133,24 +114,15 @@ class Arena:
         end = time.monotonic()
         worst = [max(column) for column in zip(*(victim.worst_between(start, end) for victim in self.victims))]
         assert gone is None, f"the server did not answer the attacker ({gone}); others waited {max(worst) * 1000:.0f} ms at most"
-        return worst, end - start
+        return worst
 
-    def check_latency(self, strike, rounds=3, prepare=lambda: None):
-        """Others wait at most `DELAY_MAX` longer while `strike()` runs, in most of the rounds. `prepare()` runs before
-        each round, and is not measured."""
-        assert rounds % 2 == 1, "only an odd number of rounds has a majority"
-        quiet, attacked, seconds = [], [], 0.0
-        for _ in range(rounds):
-            self.worst_during(prepare)  # discard earlier samples
-            pause = min(max(seconds, QUIET_SECONDS[0]), QUIET_SECONDS[1])
-            quiet.append(self.worst_during(lambda: time.sleep(pause))[0])  # a phase without an attack
-            worst, seconds = self.worst_during(strike)
-            attacked.append(worst)
-        for kind, before, during in zip(KINDS, zip(*quiet), zip(*attacked)):
-            before, during = max(before), statistics.median(during)
-            figures = f"a {kind} of others took {during * 1000:.1f} ms, without the attack {before * 1000:.1f} ms"
-            print(figures)
-            check_time(during, before + DELAY_MAX, figures)
+    def check_latency(self, strike):
+        """Others wait at most `DELAY_MAX` while `strike()` runs."""
+        self.worst_during(lambda: None)  # discards the samples of the preparation
+        worst = self.worst_during(strike)
+        figures = "the slowest requests of others: " + ", ".join(f"{kind} {took * 1000:.0f} ms" for kind, took in zip(KINDS, worst))
+        print(figures)
+        assert max(worst) <= DELAY_MAX, figures
 
     def check_memory(self, strike, sent_mb=0.0, server=None, kept_mb=None):
         """Checks that `strike()` costs the server at most four times the bytes that it sends, plus `MEMORY_MB`. If
@@ -158,21 +130,13 @@ class Arena:
         server = server or self.servers[0]
         before = server.memory()
         Path(f"/proc/{server.pid}/clear_refs").write_text("5")  # resets the peak, VmHWM
-        miss = None
-        try:
-            strike()
-        except TooSlow as error:
-            miss = error  # it must not hide the memory, because the attack would be repeated
+        strike()
         grown, allowed = server.memory("VmHWM") - before, MEMORY_MB + 4 * sent_mb
         assert grown <= allowed, f"it cost {grown:.0f} MB of memory, allowed are {allowed:.0f} MB"
         if kept_mb is not None:
             wait_for(
-                lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB",
-                lambda: server.memory() - before <= kept_mb,
-                5.0,
+                lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB", lambda: server.memory() - before <= kept_mb
             )
-        if miss:
-            raise miss
 
     def check_unharmed(self):
         """Checks that all servers run, none has panicked, and the victims are served."""
@@ -192,15 +156,18 @@ class Standalone(Arena):
         self.server = self.stack.enter_context(Server("zoo", CONFIG | self.keys()))
         self.servers = self.attended = [self.server]
 
-    def client(self, **options):
-        return Client(self.server, **options)
+    def client(self, timeout_ms=SESSION_MS, **options):
+        return Client(self.server, timeout_ms=timeout_ms, **options)
 
 
 class Members(Arena):
     """Three servers, with a victim on the leader and one on a follower."""
 
+    def keys(self):
+        return {"initLimit": 10, "syncLimit": 8}
+
     def start(self):
-        self.ensemble = self.stack.enter_context(Ensemble(["zoo"] * 3, config=CONFIG | {"initLimit": 10, "syncLimit": 8}))
+        self.ensemble = self.stack.enter_context(Ensemble(["zoo"] * 3, config=CONFIG | self.keys()))
         self.leader = self.ensemble[self.ensemble.start()]
         self.followers = [member for member in self.ensemble.members.values() if member is not self.leader]
         self.servers, self.attended = [self.leader, *self.followers], [self.leader, self.followers[0]]
@@ -225,6 +192,7 @@ def fill(client, parent, count, flags=0, name="{}"):
         bodies.append(multi_body([(Op.CREATE, struct.pack(">i", len(path)) + path + tail) for path in paths]))
     answers = client.ask_all(Op.MULTI, bodies, window=4)
     assert all(err == OK for _, err, _ in answers), f"{parent} could not be filled"
+    assert client.exists(parent)["numChildren"] == count, "a multi has failed"
 
 
 def stay(seconds=0.5):

@@ -1,50 +1,41 @@
 """Attacks by clients, and by unknown servers on the ensemble's ports. No attack may harm other clients."""
 
-import inspect
 import os
-from concurrent.futures import ThreadPoolExecutor
+import shutil
 
 import pytest
 
-from tests.system.hostile.arena import Arena, Members, Standalone, TooSlow
-from tests.system.lib.servers import check_no_deaths
+from tests.system.hostile.arena import Arena, Members, Standalone
 
-ATTEMPTS = 3
-
-
-@pytest.fixture(autouse=True)
-def may_repeat(note_repeat):
-    """Makes `note_repeat` available to the hook below."""
+TMPFS = "/dev/shm"
 
 
 @pytest.fixture
-def arena(cleanup):
+def data_in_memory(monkeypatch):
+    """Other tests can stall the disk for seconds, and with it the victims' writes. A container's tmpfs may be too small."""
+    if os.access(TMPFS, os.W_OK) and shutil.disk_usage(TMPFS).total > 3 << 30:
+        monkeypatch.setenv("ZOO_TEST_TMP", TMPFS)
+
+
+@pytest.fixture
+def arena(data_in_memory, cleanup):
     return Standalone(cleanup)
 
 
 @pytest.fixture
-def members(cleanup):
+def arena_on_disk(cleanup):
+    """For an attack that keeps the disk busy. Its test must be `quiet`."""
+    return Standalone(cleanup)
+
+
+@pytest.fixture
+def members(data_in_memory, cleanup):
     return Members(cleanup)
 
 
-@pytest.hookimpl(tryfirst=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem):
-    """Runs an attack, and checks its arena afterwards. Other work on the machine can spoil a measurement, so an attack
-    that misses a latency bound is repeated on new servers. Any other harm fails at once, in any attempt."""
-    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(pyfuncitem.obj).parameters}
-    arena = next(value for value in arguments.values() if isinstance(value, Arena))
-    for attempt in range(1, ATTEMPTS + 1):
-        try:
-            # The attacker's own computation must not delay the servers. On Linux, `nice` affects only its thread.
-            with ThreadPoolExecutor(1, initializer=os.nice, initargs=(5,)) as attacker:
-                attacker.submit(pyfuncitem.obj, **arguments).result()
-            arena.check_unharmed()
-            return True
-        except TooSlow as miss:
-            # The delay may be only the first sign of worse harm.
-            arena.check_unharmed()
-            check_no_deaths()
-            if attempt == ATTEMPTS:
-                raise
-            pyfuncitem.funcargs["note_repeat"](miss)
-            arena.reset()
+    """Checks the arena after each attack. A failure in a fixture's teardown would not show the servers' logs."""
+    result = yield
+    next(value for value in pyfuncitem.funcargs.values() if isinstance(value, Arena)).check_unharmed()
+    return result

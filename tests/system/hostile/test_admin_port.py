@@ -9,14 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.system.hostile.arena import Standalone, check_time, client_hello, fill, stay, tls
+from tests.system.hostile.arena import Standalone, client_hello, fill, stay, tls
 from tests.system.lib.client import Client
 from tests.system.lib.frames import Op, set_watches_body
 from tests.system.lib.tls import PASSWORD, store
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_keys, fetch
 
-# Kubernetes' default timeout. A probe may take this much longer than without an attack.
+pytestmark = pytest.mark.system
+
+# Kubernetes' default timeout.
 PROBE_DELAY_MAX = 1.0
 # The server's limits (src/tools/http).
 CONNECTIONS_MAX, REQUESTS_MAX = 128, 1000
@@ -83,21 +85,22 @@ class AdminPort(Standalone):
         return 0.0
 
     def check_flood(self, requests, meanwhile=lambda sockets: stay(), sent_mb=0.0):
-        """While the flood lasts, clients and probes are not delayed, and memory is bounded."""
-        quiet = self.probe()
+        """While the flood lasts, clients and probes are not delayed, and memory is bounded. The test must be `quiet`: if
+        the HTTP thread gets no core, the port's backlog overflows, and TCP delays a probe by a second."""
 
         def strike():
             with self.flood(requests) as sockets:
                 first = self.probe()
                 meanwhile(sockets)
                 took = max(first, self.probe())
-            check_time(took, quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms")
+            print(f"the slowest probe: {took * 1000:.0f} ms")
+            assert took <= PROBE_DELAY_MAX
 
         self.check_memory(lambda: self.check_latency(strike), sent_mb)
 
 
 @pytest.fixture
-def arena(cleanup):
+def arena(data_in_memory, cleanup):
     return AdminPort(cleanup)
 
 
@@ -145,7 +148,6 @@ def test_http_handshakes(arena):
     arena.check_flood([client_hello()] * 300, https)
 
 
-@pytest.mark.quiet
 def test_http_malformed_requests(arena):
     """Huge headers, wrong methods, contradictory lengths and path tricks get an error, and never a file."""
     head = b"GET /health/live HTTP/1.1\r\n"

@@ -10,6 +10,8 @@ from tests.system.hostile.arena import client_hello, stay, tls
 from tests.system.lib.client import OK, Gone
 from tests.system.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, i64, path_watch, request, string
 
+pytestmark = pytest.mark.system
+
 MAX = 0xF_FFFF
 
 
@@ -28,7 +30,6 @@ def sockets(server, count, port=None):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_one_byte_at_a_time(arena):
     """300 connections send a handshake and a request byte by byte: no delay for others, and little memory."""
     said = frame(connect_request(timeout=10_000)) + frame(request(1, Op.EXISTS, path_watch("/", False)))
@@ -39,10 +40,9 @@ def test_one_byte_at_a_time(arena):
                 for one in slow:
                     one.send(said[number : number + 1])
 
-    arena.check_memory(lambda: arena.check_latency(strike, rounds=1))
+    arena.check_memory(lambda: arena.check_latency(strike))
 
 
-@pytest.mark.quiet
 def test_announced_and_not_sent(arena):
     """500 connections announce a request of 1 MB and send a few bytes of it: the server does not reserve 500 MB."""
 
@@ -55,11 +55,9 @@ def test_announced_and_not_sent(arena):
                 one.send(i32(MAX) + i32(1) + i32(Op.CREATE) + i32(MAX - 20))
             stay()
 
-    arena.check_memory(strike, kept_mb=48)
-    arena.check_latency(strike)
+    arena.check_memory(lambda: arena.check_latency(strike), kept_mb=48)
 
 
-@pytest.mark.quiet
 def test_announced_counts(arena):
     """Negative and huge lengths of vectors and buffers, in every request: an error or a close, and no allocation."""
     prefixes = [
@@ -95,7 +93,7 @@ def test_announced_counts(arena):
                 one.send(frame(i32(0) + i64(0) + i32(10_000) + i64(0) + i32(count) + bytes(17)))
                 assert one.receive(20.0) != SILENT, f"a password of {count} bytes left its connection open"
 
-    arena.check_memory(lambda: arena.check_latency(strike, rounds=1), kept_mb=48)
+    arena.check_memory(lambda: arena.check_latency(strike), kept_mb=48)
 
 
 def ask_unread(arena, words, connections):
@@ -112,7 +110,6 @@ def ask_unread(arena, words, connections):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_four_letters_that_nobody_reads(arena):
     """With 1,000 connections, 200 unread responses each to `cons`, `dump`, `mntr`, `stat` and `srvr` delay no one."""
     others = [arena.client() for _ in range(1000)]
@@ -123,17 +120,16 @@ def test_four_letters_that_nobody_reads(arena):
         other.drop()
 
 
-@pytest.mark.quiet
 def test_cve_2017_5637_watch_lists_that_nobody_reads(arena):
     """With 50,000 watches, 20 unread responses each to `wchp` and `wchc` delay no one."""
     client = arena.client()
     for start in range(0, 50_000, 1000):
         client.ask_all(Op.ADD_WATCH, [string(f"/watched/{n:030}") + i32(0) for n in range(start, start + 1000)], window=1000)
+    assert int(arena.server.mntr()["zk_watch_count"]) >= 50_000, "the watches were not set"
     arena.check_latency(ask_unread(arena, (b"wchp", b"wchc"), 20))
     client.drop()
 
 
-@pytest.mark.quiet
 def test_garbage_at_the_client_port(arena):
     """1,000 connections send HTTP, TLS, zeros, ones, lengths 0 and -1, or partial commands: all are closed, no delay."""
     garbage = [
@@ -164,7 +160,6 @@ def test_garbage_at_the_client_port(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_handshakes_at_once(arena):
     """500 TLS handshakes begin at once and are never finished: connected clients are served between them."""
     hello = client_hello()
@@ -182,7 +177,6 @@ def test_handshakes_at_once(arena):
     arena.check_memory(strike, kept_mb=60)
 
 
-@pytest.mark.quiet
 def test_handshakes_in_pieces(arena):
     """300 handshakes arrive byte by byte, stop in the middle or turn into garbage: no delay for others."""
     hello = client_hello()
@@ -199,11 +193,10 @@ def test_handshakes_in_pieces(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_broken_records_while_answers_wait(arena):
     """A TLS client requests 50 MB, reads nothing and sends corrupted records: only its connection is closed."""
     client = arena.client()
-    client.create("/mega", bytes(1_000_000))
+    assert client.create("/mega", bytes(1_000_000)).err == OK
     broken = [
         b"\x17\x03\x03\x00\x20" + bytes(32),
         b"\x17\x03\x03\xff\xff" + bytes(100),

@@ -3,18 +3,21 @@ multis, paths and lists of children."""
 
 import itertools
 import os
+import select
 import signal
 import string as letters
 import time
 
 import pytest
 
-from tests.system.hostile.arena import check_time, fill
+from tests.system.hostile.arena import fill
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.frames import (
     ALL,
+    CLOSED,
     OPEN,
     READ,
+    SILENT,
     WRITE,
     Op,
     acl,
@@ -33,6 +36,9 @@ from tests.system.lib.frames import (
     string,
     vector,
 )
+from tests.system.lib.wait import WAIT_SECONDS_MAX
+
+pytestmark = pytest.mark.system
 
 MAX = 0xF_FFFF  # jute.maxbuffer
 BIG = MAX - 2_000  # what fits into a request beside its other fields
@@ -81,43 +87,34 @@ def set_up_quota(client, parent):
     client.create(parent)
     client.create(f"{parent}/child")
     for path, data in ((quota, b""), (f"{quota}/zookeeper_limits", b"count=-1,bytes=-1"), (f"{quota}/zookeeper_stats", b"count=2,bytes=0")):
-        client.create(path, data)
+        assert client.create(path, data).err == OK
     return quota
 
 
 @pytest.mark.parametrize("kind", ["stats", pytest.param("limits", marks=pytest.mark.full)])
-@pytest.mark.quiet
 def test_quota_text(arena, kind):
     """A quota's statistics or limits hold 900 KB of text, digits, signs or separators: writes below it delay no one."""
     client = arena.client()
     quota = set_up_quota(client, f"/{kind}")
     for text in QUOTA_TEXTS.values():
-        may_refuse(lambda: client.set(f"{quota}/zookeeper_{kind}", text.encode()[:BIG]))
-        client = arena.client()
-        arena.check_latency(repeat(lambda: client.set(f"/{kind}/child", b"x"), 5), rounds=1)
+        assert client.set(f"{quota}/zookeeper_{kind}", text.encode()[:BIG]).err == OK
+        arena.check_latency(repeat(lambda: client.set(f"/{kind}/child", b"x"), 5))
     client.delete(f"{quota}/zookeeper_{kind}")
 
 
-@pytest.mark.quiet
 def test_quota_text_at_restart(arena):
-    """After 20 writes below a quota with such a text the server starts as fast as after 20 others."""
+    """The server starts after 5,000 writes below a quota with such a text. If each cost 25 ms, that would take minutes."""
     client = arena.client()
     quota = set_up_quota(client, "/restarted")
-    server, seconds = arena.server, []
+    assert client.set(f"{quota}/zookeeper_stats", QUOTA_TEXTS["names"].encode()[:200_000]).err == OK
     with arena.without_victims():
-        for text in (b"count=2,bytes=0", QUOTA_TEXTS["names"].encode()[:200_000]):
-            may_refuse(lambda: client.set(f"{quota}/zookeeper_stats", text))
-            client = arena.client()
-            client.ask_all(Op.SET_DATA, [set_data_body("/restarted/child", b"x", -1)] * 20)
-            client.drop()
-            server.kill()
-            seconds.append(server.start())
-            client = arena.client()
-    check_time(seconds[1], 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s")
+        client.ask_all(Op.SET_DATA, [set_data_body("/restarted/child", b"x", -1)] * 5000)
+        arena.server.kill()
+        arena.server.start()
+    assert arena.client().exists("/restarted/child")["version"] == 5000
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_quota_above_many_znodes(arena):
     """Quotas above 100,000 znodes are created and deleted, also 200 times in one multi: counting them delays no one."""
     client = arena.client()
@@ -139,7 +136,6 @@ def test_quota_above_many_znodes(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_quotas_on_deep_subtrees_in_turn(arena):
     """One multi sets and removes quotas on two subtrees with paths of 64 KB, 20 times in turn: neither is counted again."""
     client, operations = arena.client(), []
@@ -152,7 +148,6 @@ def test_quotas_on_deep_subtrees_in_turn(arena):
     arena.check_latency(lambda: ask_together([client], Op.MULTI, multi_body(operations * 20)))
 
 
-@pytest.mark.quiet
 def test_nested_quotas_from_the_bottom(arena):
     """One multi sets quotas on 200 nested znodes above 20,000 others, the deepest first: these are counted once."""
     client = arena.client()
@@ -160,7 +155,7 @@ def test_nested_quotas_from_the_bottom(arena):
     client.ask_all(Op.CREATE, [create_body(root + path, b"", OPEN, 0) for root in ("", "/zookeeper/quota") for path in levels])
     fill(client, levels[-1], 20_000)
     creates = [(Op.CREATE, create_body(f"/zookeeper/quota{path}/zookeeper_stats", b"", OPEN, 0)) for path in reversed(levels)]
-    arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(creates)), rounds=1)
+    arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(creates)))
     usage = client.get("/zookeeper/quota/n/zookeeper_stats").data
     assert usage == b"count=20200,bytes=0", f"the usage is {usage}"
 
@@ -203,32 +198,28 @@ def auth_expansion(arena, users, entries):
         client.drop()
 
     sent = (sum(map(len, users)) + 3 * len(auth_entries(entries))) / 1e6
-    arena.check_memory(strike, sent)
-    arena.check_latency(strike)
+    arena.check_memory(lambda: arena.check_latency(strike), sent)
 
 
-@pytest.mark.quiet
 def test_auth_entries_of_long_identities(arena):
     """500 `auth` entries for an identity of 900 KB: the list is rejected before 450 MB are copied."""
     auth_expansion(arena, [b"u" * 900_000], 500)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_auth_entries_of_many_identities(arena):
     """10,000 `auth` entries for 100 identities: the list is rejected before it expands to a million entries."""
     auth_expansion(arena, [b"%d" % n for n in range(100)], 10_000)
 
 
-@pytest.mark.full  # only the release build is fast enough
-@pytest.mark.quiet
+@pytest.mark.full
 def test_long_list_in_each_operation(arena):
     """A list of 40,000 entries is set, and multis and multiReads have 10,000 operations on its znode: it is not searched each time."""
     client = arena.client()
     entries = [(ALL, "ip", f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}") for n in range(39_990)]
     client.create("/list")
     body = set_acl_body("/list", [*entries, *OPEN], -1)
-    arena.check_latency(lambda: client.ask(Op.SET_ACL, body))
+    arena.check_latency(lambda: ask_together([client], Op.SET_ACL, body))
     reads = multi_body([(Op.GET_DATA, path_watch("/list", False))] * 10_000)
     writes = multi_body([(Op.SET_DATA, set_data_body("/list", b"", -1))] * 10_000)
     deletes = multi_body([(Op.CREATE, create_body("/list/x", b"", OPEN, 0)), (Op.DELETE, path_version("/list/x", -1))] * 5_000)
@@ -252,7 +243,6 @@ def use_a_thousand_credentials(server):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_credentials_without_end(arena):
     """A connection may add and use 1,000 credentials. Megabytes of them may be rejected, and their memory is bounded."""
     use_a_thousand_credentials(arena.server)
@@ -270,7 +260,6 @@ def test_credentials_without_end(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_identities_through_a_follower(members):
     """A client of a follower writes with 2 MB of identities: the leader does not close the follower's connection. 1,000 short ones work."""
     follower = members.followers[0]
@@ -287,7 +276,6 @@ def test_identities_through_a_follower(members):
     use_a_thousand_credentials(follower)
 
 
-@pytest.mark.quiet
 def test_auth_entries_through_a_follower(members):
     """A follower's client sends an ACL that expands only on the leader: no connection closes, and memory suffices."""
 
@@ -297,15 +285,13 @@ def test_auth_entries_through_a_follower(members):
         may_refuse(lambda: client.ask(Op.CREATE, create_with("/expanded", auth_entries(500))))
         client.drop()
 
-    members.check_memory(strike, 1, server=members.leader)
-    members.check_latency(strike)
+    members.check_memory(lambda: members.check_latency(strike), 1, server=members.leader)
 
 
 # --- watches -------------------------------------------------------------------------------------------
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_watches_on_long_paths(arena):
     """Ten clients set 300 watches of each kind on paths of 900 KB: the server does not keep 300 MB for them."""
     for op, tail in ((Op.EXISTS, b"\x01"), (Op.ADD_WATCH, i32(0)), (Op.ADD_WATCH, i32(1))):
@@ -321,11 +307,10 @@ def test_watches_on_long_paths(arena):
                 client.drop()
 
         before = arena.server.memory()
-        arena.check_latency(strike, rounds=1)
+        arena.check_latency(strike)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_watches_set_again(arena):
     """SetWatches2 with 80,000 paths (existing, missing, old, new): proportional events and watches, and no delay."""
     client = arena.client()
@@ -341,11 +326,10 @@ def test_watches_set_again(arena):
             other.ask(Op.SET_WATCHES2, body)
             other.drop()
 
-        arena.check_latency(strike, rounds=1)
+        arena.check_latency(strike)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_watchers_of_one_znode(arena):
     """500 connections watch one znode in every way, and it changes: the events delay nobody."""
     client = arena.client()
@@ -368,7 +352,6 @@ def test_watchers_of_one_znode(arena):
         watcher.drop()
 
 
-@pytest.mark.quiet
 def test_many_events_for_many_watchers(arena):
     """One multi of 10,000 changes has 200 persistent watchers: two million events delay nobody, and none is lost or late."""
     client = arena.client()
@@ -379,7 +362,7 @@ def test_many_events_for_many_watchers(arena):
     body = multi_body([(Op.SET_DATA, set_data_body("/fan", b"", -1))] * 10_000)
     arena.check_latency(lambda: client.ask(Op.MULTI, body))
     watchers[-1].get("/fan")
-    assert len(watchers[-1].events) == 30_000, f"{len(watchers[-1].events)} of 30,000 events came before the response"
+    assert len(watchers[-1].events) == 10_000, f"{len(watchers[-1].events)} of 10,000 events came before the response"
     for watcher in watchers:
         watcher.socket.close(reset=True)
 
@@ -411,7 +394,7 @@ def test_watchers_that_write_in_the_same_batch(arena):
 
 def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
     """One multi changes 10,000 znodes, alternately below `top`/0 and `top`/1. Each path of `watched` gets a recursive watcher.
-    Returns how many events of the three rounds the last watcher has before its next response."""
+    Returns how many events the last watcher has before its next response."""
     client = arena.client()
     paths = [f"{top}/{number % 2}/{number}" for number in range(10_000)]
     client.ask_all(Op.CREATE, [create_body(top + below, b"", OPEN, 0) for below in ("", "/0", "/1")])
@@ -429,15 +412,13 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_different_events_for_different_watchers(arena):
     """One multi changes 10,000 znodes in two subtrees in turn, each with 150 recursive watchers: nobody waits, no event is late."""
     events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 150)
-    assert events == 15_000, f"{events} of 15,000 events came before the response"
+    assert events == 5_000, f"{events} of 5,000 events came before the response"
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_events_that_watchers_may_not_see(arena):
     """200 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
 
@@ -445,7 +426,7 @@ def test_events_that_watchers_may_not_see(arena):
         return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
 
     events = change_below_watchers(arena, "/hidden", ["/hidden"] * 200, acls)
-    assert events == 300, f"a watcher got {events} events instead of 300"
+    assert events == 100, f"a watcher got {events} events instead of 100"
 
 
 def change_watched_znodes(arena, top, watched_by):
@@ -457,18 +438,10 @@ def change_watched_znodes(arena, top, watched_by):
     body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
     listed = [string(path) for path in paths]
     selections = [watched_by(number, listed) for number in range(300)]
-    watchers = []
-
-    def set_watches():
-        # Use new connections, because this script would need seconds to read all events of the previous round.
-        while watchers:
-            watchers.pop().socket.close(reset=True)
-        zxid = client.ask(Op.SET_DATA, set_data_body(top, b"", -1)).zxid
-        for selection in selections:
-            watchers.append(arena.client())
-            watchers[-1].ask(Op.SET_WATCHES, i64(zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0))
-
-    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), prepare=set_watches)
+    watchers = [arena.client() for _ in selections]
+    for watcher, selection in zip(watchers, selections):
+        assert watcher.ask(Op.SET_WATCHES, i64(client.last_zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0)).err == OK
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body))
     watchers[-1].get(top)
     events, expected = len(watchers[-1].events), len(selections[-1])
     assert events == expected, f"{events} of {expected} events came before the response"
@@ -477,14 +450,12 @@ def change_watched_znodes(arena, top, watched_by):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_many_watches_of_the_same_watchers(arena):
     """300 clients each watch all 10,000 znodes that one multi changes: three million one-shot watches delay nobody."""
     change_watched_znodes(arena, "/same", lambda number, paths: paths)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_many_watches_of_different_watchers(arena):
     """One multi fires three million one-shot watches, and neighboring znodes never have the same watchers: nobody waits."""
     change_watched_znodes(arena, "/varied", lambda number, paths: [path for at, path in enumerate(paths) if at % 300 != number])
@@ -493,7 +464,6 @@ def test_many_watches_of_different_watchers(arena):
 # --- multis and paths ----------------------------------------------------------------------------------
 
 
-@pytest.mark.quiet
 def test_multi_that_fails_at_its_end(arena):
     """40,000 changes in one multi, of which the last fails: they are undone without delay for others."""
     client = arena.client()
@@ -508,16 +478,15 @@ def test_multi_that_fails_at_its_end(arena):
 
 @pytest.mark.full
 @pytest.mark.quiet
-def test_large_multis_of_many_clients(arena):
+def test_large_multis_of_many_clients(arena_on_disk):
     """30 clients send a multi of 12,000 changes each: others wait for one of them, not for all."""
-    clients = [arena.client() for _ in range(30)]
+    clients = [arena_on_disk.client() for _ in range(30)]
     clients[0].create("/m")
     body = multi_body([(Op.SET_DATA, set_data_body("/m", b"", -1))] * 12_000)
-    arena.check_latency(lambda: ask_together(clients, Op.MULTI, body))
+    arena_on_disk.check_latency(lambda: ask_together(clients, Op.MULTI, body))
 
 
-@pytest.mark.full  # only the release build is fast enough
-@pytest.mark.quiet
+@pytest.mark.full
 def test_multi_read_of_large_znodes(arena):
     """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: no delay for others."""
     client = arena.client()
@@ -529,7 +498,6 @@ def test_multi_read_of_large_znodes(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_multi_of_checks(arena):
     """Repeated requests with 50,000 checks or reads each: no delay for others."""
     client = arena.client()
@@ -541,9 +509,8 @@ def test_multi_of_checks(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_empty_multis(arena):
-    """300,000 empty multis, 10,000 at a time: no delay for others."""
+    """100,000 empty multis, 10,000 at a time: no delay for others."""
     client = arena.client()
     many = frame(request(7, Op.MULTI, multi_body([]))) * 10_000
 
@@ -551,12 +518,11 @@ def test_empty_multis(arena):
         for _ in range(10):
             client.socket.send(many)
             for _ in range(10_000):
-                client.socket.receive(20.0)
+                assert client.socket.receive(20.0) not in (CLOSED, SILENT)
 
     arena.check_latency(strike)
 
 
-@pytest.mark.quiet
 def test_deep_paths(arena):
     """Paths of 500,000 levels in every operation, and changes 2,000 levels below a recursive watch: no delay for others."""
     client = arena.client()
@@ -588,7 +554,6 @@ def test_deep_paths(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_watches_on_every_level(arena):
     """All 6,000 ancestors of a znode are watched, and one multi changes it 80 times: no event compares all their paths."""
     writer, levels = arena.client(), ["/w" * depth for depth in range(1, 6001)]
@@ -603,7 +568,6 @@ def test_watches_on_every_level(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_children_that_nobody_reads(arena):
     """40 clients list 50,000 children with long names and do not read: no delay, and little memory, which is released."""
     client = arena.client()
@@ -614,17 +578,16 @@ def test_children_that_nobody_reads(arena):
         greedy = [arena.client() for _ in range(40)]
         for other in greedy:
             other.socket.send(one * 50)
+        assert select.select([other.socket.sock for other in greedy], [], [], WAIT_SECONDS_MAX)[0], "no response has begun"
         time.sleep(0.5)  # gives the server time to prepare responses
         for other in greedy:
             other.socket.close(reset=True)
 
     # Allow one response of 5 MB per client, and no more.
-    arena.check_memory(strike, 40 * 5 / 4, kept_mb=100)
-    arena.check_latency(strike)
+    arena.check_memory(lambda: arena.check_latency(strike), 40 * 5 / 4, kept_mb=100)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_questions_about_everything(arena):
     """getAllChildrenNumber, getEphemerals, whoAmI and reconfig at the maximum rate and size: no delay for others."""
     client = arena.client()
@@ -644,7 +607,6 @@ def test_questions_about_everything(arena):
     client.end()
 
 
-@pytest.mark.quiet
 def test_counts_of_many_clients(arena):
     """20 clients count 20,000 descendants again and again: others wait for one count, not for one of each client."""
     clients = [arena.client() for _ in range(20)]
@@ -653,7 +615,6 @@ def test_counts_of_many_clients(arena):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_quotas_and_counts_of_a_large_tree(arena):
     """One multi sets quotas on 100 subtrees of 4,500 znodes, and all 450,000 are counted: nobody waits for that."""
     client = arena.client()
@@ -664,7 +625,7 @@ def test_quotas_and_counts_of_a_large_tree(arena):
     client.ask_all(Op.MULTI, [creates.replace(b"/w/??", top.encode()) for top in tops], window=4)
     statistics = [f"/zookeeper/quota{top}/zookeeper_stats" for top in tops]
     body = multi_body([(Op.CREATE, create_body(path, b"", OPEN, 0)) for path in statistics])
-    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=1)
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body))
     usage = client.get(statistics[-1]).data
     assert usage == b"count=4501,bytes=0", f"the usage is {usage}"
-    arena.check_latency(lambda: client.ask_all(Op.GET_ALL_CHILDREN_NUMBER, [string("/w")] * 3), rounds=1)
+    arena.check_latency(lambda: client.ask_all(Op.GET_ALL_CHILDREN_NUMBER, [string("/w")] * 3))

@@ -7,13 +7,15 @@ not count towards a quorum, use up the epochs or the memory, or keep a member ou
 import contextlib
 import struct
 import threading
-import time
 
 import pytest
 
-from tests.system.hostile.arena import check_time
+from tests.system.hostile.arena import Members
 from tests.system.lib.client import OK, Client
 from tests.system.lib.frames import SILENT, Op, Reader, Short, Socket, buffer, i32, i64, set_data_body, string, vector
+from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
+
+pytestmark = pytest.mark.system
 
 PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKEPOCH = 2, 3, 5, 10, 11, 12, 15, 16, 18
 PROTOCOL = 0x10000
@@ -42,7 +44,8 @@ def hello(server, address=b"127.0.0.1:1"):
 class Learner:
     """Poses as a learner, and follows the protocol as far as the leader allows."""
 
-    def __init__(self, members, server=UNNAMED, kind=OBSERVERINFO, epoch=0):
+    def __init__(self, members, server=UNNAMED, kind=OBSERVERINFO, epoch=0, patience=WAIT_SECONDS_MAX):
+        self.patience = patience
         _, port, _ = members.ensemble.network.ports[members.leader.identity]
         self.socket = Socket(members.leader.host, port)
         self.pending = b""
@@ -50,7 +53,7 @@ class Learner:
 
     def more(self):
         """Receives more bytes. Returns False on a timeout or a closed connection."""
-        self.socket.sock.settimeout(PATIENCE)
+        self.socket.sock.settimeout(self.patience)
         try:
             part = self.socket.sock.recv(1 << 16)
         except OSError:
@@ -100,11 +103,12 @@ def test_unknown_servers_that_do_not_read(members):
 
     def strike():
         learners = [Learner(members, UNNAMED + number) for number in range(20)]
-        for learner in learners:
-            learner.read()  # LEADERINFO
+        greeted = [learner for learner in learners if learner.read()]  # LEADERINFO
+        assert greeted, "the leader has rejected all of them"
+        for learner in greeted:
             learner.socket.send(packet(ACKEPOCH, 0, i32(-1)))
         for _ in range(60):
-            client.set("/written", bytes(900_000))
+            assert client.set("/written", bytes(900_000)).err == OK
         for learner in learners:
             learner.close()
 
@@ -121,12 +125,11 @@ def test_acknowledgements_of_a_non_member(members):
     with members.without_victims():
         members.ensemble.pause(*followers)
         try:
-            client.push(Op.SET_DATA, set_data_body("/quorum", b"x", -1))
+            client.push(Op.SET_DATA, set_data_body("/quorum", b"unconfirmed", -1))
             for non_member in non_members:
-                heard = non_member.read()
-                zxid = heard[1] if heard else 0
-                for ahead in range(3):
-                    non_member.socket.send(packet(ACK, zxid + ahead))
+                packets = iter(non_member.read, None)
+                zxid = next(zxid for kind, zxid, data in packets if kind == PROPOSAL and b"unconfirmed" in data)
+                assert non_member.socket.send(packet(ACK, zxid))
             answer = client.socket.receive(PATIENCE)
         finally:
             members.ensemble.resume(*followers)
@@ -143,8 +146,7 @@ def repeated(action):
 
     def work():
         while not stop.wait(0.03):  # the pace of the attacker
-            with contextlib.suppress(OSError):
-                action()
+            action()
 
     thread = threading.Thread(target=work, daemon=True)
     thread.start()
@@ -155,7 +157,7 @@ def repeated(action):
         thread.join(20.0)
 
 
-@pytest.mark.quiet
+@pytest.mark.quiet  # the election must succeed between two rounds of the attacker
 def test_epochs_of_a_non_member(members):
     """Learners promise the highest possible epochs, before and after a leader has a quorum: members keep a low epoch."""
     epochs = (0x7FFFFFFE, 0x7FFFFFFD, 0x10000000)
@@ -164,31 +166,34 @@ def test_epochs_of_a_non_member(members):
     def strike():
         for server in (UNNAMED, -1):
             for epoch in (*epochs, 1000, 2):
-                learner = Learner(members, server, FOLLOWERINFO, epoch)
+                learner = Learner(members, server, FOLLOWERINFO, epoch, PATIENCE)
                 learner.join()
                 learner.close()
 
-    members.check_latency(strike, rounds=1)
+    members.check_latency(strike)
     assert ensemble.wait_settled() == members.leader.identity, "another server leads"
 
+    promised = set()
+
     def promise():
-        """Sends the promise, with the members' ids, to every server that may become leader."""
-        for _, quorum, _ in ensemble.network.ports.values():
+        """Sends the promise, with the members' ids, to every server that may become leader. Only a leader listens."""
+        for identity, (_, quorum, _) in ensemble.network.ports.items():
             for server, epoch in zip(ensemble.ids, epochs):
-                talker = Socket("127.0.0.1", quorum)
-                talker.send(packet(FOLLOWERINFO, epoch << 32, learner_info(server)))
-                talker.sock.settimeout(0.01)
-                with contextlib.suppress(OSError):
+                with contextlib.suppress(OSError), contextlib.closing(Socket("127.0.0.1", quorum)) as talker:
+                    if talker.send(packet(FOLLOWERINFO, epoch << 32, learner_info(server))):
+                        promised.add(identity)
+                    talker.sock.settimeout(0.01)
                     talker.sock.recv(100)
-                talker.close()
 
     members.may_elect = True
     with members.without_victims():
         with repeated(promise):
+            wait_for("the promises reach the leader", lambda: members.leader.identity in promised)
             ensemble.kill(members.leader.identity)
             ensemble.wait_leader(but=[members.leader.identity])
+            wait_for("the promises reach the next leader", lambda: len(promised) > 1)
             ensemble.spawn([members.leader.identity])
-        leader = ensemble.wait_settled(seconds_max=20.0)
+        leader = ensemble.wait_settled()
         epoch = int(ensemble[leader].ask("srvr").split("Zxid: 0x")[1].split()[0], 16) >> 32
         assert epoch < 1 << 20, f"a non-member has raised the epoch to {epoch:#x}; there is none after {1 << 31:#x}"
 
@@ -212,7 +217,7 @@ def held(places, count):
             with contextlib.suppress(OSError):
                 while len(silent) < count:
                     silent.append(Socket(host, port))
-            is_full.set()
+                is_full.set()
             stop.wait(0.1)  # the attacker's retry interval
         for one in silent:
             one.close()
@@ -221,9 +226,8 @@ def held(places, count):
     threads = [threading.Thread(target=hold, args=(*place, is_full), daemon=True) for place, is_full in zip(places, full)]
     for thread in threads:
         thread.start()
-    for is_full in full:
-        is_full.wait(20.0)
     try:
+        wait_for("the connections are open", lambda: all(is_full.is_set() for is_full in full))
         yield
     finally:
         stop.set()
@@ -231,30 +235,33 @@ def held(places, count):
             thread.join(20.0)
 
 
+class PatientMembers(Members):
+    """No silent connection times out, so a member that waited for that would never join."""
+
+    def keys(self):
+        return {"initLimit": 1000, "syncLimit": 1000}
+
+
+@pytest.fixture
+def patient_members(data_in_memory, cleanup):
+    return PatientMembers(cleanup)
+
+
 @pytest.mark.full
-@pytest.mark.quiet
-def test_silence_at_the_ports_of_members(members):
+@pytest.mark.quiet  # it opens thousands of connections per second
+def test_silence_at_the_ports_of_members(patient_members):
     """600 silent connections to the leader's quorum port and to each election port do not keep out a follower that restarts."""
+    members = patient_members
     ensemble, follower = members.ensemble, members.followers[1].identity
     ports = ensemble.network.ports
     places = [("127.0.0.1", ports[members.leader.identity][1])] + [("127.0.0.1", election) for _, _, election in ports.values()]
-
-    def start():
-        begin = time.monotonic()
-        ensemble.start([follower], seconds_max=20.0)
-        return time.monotonic() - begin
-
-    ensemble.kill(follower)
-    without = start()
-    ensemble.kill(follower)
     with held(places, 600):
-        during = start()
-    check_time(during, 2 * without + 1.0, f"the follower was back after {during:.1f} s, without the attack after {without:.1f} s")
+        ensemble.kill(follower)
+        ensemble.start([follower])
 
 
-@pytest.mark.quiet
 def test_garbage_at_the_ports_of_members(members):
-    """Garbage, truncated, doubled and replayed packets and votes at both ports of all members: the leader stays, nobody waits."""
+    """Garbage, truncated, doubled and replayed packets and votes at each open port of the members: the leader stays, nobody waits."""
     greeting = packet(FOLLOWERINFO, 0, learner_info(UNNAMED))
     vote = notification(0, UNNAMED, 1 << 60, 1 << 40, 1 << 30)
     to_quorum = [
@@ -293,21 +300,20 @@ def test_garbage_at_the_ports_of_members(members):
         i64(-65535) + hello(UNNAMED)[8:],
     ]
 
+    ports = members.ensemble.network.ports
+    targets = [(ports[members.leader.identity][1], to_quorum)] + [(election, to_election) for _, _, election in ports.values()]
+
     def strike():
-        for _, quorum, election in members.ensemble.network.ports.values():
-            for port, said in ((quorum, to_quorum), (election, to_election)):
-                for one in said * 3:
-                    with contextlib.suppress(OSError):
-                        talker = Socket("127.0.0.1", port)
-                        talker.send(one)
-                        talker.close()
+        for port, said in targets:
+            for one in said * 3:
+                with contextlib.closing(Socket("127.0.0.1", port, WAIT_SECONDS_MAX)) as talker:
+                    talker.send(one)
 
     members.check_latency(strike)
     members.check_memory(strike, kept_mb=48)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_votes_of_a_non_member(members):
     """Votes for other leaders arrive with the ids of all members and of non-members, in every state: the leader stays, nobody waits."""
     identities = [UNNAMED, *members.ensemble.ids]
@@ -315,8 +321,7 @@ def test_votes_of_a_non_member(members):
     def strike():
         for _, _, election in members.ensemble.network.ports.values():
             for sender in identities:
-                with contextlib.suppress(OSError):
-                    talker = Socket("127.0.0.1", election)
+                with contextlib.closing(Socket("127.0.0.1", election)) as talker:
                     votes = [
                         notification(state, leader, 1 << 50, clock, 1 << 20)
                         for state in range(4)
@@ -324,12 +329,11 @@ def test_votes_of_a_non_member(members):
                         for clock in (1, 1 << 40)
                     ]
                     talker.send(hello(sender) + b"".join(map(buffer, votes)))
-                    talker.close()
 
     members.check_latency(strike)
     assert members.ensemble.wait_settled() == members.leader.identity, "another server leads"
     with members.without_victims():
         follower = members.followers[1].identity
         members.ensemble.kill(follower)
-        leader = members.ensemble.start([follower], seconds_max=20.0)
+        leader = members.ensemble.start([follower])
         assert leader == members.leader.identity, "another server leads after a follower's restart"

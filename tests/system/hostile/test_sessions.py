@@ -9,17 +9,18 @@ from tests.system.lib.client import OK, Client, Gone, Refused
 from tests.system.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, request, session_password, string
 from tests.system.lib.wait import wait_for
 
+pytestmark = pytest.mark.system
 
-@pytest.mark.quiet
+
 def test_end_of_a_session_with_ephemerals(arena):
     """A session with 100,000 ephemerals is closed: nobody waits while they are deleted."""
     client = arena.client()
     fill(client, "/closed", 100_000, flags=1)
-    arena.check_latency(client.end, rounds=1)
+    arena.check_latency(client.end)
+    assert arena.client().children("/closed") == []
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_end_of_many_sessions_with_ephemerals(arena):
     """80 sessions with 1,000 ephemerals each are closed together: nobody waits while these are deleted."""
     clients = [arena.client() for _ in range(80)]
@@ -31,11 +32,10 @@ def test_end_of_many_sessions_with_ephemerals(arena):
             client.push(Op.CLOSE_SESSION)
         assert all(client.take().err == OK for client in clients), "a session was not closed"
 
-    arena.check_latency(strike, rounds=1)
+    arena.check_latency(strike)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_expiry_of_a_session_with_ephemerals(arena):
     """A session with 50,000 ephemerals expires while clients that do not read watch them: nobody else waits."""
     client = arena.client(timeout_ms=4000)
@@ -43,22 +43,22 @@ def test_expiry_of_a_session_with_ephemerals(arena):
     watchers = [arena.client() for _ in range(5)]
     for watcher in watchers:
         watcher.ask(Op.ADD_WATCH, string("/expired") + i32(1))
-    client.drop()
     other = arena.client()
-    arena.check_latency(lambda: wait_for("its ephemerals are gone", lambda: other.exists("/expired")["numChildren"] == 0), rounds=1)
+    assert client.ask(Op.PING).err == OK, "the session has expired before the measurement"
+    client.drop()
+    arena.check_latency(lambda: wait_for("its ephemerals are gone", lambda: other.exists("/expired")["numChildren"] == 0))
     for watcher in watchers:
         watcher.socket.close(reset=True)
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 def test_sessions_come_and_go(arena):
     """10,000 sessions are opened and closed, 250 at once: others are served meanwhile, and no memory is kept for them."""
     opening = frame(connect_request(timeout=10_000, read_only=False))
     closing = frame(request(1, Op.CLOSE_SESSION))
 
     def strike():
-        for _ in range(20):
+        for _ in range(40):
             sockets = [Socket(arena.server.host, arena.server.port) for _ in range(250)]
             for socket in sockets:
                 socket.send(opening + closing)
@@ -83,7 +83,7 @@ def take_over(owner, attacker, connect_anywhere):
                     continue
                 thief.end()
                 raise AssertionError("an attacker has taken over a session whose id it knew")
-    assert attacker.exists("/lock"), "the lock is gone"
+    assert attacker.sync() == OK and attacker.exists("/lock"), "the lock is gone"
     assert owner.set("/lock", b"held").err == OK, "the owner is not served any more"
     assert owner.delete("/lock") == OK, "the owner cannot give up its lock"
 
@@ -100,7 +100,6 @@ def test_takeover_in_an_ensemble(members):
         take_over(connect_owner(), anywhere[0](), anywhere)
 
 
-@pytest.mark.quiet
 def test_pings_without_end(arena):
     """One client sends hundreds of thousands of pings, with and without reading the responses: no delay for others."""
     ping, ping_answer = frame(request(-2, Op.PING)), frame(bytes(16))
@@ -112,7 +111,9 @@ def test_pings_without_end(arena):
             client.socket.sock.settimeout(20.0)
             left = len(ping_answer) * 10_000
             while left:
-                left -= len(client.socket.sock.recv(min(left, 1 << 16))) or left
+                received = client.socket.sock.recv(min(left, 1 << 16))
+                assert received, "the connection was closed"
+                left -= len(received)
         client.drop()
 
     def strike_unread():
@@ -125,5 +126,5 @@ def test_pings_without_end(arena):
             pass
         client.socket.close(reset=True)
 
-    arena.check_latency(strike, rounds=1)
+    arena.check_latency(strike)
     arena.check_memory(lambda: arena.check_latency(strike_unread), 12)

@@ -17,7 +17,7 @@ from tests.system.lib.keeper import (
     remove_recursive,
 )
 
-pytestmark = pytest.mark.quiet
+pytestmark = pytest.mark.system
 
 
 def flood(arena, request, times, expected):
@@ -38,7 +38,7 @@ def undone(*requests):
     return Op.MULTI, multi_body([*requests, check_not_exists("/")])
 
 
-@pytest.mark.full  # only the release build is fast enough
+@pytest.mark.full
 def test_recursive_deletes(arena):
     """The largest possible deletes that fail at the last moment delay no one, and neither does one that succeeds."""
     client = arena.client()
@@ -50,7 +50,7 @@ def test_recursive_deletes(arena):
     again = [remove_recursive("/wide"), create_if_not_exists("/wide"), create_if_not_exists("/wide/a")]
     arena.check_latency(flood(arena, undone(*again * 500), 1, OK))
     assert client.exists("/wide")["numChildren"] == 9_000
-    arena.check_latency(flood(arena, remove_recursive("/wide"), 1, OK), rounds=1)
+    arena.check_latency(flood(arena, remove_recursive("/wide"), 1, OK))
     assert client.exists("/wide") is None
 
 

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import time
 from pathlib import Path
 
 DAY = 86_400
@@ -36,3 +37,7 @@ class Clock:
     def set(self, seconds_ahead):
         os.symlink(str(seconds_ahead), new := self.link.with_suffix(".new"))
         new.replace(self.link)
+        # The loader only warns if it cannot load the library.
+        before = int(time.time())
+        shown = int(subprocess.check_output(["date", "+%s"], env=os.environ | self.environment))
+        assert before <= shown - seconds_ahead <= time.time(), "the clock has not changed"

@@ -1,6 +1,7 @@
 """Finds and damages our server's data files."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 BLOCK = 4096
@@ -15,8 +16,9 @@ def used_segments(folder):
     """The segments that have a header."""
 
     def is_used(path):
-        with open(path, "rb") as file:
-            return file.read(8) == b"zoosegmt"
+        with suppress(FileNotFoundError):  # a running server purges
+            return read(path, 0, 8) == b"zoosegmt"
+        return False
 
     return list(filter(is_used, data_files(folder, "log.")))
 
@@ -34,6 +36,7 @@ def used_length(path):
 def overwrite(path, offset, content):
     """Changes a file as a failing disk does: its length and its modification time stay."""
     before = path.stat()
+    assert offset < before.st_size and read(path, offset, len(content)) != content, f"this would not damage {path} at {offset}"
     with open(path, "r+b") as file:
         file.seek(offset)
         file.write(content)

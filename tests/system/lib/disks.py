@@ -1,6 +1,7 @@
 """Small file systems, and helpers that fill them."""
 
 import contextlib
+import errno
 import os
 import subprocess
 import tempfile
@@ -63,9 +64,11 @@ def fill(folder, is_exact=True):
     def is_full():
         with open(os.path.join(folder, "ballast"), "ab") as file:
             for step in (1 << 20, 4096):
-                with contextlib.suppress(OSError):
+                try:
                     while True:
                         os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
+                except OSError as error:
+                    assert error.errno == errno.ENOSPC, error
         return os.statvfs(folder).f_bavail == 0 or not is_exact
 
     # A running server may free some blocks meanwhile.

@@ -74,7 +74,6 @@ PROPERTY_ONLY = (
 HTTP_KEYS = {"admin.serverPort", "metricsProvider.httpPort"}
 # Our server's startup message, as text or JSON.
 BANNER = re.compile(rb'serves as ZooKeeper|"log":.*"server started"')
-STOP_SECONDS_MAX = 10.0
 
 # Beyond this number the oldest claims are released, because their servers stopped long ago.
 CLAIMS_MAX = 256
@@ -319,13 +318,14 @@ class Server:
         os.kill(self.pid, signal.SIGSTOP)
         stat = Path(f"/proc/{self.pid}/stat")
         wait_for(f"{self.name} is paused", lambda: stat.read_text().rpartition(") ")[2][0] in "TZ", every=0.001)
+        assert self.alive(), f"{self.name} has ended, so it cannot be paused"
 
     def kill(self):
         """Sends SIGKILL, so nothing is flushed. The data stays, and `start` can be called again."""
         self._end(signal.SIGKILL)
 
     def stop(self):
-        """SIGTERM, then a bounded wait, then SIGKILL. Returns (exit code, seconds taken)."""
+        """Sends SIGTERM. If our server then needs SIGKILL, the test fails. Returns (exit code, seconds taken)."""
         return self._end(signal.SIGTERM)
 
     def _end(self, sign):
@@ -337,11 +337,13 @@ class Server:
         # Other threads must not take the end for a death.
         self.process = None
         try:
-            process.wait(STOP_SECONDS_MAX)
+            process.wait(WAIT_SECONDS_MAX)
         except subprocess.TimeoutExpired:
+            if self.kind == "zoo":
+                _deaths.append(f"{self.name} did not end after {sign.name}:\n{self.log_tail()}")
             self.signals.add(signal.SIGKILL)
             process.kill()
-            process.wait(STOP_SECONDS_MAX)
+            process.wait(WAIT_SECONDS_MAX)
         seconds = time.monotonic() - begin
         self._judge_end(process.returncode)
         return process.returncode, seconds

@@ -237,7 +237,10 @@ def test_cve_2026_100300_malformed_quotas(start_admin):
     assert all(Client(server).exists(f"/zookeeper/quota/{number}/{names[0]}") for number in range(len(texts)))
 
 
-@pytest.mark.parametrize("depth", [300, pytest.param(20_000, marks=pytest.mark.full)])
+# The paths of the long chain have 400 MB, which the test writes and reads several times.
+@pytest.mark.parametrize(
+    "depth", [pytest.param(300, marks=pytest.mark.system), pytest.param(20_000, marks=[pytest.mark.full, pytest.mark.quiet])]
+)
 def test_cve_2026_115448_deep_chains(start_admin, depth):
     """The chain survives this server's own snapshot and a restart, and also a snapshot in Apache's format."""
     server = start_admin(KEYS | {"snapCount": 100, "preAllocSize": None})

@@ -37,6 +37,7 @@ def server(start_admin, tmp_path):
 
 
 @pytest.mark.fallback
+@pytest.mark.system
 def test_all_ports_share_the_limit(server):
     """Each way alone stays within the burst. Together they must wait, and the right passwords work afterwards."""
     ways = [
@@ -53,6 +54,7 @@ def test_all_ports_share_the_limit(server):
     assert command(server, "snapshot", headers={"Authorization": "digest super:secret"}).status == 200
 
 
+@pytest.mark.system
 def test_an_attacker_at_the_same_address_only_delays_a_login(server):
     """The honest client waits for longer than its session timeout, and its next request waits for the login."""
     assert Client(server).create("/bob", acls=[(READ, "digest", digest_id("bob:right"))]).err == OK
@@ -69,6 +71,7 @@ def test_an_attacker_at_the_same_address_only_delays_a_login(server):
     assert server.log().count(WARNING) == 1
 
 
+@pytest.mark.system
 def test_a_full_line_closes_the_connection(server):
     """The client gets no AUTHFAILED, so it tries again."""
     clients = [Client(server) for _ in range(200)]
@@ -80,6 +83,7 @@ def test_a_full_line_closes_the_connection(server):
             assert client.take().err == OK
 
 
+@pytest.mark.system
 def test_honest_clients_do_not_wait(server):
     gateway = Client(server)
     assert all(response.err == OK for response in gateway.ask_all(Op.AUTH, [auth_body("digest", b"user%d:p" % n) for n in range(100)]))

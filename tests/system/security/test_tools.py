@@ -34,6 +34,7 @@ def all_commands_work(server, archive, options, user, **environment):
 
 
 @pytest.mark.parametrize("kind", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
+@pytest.mark.system
 def test_every_way_to_give_a_password(start_server, tmp_path, kind):
     keys, jaas = sasl_keys(tmp_path), tmp_path / "client.conf"
     flags = [f"-Djava.security.auth.login.config={keys['java.security.auth.login.config']}", "-Dzookeeper.fips-mode=false"]
@@ -52,6 +53,7 @@ def test_every_way_to_give_a_password(start_server, tmp_path, kind):
         assert done.returncode == 1 and "password" in done.stderr and "hunter2" not in done.stderr, done
 
 
+@pytest.mark.system
 def test_only_a_login_that_was_asked_for_must_work(start_server, tmp_path):
     server, jaas = start_server(), tmp_path / "client.conf"
     jaas.write_text(CLIENT)
