@@ -6,9 +6,12 @@ import fcntl
 import glob
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
+from tests.system.lib.client import OK, Client
+from tests.system.lib.damage import used_segments
 from tests.system.lib.wait import wait_for
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_ALL = 17, 0x4206, 0x4207, 0x40000000
@@ -32,8 +35,9 @@ def frozen(server, thread_name):
     thread = int(os.path.basename(tasks[0]))
     if not ptrace(PTRACE_SEIZE):
         pytest.skip("ptrace is not permitted")
-    assert ptrace(PTRACE_INTERRUPT)
-    os.waitpid(thread, WAIT_ALL)
+    # A busy thread may hold a lock, such as the allocator's, and so would stop the other threads too.
+    wait_for(f"{thread_name} is idle", lambda: "State:\tS" in Path(tasks[0], "status").read_text())
+    assert ptrace(PTRACE_INTERRUPT) and os.WIFSTOPPED(os.waitpid(thread, WAIT_ALL)[1])
     try:
         yield
     finally:
@@ -42,11 +46,15 @@ def frozen(server, thread_name):
 
 @contextlib.contextmanager
 def blocked_recovery(server):
-    """Holds a lease on each log file, so that the server blocks when it opens one."""
-    with contextlib.ExitStack() as files:
-        for path in glob.glob(f"{server.data_folder}/zoo-1/log.*"):
-            file = files.enter_context(open(path, "r+b"))
-            # The kernel then signals this process. SIGIO would end it, but SIGURG is ignored.
-            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
-            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    """Stops a running server, and holds a lease on its log. The server must start again, and blocks when it opens that file."""
+    # A new server creates its first segment in the background, and a shutdown does not wait for that. A write does.
+    with Client(server) as client:
+        assert client.set("/", b"").err == OK
+    assert server.stop()[0] == 0
+    [segment] = used_segments(server.data_folder)
+    with open(segment, "r+b") as file:
+        # The kernel then signals this process. SIGIO would end it, but SIGURG is ignored.
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         yield
+        wait_for("the server has asked for the lease", lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) != fcntl.F_WRLCK)

@@ -365,6 +365,7 @@ class PipedServer(Server):
         return "".join(line for line in self.drained.decode().splitlines(keepends=True) if " audit: " in line)
 
 
+@pytest.mark.system
 def test_blocked_output(cleanup):
     """A pipe that nobody reads stops neither clients nor a shutdown. Every record is written or counted."""
     server = cleanup.enter_context(PipedServer("zoo", {**CONFIG, "zoo.audit.queueSizeInKb": 64}))

@@ -197,6 +197,7 @@ def test_audit_lines_and_reserved_znodes(start_admin):
     assert lines == [("eve", "snapshot", "failure"), ("super", "snapshot", "success"), *restores], lines
 
 
+@pytest.mark.system
 def test_files_that_no_client_could_write(start_admin):
     server = start_admin(KEYS | {"znode.container.checkIntervalMs": 50, "znode.container.maxNeverUsedIntervalMs": 1})
     # The deletion of the long znodes would not fit into a log record. /zookeeper is missing.
@@ -239,6 +240,7 @@ def fill_memory(server, size):
         )
     ):
         count += 1
+    assert count > 100, "the server refuses writes long before its memory is full"
 
 
 @pytest.mark.full
@@ -260,7 +262,6 @@ def test_backup_of_a_full_server(cgroup, start_admin, size):
     empty = start_admin(KEYS, launch=group)
     restored(empty, body, zxid)
     assert metric(empty, "znode_count") == znodes
-    print(f"restore: a server with 1 GiB has restored its backup of {len(body) >> 20} MiB")
 
 
 @pytest.mark.full
@@ -287,6 +288,7 @@ def refused_while_staged(server):
         assert result.returncode == 3 and "a restore is incomplete" in result.stderr, result
 
 
+@pytest.mark.system
 def test_kill_during_restore(start_admin, cleanup):
     server, pool = start_admin(KEYS), cleanup.enter_context(ThreadPoolExecutor(1))
     fill(server, "/old", count=20, size=100_000)
@@ -298,9 +300,10 @@ def test_kill_during_restore(start_admin, cleanup):
         server.kill()
     server.start()
     assert tree(server) == later and not leftovers(server)
-    # Each of these files shows a later step. If the server is quicker than this loop, it is killed at the end.
-    for number, step in enumerate(["restore.staged.*", "zoo-1/*.tmp", "zoo-1/*.install", "zoo-1/*.replaced"]):
-        fill(server, f"/round{number}")
+
+    def kill_at(step):
+        """Returns whether the restore was incomplete. A server that is quicker than this function is killed at the end."""
+        fill(server, "/round")
         for kept in glob.glob(f"{server.data_folder}/zoo-1/*.replaced"):
             os.remove(kept)
         request = pool.submit(restore, server, body)
@@ -309,11 +312,16 @@ def test_kill_during_restore(start_admin, cleanup):
             os.sched_yield()
         server.kill()
         request.exception()
-        if seen("restore.staged.*"):
+        if staged := seen("restore.staged.*"):
             refused_while_staged(server)
         server.start()
         assert tree(server) == before and not leftovers(server), step
         assert seen("zoo-1/log.*.replaced"), step
+        return bool(staged)
+
+    # Each of these files shows a later step.
+    steps = ["restore.staged.*", "zoo-1/*.tmp", "zoo-1/*.install", "zoo-1/*.replaced"]
+    wait_for("a kill interrupts a restore", lambda: sum(map(kill_at, steps)))
 
 
 @pytest.mark.apache
@@ -343,6 +351,7 @@ def test_exchange_with_apache(start_admin, release):
     assert tree(apache) == expected
 
 
+@pytest.mark.system
 def test_ensemble_restore(start_admin, new_ensemble):
     other = start_admin(KEYS)
     fill(other, "/foreign")

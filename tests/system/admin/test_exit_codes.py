@@ -4,6 +4,8 @@ import fcntl
 import glob
 import os
 
+import pytest
+
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import Op, set_data_body, string
@@ -57,6 +59,7 @@ def test_the_shell_ignores_no_argument(server):
         assert zoo_server("shell", "-server", server.address, *line.split()).returncode == 0, line
 
 
+@pytest.mark.system
 def test_a_log_without_its_start_is_not_valid(start_server):
     server = start_server({"snapCount": 100, "preAllocSize": 1024})
     client, files = Client(server), lambda kind: sorted(glob.glob(f"{server.data_folder}/zoo-1/{kind}.*"))

@@ -66,7 +66,7 @@ def patient_ensemble(new_ensemble):
 
 def test_standalone(start_admin):
     """The responses of a healthy server: body, HEAD, other methods and parameters."""
-    server = start_admin()
+    server = start_admin(PATIENT)
     with Client(server) as client:
         zxid = client.ask(Op.SET_DATA, set_data_body("/", b"x", -1))[0]
         body = expect(server, "serving", role="standalone", zxid=hex(zxid), id=None, voters=None, warnings=[])
@@ -85,7 +85,6 @@ def test_standalone(start_admin):
 def test_start_and_stop(start_admin):
     """A recovering server is live and obeys SIGTERM. A server is not ready while it shuts down."""
     server = start_admin()
-    server.stop()
     with blocked_recovery(server):
         server.spawn()
         expect(server, "starting", role=None, zxid=None)
@@ -102,6 +101,7 @@ def test_start_and_stop(start_admin):
     assert server.wait_ended() == 0
 
 
+@pytest.mark.system
 def test_stuck_thread(start_admin):
     """A blocked shard first fails the readiness probe and then the liveness probe. Both recover with it."""
     server = start_admin(SHORT_TICKS | {"zoo.shards": 2})
@@ -111,6 +111,7 @@ def test_stuck_thread(start_admin):
     expect(server, "serving")
 
 
+@pytest.mark.system
 def test_ensemble_loses_its_quorum(patient_ensemble):
     """Election, all roles, expired leases, one voter down and no quorum, through admin ports and client ports."""
     ensemble = patient_ensemble(["zoo"] * 4, observers={4})
@@ -158,6 +159,7 @@ def can_stop(identity, *words):
     return zoo_server("status", "--timeout", "30000", "--can-stop", str(identity), *words).returncode
 
 
+@pytest.mark.system
 def test_status_finds_the_other_members(patient_ensemble):
     """One address is enough, also with the default whitelist. Without a way to ask the others, the verdict is `unknown`."""
     ensemble = patient_ensemble(["zoo"] * 4, observers={4})
@@ -209,7 +211,7 @@ def test_can_stop_judges_by_the_list_of_the_leader(patient_ensemble):
     ensemble.wait("all serve", lambda: all(ensemble.modes().values()))
     addresses = [admin_address(member) for member in members]
     questions = (addresses, addresses[::-1], addresses[3:])
-    assert [can_stop(one, *named) for named in questions] == [0, 0, 0]
+    wait_for("the member can stop", lambda: [can_stop(one, *named) for named in questions] == [0, 0, 0])
     ensemble.stop(other)
     assert [can_stop(one, *named) for named in questions] == [1, 1, 1]
 
@@ -272,12 +274,14 @@ def test_status_without_a_server():
 
 
 @pytest.mark.parametrize("has_admin_port, port", [("true", 8080), ("false", 2181)], ids=["admin_port", "client_port"])
+@pytest.mark.iproute2
 def test_status_of_the_local_server(tmp_path, has_admin_port, port):
     """Without arguments, `status` finds a server on the default ports, with or without its admin server."""
     if not (prefix := private_loopback()):
         pytest.skip("the default ports need a network namespace")
     script = (
-        'cd "$1"; "$0" run -D "$2" >/dev/null & trap "kill $!; wait" EXIT; for _ in $(seq 400); do "$0" status && exit; sleep 0.1; done'
+        'cd "$1"; "$0" run -D "$2" -D fsync.warningthresholdms=600000 >/dev/null & trap "kill $!; wait" EXIT; '
+        'for _ in $(seq 400); do "$0" status && exit; sleep 0.1; done'
     )
     done = subprocess.run(
         [*prefix, "bash", "-c", script, zoo_binary(), tmp_path, f"admin.enableServer={has_admin_port}"], capture_output=True, text=True

@@ -27,6 +27,8 @@ STORES = {
     "ssl.quorum.trustStore.location": store("trust.jks"),
     "ssl.quorum.trustStore.password": PASSWORD,
 }
+# A slow sync on a busy machine must not change the verdict of `status`.
+ONLY_HTTPS = STORES | {"admin.forceHttps": "true", "fsync.warningthresholdms": 600_000}
 
 
 def is_rejected(server, context):
@@ -43,7 +45,7 @@ def connect(server):
 
 def test_force_https(start_admin):
     """Only HTTPS works, even with port unification. `status` uses TLS on the admin port and on the client port."""
-    server = start_admin(STORES | tls_keys() | {"ssl.clientAuth": "none", "admin.forceHttps": "true", "admin.portUnification": "true"})
+    server = start_admin(ONLY_HTTPS | tls_keys() | {"ssl.clientAuth": "none", "admin.portUnification": "true"})
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
         for path, code in ((LIVE, 200), ("/no/such", 404)):
             response = fetch(server, path, tls=client_context(version=version))
@@ -69,7 +71,7 @@ def test_port_unification(start_admin):
 
 def test_client_certificates(start_admin):
     """With needClientAuth, only a valid certificate from a trusted CA is accepted."""
-    server = start_admin(STORES | {"admin.forceHttps": "true", "admin.needClientAuth": "true"})
+    server = start_admin(ONLY_HTTPS | {"admin.needClientAuth": "true"})
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
         assert fetch(server, LIVE, tls=client_context("client.pem", version)).status == 200
         for certificate in (None, "untrusted.pem", "client_expired.pem"):
@@ -129,6 +131,7 @@ def test_idle_timeout(start_admin):
     assert all(0.5 <= one < 25 for one in seconds), f"{seconds}; the default is 30 s"
 
 
+@pytest.mark.system
 def test_few_descriptors(start_admin, cleanup):
     """With `ulimit -n 256` used up by clients and HTTP connections, probes get a response and the log opens new files."""
     config = {"maxClientCnxns": 0, "preAllocSize": 1024, "snapCount": 10}
@@ -153,6 +156,7 @@ def test_few_descriptors(start_admin, cleanup):
     assert "ERROR" not in server.log(), server.log()
 
 
+@pytest.mark.system
 def test_small_address_space(start_admin):
     """Under the smallest `ulimit -v`, the HTTP threads leave enough address space for writes, and an oversized listing fails."""
     limit = str(512 << 20)

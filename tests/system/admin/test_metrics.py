@@ -220,14 +220,20 @@ def test_protocol(start_metrics):
     assert set(some.family_of) == {"znode_count", "readlatency_sum", "fsynctime"}
     assert not scrape(server, "?name[]=nosuch").types
 
-    response = request(server, headers={"Accept": PROTOBUF})
-    assert response.headers["Content-Type"] == PROTOBUF
-    binary, text = parse_protobuf(response.body), scrape(server)
-    assert binary.types == {name: text.types[name] for name in text.family_of.values()}
-    assert binary.samples.keys() == text.samples.keys(), binary.samples.keys() ^ text.samples.keys()
     changing = re.compile("process_.*|zoo_disk_available_bytes|uptime|open_file_descriptor_count|zoo_slow_syncs_total")
-    for sample, value in text.samples.items():
-        assert changing.fullmatch(sample[0]) or repr(float(binary.samples[sample])) == repr(value), sample
+
+    def values(metrics):
+        return {sample: bool(changing.fullmatch(sample[0])) or repr(float(value)) for sample, value in metrics.samples.items()}
+
+    def both_formats():
+        before, response, after = scrape(server), request(server, headers={"Accept": PROTOBUF}), scrape(server)
+        return values(before) == values(after) and (response, after)
+
+    response, text = wait_for("the server is at rest", both_formats)
+    assert response.headers["Content-Type"] == PROTOBUF
+    binary = parse_protobuf(response.body)
+    assert binary.types == {name: text.types[name] for name in text.family_of.values()}
+    assert values(binary) == values(text)
 
     disk = os.statvfs(server.data_folder)
     assert text.value("zoo_disk_size_bytes", directory="log") == disk.f_blocks * disk.f_frsize
@@ -318,7 +324,6 @@ def test_starting(start_metrics):
     """A server that is loading its data has the families of a server without a role."""
     server = start_metrics()
     serving = scrape(server)
-    server.stop()
     with blocked_recovery(server):
         server.spawn()
 

@@ -4,6 +4,8 @@ import re
 from collections import namedtuple
 from pathlib import Path
 
+import pytest
+
 from tests.system import ROOT
 from tests.system.admin.test_audit import logged
 from tests.system.clients.credentials import sasl_keys
@@ -78,6 +80,7 @@ def bodies(path, ensemble):
     }
 
 
+@pytest.mark.system
 def test_every_operation(new_ensemble, tmp_path):
     keys = {"audit.enable": "true", "extendedTypesEnabled": "true", "readonlymode.enabled": "true", "maxSessionTimeout": 600_000}
     ensemble = new_ensemble(config=reconfig.CONFIG | keys | sasl_keys(tmp_path))
@@ -98,7 +101,7 @@ def test_every_operation(new_ensemble, tmp_path):
     owner = Client(follower, timeout_ms=600_000)
     for row in sorted(rows, key=lambda row: row.kind == "Reconfig"):
         assert owner.create(f"/{row.name}").err == OK
-        wait_for("the create is audited", lambda: logged(follower)[-1].get("znode") == f"/{row.name}")
+        wait_for("the create is audited", lambda: any(line.get("znode") == f"/{row.name}" for line in logged(follower)))
         lines = len(logged(follower))
         (figures, zxid), response = send(row)
         assert response.err == OK and (response.zxid > zxid) == (row.kind in UPDATES), (row, response)

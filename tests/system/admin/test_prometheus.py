@@ -244,7 +244,7 @@ def expected_values(load, leader, follower):
             # The test's own four-letter commands are packets, too.
             "packets_received": lambda value, least=reads + updates: least <= value <= least + 10_000,
             "packets_sent": lambda value, least=reads + updates + 4 * own_rounds: least <= value <= least + 10_000,
-            "bytes_received_count": lambda value, least=2 * len(DATA) * own_rounds: value >= least,
+            "bytes_received_count": lambda value, writes=2 * own_rounds: value >= writes * len(DATA),
             "max_client_response_size": 16 + 4 + len(DATA) + STAT_BYTES,
             "min_client_response_size": 16,
             "connection_request_count": 1 + 2 * moved,

@@ -21,6 +21,7 @@ def read_times(client, times, path="/b"):
     return client.ask(Op.MULTI_READ, multi_body([(Op.GET_DATA, path_watch(path, False))] * times))
 
 
+@pytest.mark.system
 def test_cve_2026_100302_a_multi_read_needs_little_memory(server):
     client = Client(server)
     assert client.create("/b", bytes(MB)).err == OK
@@ -49,6 +50,7 @@ def test_cve_2026_100302_memory_limits_a_multi_read_without_other_limits(start_s
 
 
 @pytest.mark.fault_injection
+@pytest.mark.system
 def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_server):
     """The disk hangs. The connection pauses at 64 reads that wait for a write, so the requests after them wait too."""
     server = start_server({"throttled_op_wait_time": 1000}, environment={"ZOO_FAULT": "hang:40"})
@@ -73,6 +75,7 @@ def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_se
     assert server.mntr()["zk_throttled_ops"] == "2"
 
 
+@pytest.mark.system
 def test_a_client_that_reads_slowly_is_not_throttled(start_server):
     server = start_server({"throttled_op_wait_time": 1000})
     client = Client(server)

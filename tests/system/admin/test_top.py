@@ -1,4 +1,4 @@
-"""`zoo-server top` and `limit`, the fair share, and the warning about long lists. tests.system.admin.test_floods.py measures them."""
+"""`zoo-server top` and `limit`, the fair share, and the warning about long lists."""
 
 import json
 import os
@@ -43,6 +43,7 @@ def limits(server):
     return [(limit["client"], limit["requests"], limit["bytes"]) for limit in fetch(server, "/health/ready").json()["limits"]]
 
 
+@pytest.mark.system
 def test_top_names_clients_paths_and_subtrees(start_admin):
     server = start_admin(KEYS | {"zoo.shards": 2})
     reader, writer, watcher = connect(server, "127.0.0.2"), connect(server, "127.0.0.3", b"bob:pw"), connect(server, "127.0.0.4")
@@ -83,6 +84,7 @@ def test_top_refreshes_on_a_terminal(start_admin):
         os.close(ours), os.close(theirs)
 
 
+@pytest.mark.system
 def test_names_are_as_private_as_in_the_tree(start_admin):
     server = start_admin(KEYS | {"zoo.limit.1": "sasl:carol requests=5"})
     bob = connect(server, login=b"bob:pw")
@@ -118,6 +120,7 @@ def test_names_are_as_private_as_in_the_tree(start_admin):
     assert "list_long" not in fetch(server, "/health/ready").json()["warning_names"]
 
 
+@pytest.mark.system
 def test_a_limit_on_all_members(new_ensemble):
     ensemble = new_ensemble(config=KEYS)
     members = list(ensemble.members.values())

@@ -93,6 +93,7 @@ def expect(ensemble, identity, reason, remedy, **fields):
     ensemble.wait(lambda: f"{member.name} says '{reason}' with {fields}; it last said {seen}", is_shown)
 
 
+@pytest.mark.system
 def test_an_emptied_member_waits_for_the_voter_that_is_down(ensemble):
     done = zoo_server("discard", ensemble[3].config_file)
     assert done.returncode == 3 and "running server" in done.stderr, done
@@ -108,6 +109,7 @@ def test_an_emptied_member_waits_for_the_voter_that_is_down(ensemble):
     ensemble.wait("the member is complete", lambda: ensemble[3].figures().get("zk_trust_state") == "complete")
 
 
+@pytest.mark.system
 def test_a_member_of_another_history_declines_and_then_diverges(ensemble):
     ensemble.stop(3)
     discard(ensemble, 1, 2)
@@ -122,7 +124,7 @@ def test_a_member_of_another_history_declines_and_then_diverges(ensemble):
     expect(ensemble, ensemble.wait("a member declines the other", decliner), "lacks some", "discard", trust="complete")
     ensemble.spawn([2])
     expect(ensemble, 3, "has diverged", "zoo-server discard", state="diverged", trust="diverged")
-    assert "this member has diverged" in ensemble[3].log()
+    ensemble.wait("the log says so", lambda: "this member has diverged" in ensemble[3].log())
     ensemble.wait("the others serve", lambda: ensemble[1].mode() and ensemble[2].mode())
     assert f"{ensemble[3].address} has diverged" in status(*(ensemble[each].address for each in ensemble.ids))["reason"]
 

@@ -77,7 +77,9 @@ def away(link):
         link.with_suffix(".new").replace(link)
 
     target = link.readlink()
+    assert link.is_dir()
     point("/dev/null")
+    assert not link.is_dir()
     yield
     point(target)
 

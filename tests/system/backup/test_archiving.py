@@ -3,6 +3,8 @@
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.system.backup.helpers import archiving, away, backup, figure, objects, restore, spans, timelines, wait_archived, write
 from tests.system.lib.client import Client
 from tests.system.lib.wait import wait_for
@@ -84,6 +86,7 @@ def test_a_clean_shutdown_archives_the_last_writes(start_server, tmp_path):
     assert spans(tmp_path) == [(0, last)]
 
 
+@pytest.mark.system
 def test_the_archive_outlives_each_member(new_ensemble, tmp_path):
     ensemble = new_ensemble(config=archiving(tmp_path))
     ensemble.start()
@@ -116,6 +119,7 @@ def test_a_restored_server_begins_a_new_timeline(start_server, tmp_path):
     assert "timeline.2 is missing" in restore(tmp_path, server, code=1), "the abandoned timeline is no substitute"
 
 
+@pytest.mark.system
 def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, tmp_path):
     store = tmp_path / "link"
     (tmp_path / "archive").mkdir()
@@ -144,7 +148,8 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
         for _ in range(first_segment.stat().st_size // len(large) + 1):
             client.set("/large", large)
         last = write_until("a segment is held", lambda: figure(server, "held_bytes") > 0, b"")
-        assert first_segment.exists() and figure(server, "failures") > 0
+        wait_for("a request fails", lambda: figure(server, "failures") > 0)
+        assert first_segment.exists()
     wait_archived(server, last)
     wait_for("the held segment is purged", lambda: not first_segment.exists() and figure(server, "held_bytes") == 0)
     wait_for("the log reports the return", lambda: "archiving works again" in server.log())
@@ -155,11 +160,12 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
         last = write_until("the log is purged all the same", lambda: not needed.exists(), large)
         assert 0 < wait_for("the figure shows the hold", lambda: figure(server, "held_bytes")) <= 40 * MIB
     wait_archived(server, last)
-    assert figure(server, "gaps") == 1 and "the archive has a gap" in server.log()
+    wait_for("the gap is reported", lambda: figure(server, "gaps") == 1 and "the archive has a gap" in server.log())
     assert len(spans(store)) == 2 and "gap:" in backup("list", store)
     backup("verify", store)
 
 
+@pytest.mark.system
 def test_old_objects_are_removed(start_server, tmp_path):
     server = start_server(archiving(tmp_path, keep="1s"))
     wait_archived(server, write(server))

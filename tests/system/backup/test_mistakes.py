@@ -118,6 +118,7 @@ def test_prune(start_server, tmp_path):
     backup("verify", tmp_path)
 
 
+@pytest.mark.system
 def test_health_says_what_the_store_has(start_server, tmp_path):
     store = tmp_path / "link"
     (tmp_path / "archive").mkdir()
@@ -125,7 +126,7 @@ def test_health_says_what_the_store_has(start_server, tmp_path):
     server = start_server(archiving(store))
     for _ in range(3):
         wait_archived(server, last := write(server))
-    assert not is_warned(server)
+    wait_for("no warning", lambda: not is_warned(server))
 
     # The server is idle from here on, so no write reveals anything.
     with away(store):
@@ -135,7 +136,7 @@ def test_health_says_what_the_store_has(start_server, tmp_path):
     middle = sorted(store.glob("1/log/*"))[1]
     middle.rename(tmp_path / "object")
     wait_for("the hole is found", lambda: is_warned(server) and figure(server, "archived_zxid") == -1)
-    assert f"{middle.name} is missing" in server.log()
+    wait_for("the log names it", lambda: f"{middle.name} is missing" in server.log())
     (tmp_path / "object").rename(middle)
     wait_for("the hole is closed", lambda: not is_warned(server) and figure(server, "archived_zxid") == last)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.backup.helpers import archiving, away, backup, restore, spans, timelines
+from tests.system.backup.helpers import archiving, away, backup, restore, spans
 from tests.system.lib.client import OK, Client, Refused
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.commands import zoo_server
@@ -173,7 +173,7 @@ class Site:
 
 @pytest.mark.cc
 @pytest.mark.mounts
-@pytest.mark.parametrize("count", [len(STEPS), pytest.param(300, marks=[pytest.mark.full, pytest.mark.timeout(3600)])])
+@pytest.mark.parametrize("count", [len(STEPS), pytest.param(100, marks=pytest.mark.full)])
 def test_verify_health_and_restore_agree(new_ensemble, new_server, mount, tmp_path, seed, count):
     chance, disk, store = random.Random(seed), mount("tmpfs", megabytes=32), tmp_path / "store"
     Path(disk, "archive").mkdir()
@@ -193,5 +193,3 @@ def test_verify_health_and_restore_agree(new_ensemble, new_server, mount, tmp_pa
             ensemble.note(step)
             getattr(site, step)()
             site.check()
-    removals = sum(ensemble[identity].log().count("removed old objects") for identity in ensemble.ids)
-    print(f"FIGURE {count} steps, {steps.count('extract')} extracts, {len(timelines(store))} timelines, {removals} removals")

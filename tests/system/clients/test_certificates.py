@@ -69,6 +69,7 @@ def days_left(server):
     return {port: round((float(end) - time.time()) / 86400) for port, end in found}
 
 
+@pytest.mark.system
 def test_reload_follows_a_secret_and_survives_a_broken_file(start_server, tmp_path):
     old, new, broken = certs(tmp_path, "old", "--days=10"), certs(tmp_path, "new", "--days=20"), certs(tmp_path, "broken")
     (broken / "member.pem").write_text((broken / "member.pem").read_text()[:100])
@@ -98,6 +99,7 @@ def test_reload_follows_a_secret_and_survives_a_broken_file(start_server, tmp_pa
     assert session.get("/")[0] == OK
 
 
+@pytest.mark.system
 def test_all_certificates_are_rotated_under_load(new_ensemble, tmp_path):
     old, new = certs(tmp_path, "old"), certs(tmp_path, "new")
     live, both = shutil.copytree(old, tmp_path / "live"), tmp_path / "both.pem"
@@ -150,6 +152,7 @@ def test_all_certificates_are_rotated_under_load(new_ensemble, tmp_path):
             Client(member, ports[member], tls=context(both, old / "member.pem"))
 
 
+@pytest.mark.system
 def test_client_host_names(start_server, tmp_path):
     hosts = ("127.0.0.1", socket.getnameinfo(("127.0.0.1", 0), 0)[0], "other.test")
     own = shutil.copytree(certs(tmp_path, "ca"), tmp_path / "server")

@@ -24,8 +24,14 @@ pytestmark = pytest.mark.kazoo_suite
 
 SUITE = Path(TEST_ENV, "kazoo-suite")
 IS_RECORDING = os.environ.get("ZOO_KAZOO_RECORD") == "1"
-# The parts that run by default: the number of servers, and the file.
+# The parts that are not left to `full`: the number of servers, and the file.
 DEFAULT = {(1, "test_client"), (3, "test_connection")}
+# These files start no server.
+OFFLINE = {
+    f"test_{name}" for name in ("exceptions", "hosts", "paths", "retry", "security", "selectors_select", "threading_handler", "utils")
+}
+# These repeat other files with another event loop.
+HANDLERS = {"test_eventlet_handler", "test_gevent_handler"}
 TRIES_MAX = 3
 # More failures than this in one file are not caused by timing, so they are not retried.
 RETRIED_MAX = 10
@@ -146,14 +152,18 @@ def test_kazoo_baseline_has_all_files():
     assert set(map(file_of, baseline(1))) == set(map(file_of, baseline(3))) == present
 
 
-@pytest.mark.parametrize(
-    "servers, file",
-    [
-        pytest.param(servers, file, id=f"{name}-{file.removeprefix('test_')}", marks=() if (servers, file) in DEFAULT else pytest.mark.full)
-        for servers, name in ((1, "standalone"), (3, "cluster"))
-        for file in sorted(set(map(file_of, passing(servers))))
-    ],
-)
+def parts():
+    """One run of each file is enough. It has three servers, unless the file only repeats others."""
+    for servers, name in (1, "standalone"), (3, "cluster"):
+        for file in sorted(set(map(file_of, passing(servers))) - OFFLINE):
+            label = f"{name}-{file.removeprefix('test_')}"
+            if (servers, file) in DEFAULT:
+                yield pytest.param(servers, file, id=label)
+            elif servers == (1 if file in HANDLERS else 3):
+                yield pytest.param(servers, file, id=label, marks=[pytest.mark.full, *[pytest.mark.fallback] * (file == "test_client")])
+
+
+@pytest.mark.parametrize("servers, file", list(parts()))
 def test_kazoo_suite(tmp_path, servers, file, note_repeat):
     target = f"kazoo/tests/{file}.py"
     if IS_RECORDING:

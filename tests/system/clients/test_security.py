@@ -261,6 +261,7 @@ def test_tls_refused(tls_server):
     assert_rejected(server, None, TLS_1_3)
 
 
+@pytest.mark.system
 def test_tls_much_data(tls_server):
     """Large znodes and deep pipelines, also to a client that reads slowly; watches; all in order."""
     client, data = connect(tls_server()), os.urandom(900_000)
@@ -273,6 +274,8 @@ def test_tls_much_data(tls_server):
     assert len(client.events) == 1
 
 
+@only_ours  # Debian's server takes 40 s to close them.
+@pytest.mark.system
 def test_tls_neighbours(tls_server):
     """Plain text on the TLS port and TLS on the plain port close only those connections."""
     server = tls_server(QUICK_HANDSHAKE_TIMEOUT)
@@ -297,6 +300,7 @@ def test_tls_neighbours(tls_server):
 
 
 @only_ours  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none.
+@pytest.mark.system
 def test_tls_stalled_handshakes(tls_server, cleanup):
     """Handshakes beyond the limit are closed at once, and the others time out."""
     server = tls_server(QUICK_HANDSHAKE_TIMEOUT | {"netty.server.outstandingHandshake.limit": "3"})
@@ -331,6 +335,7 @@ def client_hello():
     return outgoing.read()
 
 
+@pytest.mark.system
 def test_tls_broken_record(kind, tls_server):
     """A corrupted TLS record while responses are queued closes only that client's connection."""
     server = tls_server()
@@ -398,6 +403,7 @@ def put_load(tls_server):
 
 
 @pytest.mark.kazoo
+@pytest.mark.system
 def test_tls_load_kazoo(tls_server):
     """See put_load."""
     with kazoo_over_tls(tls_server(), timeout=60) as client:
@@ -418,6 +424,7 @@ def test_tls_load_kazoo(tls_server):
 @pytest.mark.full
 @pytest.mark.apache
 @pytest.mark.libssl
+@only_ours
 def test_tls_load_c(put_load):
     """Apache's C client waits for its socket as kazoo does."""
     program = subprocess.check_output([f"{SOURCES}/c_client"], text=True).strip()
@@ -427,6 +434,7 @@ def test_tls_load_c(put_load):
 @pytest.mark.full
 @pytest.mark.apache
 @pytest.mark.javac
+@only_ours
 def test_tls_load_java(put_load, tmp_path):
     """Apache's Java client with Netty."""
     subprocess.check_call(["javac", "-proc:none", "-implicit:none", "-cp", NETTY_CLASS_PATH, "-d", tmp_path, f"{SOURCES}/Load.java"])
@@ -435,6 +443,7 @@ def test_tls_load_java(put_load, tmp_path):
 
 @pytest.mark.full
 @pytest.mark.apt
+@only_ours
 def test_tls_load_go(put_load, tmp_path):
     """A Go client, with Go's own TLS implementation."""
     install_debian("golang-go", "golang-github-samuel-go-zookeeper-dev")
@@ -446,6 +455,7 @@ def test_tls_load_go(put_load, tmp_path):
 @pytest.mark.full
 @pytest.mark.cargo
 @pytest.mark.timeout(1800)
+@only_ours
 def test_tls_load_rust(put_load):
     """A Rust client with rustls. Its first build takes minutes."""
     target = os.path.join(ROOT, "target", "tls_load_rust")
@@ -453,6 +463,7 @@ def test_tls_load_rust(put_load):
     put_load([f"{target}/debug/load"], store("ca.pem"), store("client.pem"))
 
 
+@pytest.mark.system
 def test_tls_shell(kind, tls_server, tmp_path):
     """Our shell and load generator with PEM files and zkCli's properties, and their error for an untrusted server."""
 

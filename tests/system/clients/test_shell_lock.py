@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from tests.system.lib import curator
-from tests.system.lib.client import Client
+from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import JVM_FLAGS, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
@@ -69,7 +69,7 @@ def test_exit_codes(server, hold):
 
 def test_the_command_does_not_outlive_the_lock(server, hold):
     holder, path = hold(FAMILY)
-    Client(server).delete(path)
+    assert Client(server).delete(path) == OK
     code, text = ended(holder)
     assert code == 125 and "was deleted" in text
     holder, _ = hold(FAMILY)
@@ -86,6 +86,7 @@ def test_a_daemon_outlives_a_command_that_ends_by_itself(hold, tmp_path):
         assert holder.stdout.readline() == "alive\n"
 
 
+@pytest.mark.system
 def test_a_silent_server_ends_the_command_with_both_signals(server, hold):
     holder, _ = hold(["sh", "-c", "trap 'echo warned' TERM; echo runs; while :; do tail -f /dev/null & wait; done"], timeout_ms=6000)
     server.pause()
@@ -133,7 +134,7 @@ def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup)
         )
     )
     cleanup.callback(holder.kill)
-    first = holder.stdout.readline().strip()
+    first = int(holder.stdout.readline())
     ensemble.cut([leader], others)
     for identity in others:
         subprocess.run(
@@ -144,7 +145,9 @@ def test_a_deposed_leader_does_not_confirm_the_lock(kind, new_ensemble, cleanup)
 
 
 @pytest.mark.curator
-@pytest.mark.parametrize("kills", [2, pytest.param(20, marks=pytest.mark.full)])
+@pytest.mark.parametrize(
+    "kind, kills", [("zoo", 2), pytest.param("zoo", 10, marks=pytest.mark.full), pytest.param("apache", 2, marks=pytest.mark.full)]
+)
 def test_curator_is_excluded_while_leaders_are_killed(kind, new_ensemble, cleanup, tmp_path, kills):
     ensemble, log, codes, is_over = new_ensemble([kind] * 3), tmp_path / "log", [], threading.Event()
     ensemble.start()

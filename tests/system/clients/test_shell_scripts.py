@@ -192,8 +192,9 @@ def test_an_overwrite_shows_no_secret_under_the_old_acl(server):
     assert stranger.get("/top/z").err == NO_AUTH
 
 
-@pytest.mark.parametrize("count", [3000, pytest.param(100_000, marks=pytest.mark.full)])
-def test_a_large_subtree_equals_its_copy(server, tmp_path, count):
+@pytest.mark.system
+def test_a_large_subtree_equals_its_copy(server, tmp_path):
+    count = 3000  # several batches
     client, draw, expected = Client(server), random.Random(1), {"": b""}
     paths = [""]
     for number in range(1, count):

@@ -171,12 +171,14 @@ class Release:
     def delete_pods(self, *ordinals):
         # kubectl can wait for ever if a pod comes back with the same name.
         old = self.uids(*ordinals)
+        assert old, "there is no such pod"
         self.kubectl("delete", "pod", "--wait=false", "--ignore-not-found", *(f"{self.name}-{ordinal}" for ordinal in ordinals))
         self.wait_for("the old pods to end", lambda: not old & self.uids())
 
     def delete_with_volumes(self, *ordinals):
         self.kubectl("delete", "pvc", "--wait=false", *(f"data-{self.name}-{ordinal}" for ordinal in ordinals))
-        self.delete_pods(*ordinals)
+        if self.uids(*ordinals):
+            self.delete_pods(*ordinals)
 
     def settle(self, voters, pods=None):
         """Waits until the pods are available and the client writes. Then checks each pod's data and membership,

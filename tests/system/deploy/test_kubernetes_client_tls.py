@@ -8,7 +8,6 @@ import pytest
 from tests.system.deploy.marks import SANDBOXED
 from tests.system.deploy.release import cluster
 from tests.system.deploy.sandbox import Failed
-from tests.system.deploy.steps import installed, release  # noqa: F401
 
 pytestmark = [*SANDBOXED, pytest.mark.micromamba]
 

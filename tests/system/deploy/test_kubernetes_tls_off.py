@@ -7,7 +7,7 @@ import pytest
 
 from tests.system.deploy.marks import SANDBOXED
 from tests.system.deploy.release import cluster
-from tests.system.deploy.steps import change_tls, installed, release  # noqa: F401
+from tests.system.deploy.steps import change_tls
 
 pytestmark = [*SANDBOXED, pytest.mark.micromamba]
 

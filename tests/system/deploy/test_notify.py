@@ -67,9 +67,8 @@ def test_long_recovery(managed):
     server, manager = managed()
     server.start()
     manager.expect("READY=1")
-    assert server.stop()[0] == 0
-    manager.expect("STOPPING=1")
     with blocked_recovery(server):
+        manager.expect("STOPPING=1")
         manager.lines.clear()
         server.spawn()
         manager.expect("STATUS=the server is loading its data")
@@ -94,9 +93,10 @@ def test_member_without_a_quorum(managed):
         file.write("1")
     server.spawn()
     assert any(line.startswith("STATUS=the member has no data") for line in manager.expect("READY=1"))
-    assert manager.receive() == ["WATCHDOG=1"]
+    wait_for("a keepalive without news", lambda: manager.receive() == ["WATCHDOG=1"], every=0)
 
 
+@pytest.mark.system
 def test_watchdog_follows_liveness(managed):
     """The keepalives stop while a shard is stuck, but not while it is merely late. This needs no admin port."""
     server, manager = managed(SHORT_TICKS | {"zoo.shards": 2}, WATCHDOG_USEC="400000")
@@ -108,7 +108,7 @@ def test_watchdog_follows_liveness(managed):
         with pytest.raises(TimeoutError):
             print("a stuck server sent", manager.receive(1))
     manager.expect("WATCHDOG=1")
-    assert "letting the watchdog expire" in server.log_tail()
+    wait_for("the log says why", lambda: "letting the watchdog expire" in server.log())
 
 
 def test_watchdog_of_another_process(managed):
@@ -118,6 +118,7 @@ def test_watchdog_of_another_process(managed):
     assert "WATCHDOG=1" not in manager.lines
 
 
+@pytest.mark.system
 def test_restore_is_no_shutdown(managed):
     """After STOPPING, systemd would kill the server that `restore` starts within the process."""
     server, manager = managed(admin_keys() | backup.KEYS, WATCHDOG_USEC="4000000")

@@ -255,7 +255,7 @@ def test_a_small_disk(package, mount, monkeypatch):
 
 
 def wheel_test(test):
-    return pytest.mark.full(ONE_AT_A_TIME(test))
+    return pytest.mark.release(ONE_AT_A_TIME(test))
 
 
 @pytest.fixture(scope="module")

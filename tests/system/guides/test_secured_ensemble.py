@@ -39,7 +39,8 @@ AFTERWARDS = f"""
 ```sh
 clients=localhost:2281,localhost:2282,localhost:2283
 for n in 1 2 3; do zoo-server shell $admin -server localhost:228$n version; done
-leader=$(for n in 1 2 3; do bash {ROOT}/src/deploy/bin/zkServer.sh --config $PWD/zk$n status | grep -q 'Mode: leader' && echo $n; done; true)
+script="{ROOT}/src/deploy/bin/zkServer.sh"
+leader=$(for n in 1 2 3; do bash "$script" --config $PWD/zk$n status | grep -q 'Mode: leader' && echo $n; done; true)
 kill -9 "$(cat zk$leader/data/zoo-1/.zoo-server.lock)"
 until zoo-server shell $admin -waitforconnection -server $clients create /app first; do sleep 0.2; done
 zoo-server run zk$leader/zoo.cfg -D 4lw.commands.whitelist=rqld &

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import re
-import statistics
 import subprocess
 import sys
 import threading
@@ -23,7 +22,8 @@ from tests.system.lib.keeper import DEFAULT_FLAGS, WRITE_FLAGS, advertised, wait
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_address, admin_keys
 
-pytestmark = pytest.mark.full
+# The tests share the download.
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("clickhouse")]
 
 VERSION = "26.11.1"
 TABLE = "CREATE TABLE t (k UInt64, v UInt64) ENGINE = KeeperMap('/t') PRIMARY KEY k"
@@ -102,15 +102,11 @@ def test_a_batch_of_reads_takes_few_requests(start_server, clickhouse):
     requests = {}
     for is_on in ("true", "false"):
         server = start_server({"zoo.keeperExtensions": is_on})
-        house, seconds = clickhouse([server]), []
+        house = clickhouse([server])
         house("INSERT INTO t SELECT number, 1 FROM numbers(5000)")
         before = sum(operations(server).values())
-        for _ in range(9):
-            start = time.monotonic()
-            assert house("SELECT sum(v) FROM t") == "5000"
-            seconds.append(time.monotonic() - start)
-        requests[is_on] = (sum(operations(server).values()) - before) // 9
-        print(f"zoo.keeperExtensions={is_on}: 5,000 rows take {requests[is_on]} requests and {statistics.median(seconds) * 1000:.0f} ms")
+        assert house("SELECT sum(v) FROM t") == "5000"
+        requests[is_on] = sum(operations(server).values()) - before
     assert requests["true"] < 100 and requests["false"] > 5000
 
 
@@ -218,10 +214,11 @@ def test_a_limit_ends_no_session(start_server, clickhouse):
     house, other = clickhouse([server]), Client(server, source="127.0.0.2", timeout_ms=600_000)
     with flooding([server], "--connections 32 --outstanding 100"):
         sessions, keys = operations(server)["createSession"], 0
-        for is_limited in (False, True):
+        # ClickHouse's session timeout is 30 s.
+        for is_limited, seconds in (False, 10), (True, 35):
             words = ["127.0.0.1", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret"]
             assert not is_limited or zoo_server("limit", *words).returncode == 0
-            end = time.monotonic() + 45
+            end = time.monotonic() + seconds
             while time.monotonic() < end:
                 other.set("/", b"")
                 house(f"INSERT INTO t SELECT number, 1 FROM numbers({keys}, 100)")

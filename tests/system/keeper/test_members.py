@@ -27,6 +27,7 @@ def snapshot(ensemble, identity):
     ensemble.wait("the snapshot is written", lambda: int(ensemble[identity].four_letters("lgif").split()[-1]) >= zxid)
 
 
+@pytest.mark.system
 def test_the_flags_depend_neither_on_a_member_that_is_down_nor_on_the_session_key(new_ensemble):
     ensemble = new_ensemble(
         ["zoo"] * 4,
@@ -54,6 +55,7 @@ def test_the_flags_depend_neither_on_a_member_that_is_down_nor_on_the_session_ke
     assert all(flags(connect(ensemble[identity])) == DEFAULT_FLAGS for identity in others)
 
 
+@pytest.mark.system
 def test_a_replica_gets_past_an_oversized_batch_on_every_member(new_ensemble):
     """ClickHouse repeats a failed batch while its session lives. After a lost connection it starts with one entry, and doubles."""
     ensemble = new_ensemble()
@@ -75,6 +77,7 @@ def test_a_replica_gets_past_an_oversized_batch_on_every_member(new_ensemble):
 
 
 @pytest.mark.parametrize("end", ["kill", "stop"])
+@pytest.mark.system
 def test_pending_writes_survive_a_leader_change(new_ensemble, end):
     """Each round fails if one of its writes is lost or runs twice."""
     ensemble = new_ensemble(config={"tickTime": 5000})  # connections are kept for two ticks

@@ -143,6 +143,7 @@ def test_a_rejected_multi_read_keeps_only_the_earlier_watches(start_server):
     assert [event.path for event in client.events] == ["/earlier"]
 
 
+@pytest.mark.system
 def test_only_a_multi_read_in_keepers_dialect_may_exceed_maxbuffer(server):
     """ClickHouse repeats a batch after an error, and sends a smaller one only after a lost connection."""
     client = Client(server)
@@ -157,6 +158,7 @@ def test_only_a_multi_read_in_keepers_dialect_may_exceed_maxbuffer(server):
     wait_for("the log names the limit", lambda: "exceeds jute.maxbuffer" in server.log())
 
 
+@pytest.mark.system
 def test_only_a_configured_limit_applies_to_keepers_reads_and_each_refusal_is_logged(start_server):
     server = start_server()
     client, read = Client(server), (Op.GET_DATA, path_watch("/big", False))
@@ -235,7 +237,7 @@ def test_quotas_audit_log_and_metrics_see_the_effects(start_server):
             create_if_not_exists("/end"),
         ],
     )
-    wait_for("the last line", lambda: logged(server)[-1].get("znode") == "/end")
+    wait_for("the last line", lambda: any(line.get("znode") == "/end" for line in logged(server)))
     assert [f"{line['operation']} {line['znode']} {line['result']}" for line in logged(server) if "znode" in line][5:] == [
         "create /q/a/b success",
         "create /q/c failure",

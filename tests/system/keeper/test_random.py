@@ -123,8 +123,12 @@ def by_name(result):
     return [[item for _, item in sorted(zip(result[0], field))] if isinstance(field, list) else field for field in result]
 
 
+def has_every_case(seen):
+    return all(seen[op, True] and (seen[op, False] or op == Op.TRY_REMOVE) for op in range(500, 508))
+
+
 @pytest.mark.apache
-@pytest.mark.parametrize("steps", [75, pytest.param(1000, marks=pytest.mark.full)])
+@pytest.mark.parametrize("steps", [75, pytest.param(300, marks=pytest.mark.full)])
 def test_equal_to_ordinary_requests(start_server, new_ensemble, seed, steps):
     """On our leader and on our follower. The third member is Apache's, and must end with the same tree and digest."""
     apache = start_server({"forceSync": "no"}, kind="apache")
@@ -140,14 +144,17 @@ def test_equal_to_ordinary_requests(start_server, new_ensemble, seed, steps):
         for client, watcher in zip((twins.ours, twins.apache), watchers):
             client.ask(Op.CREATE, create_body("/t", b"", OPEN, 0))
             assert watcher.sync() == watcher.ask(Op.ADD_WATCH, path_version("/t", 1)).err == OK
-        for _ in range(steps):
+        # Some seeds need more steps to reach every case.
+        for step in range(1, 20 * steps):
             twins.step()
             assert all(watcher.sync() == OK for watcher in watchers)
+            if step >= steps and twins.ours.events and (identity == 1 or has_every_case(seen + twins.seen)):
+                break
         assert watchers[0].events == watchers[1].events and twins.ours.events
         for client in (*watchers, twins.ours, twins.apache):
             client.end()
         seen += twins.seen
-    assert all(seen[op, True] and (seen[op, False] or op == Op.TRY_REMOVE) for op in range(500, 508)), seen
+    assert has_every_case(seen), seen
     same_everywhere(ensemble)
     assert ensemble[3].figures()["zk_digest_mismatches_count"] == "0"
     # Apache also replays the records from its own log.

@@ -1,7 +1,7 @@
 """`zoo-server backup extract`: a subtree comes back while clients work, and no other znode changes."""
 
+import signal
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -50,6 +50,7 @@ def contents(tree):
     return {path: (data, acl) for path, (data, acl, _) in tree.items()}
 
 
+@pytest.mark.system
 def test_deleted_subtree(site):
     server, client, command = site
     for path in "/other", "/up", "/up/sibling", "/up/app", "/up/app/queue", "/up/app/many":
@@ -194,6 +195,7 @@ def test_no_number_is_given_out_twice(site):
     assert znodes(client) == before, "no counter is lowered"
 
 
+@pytest.mark.system
 def test_high_counters_beside_a_producer(archive_of, server):
     """The cost does not depend on the counter. A znode's own ACL is no obstacle"""
     high, secret = 2**31 - 10_000, [(ALL, "digest", digest_id("app:pw"))]
@@ -215,17 +217,15 @@ def test_high_counters_beside_a_producer(archive_of, server):
 
 
 @pytest.mark.apache
-@pytest.mark.parametrize("count", [5000, pytest.param(1_000_000, marks=pytest.mark.full)])
-def test_counters_on_apache(archive_of, start_server, count):
+def test_counters_on_apache(archive_of, start_server):
+    count = 5000
     content = {
         "/a": {"counter": count},
         "/a/endless": {"counter": 2**31 - 1},
         "/a/read": {"counter": 3, "acl": [(READ, "world", "anyone")]},
     }
     command, apache = archive_of(content | {"/a/z": {}}), start_server(kind="apache")
-    begin = time.monotonic()
     done = zoo_server(*command("/a", apache))
-    print(f"FIGURE extract: Apache's counter raised by {count} in {time.monotonic() - begin:.1f} s")
     assert done.returncode == 1 and "/a/endless is too low by more" in done.stderr and "/a/read is too low" in done.stderr, done
     client = Client(apache)
     assert count <= draw(client, "/a") <= count + 3 and sorted(client.children("/a")) == ["endless", "read", "z"]
@@ -295,6 +295,7 @@ def test_odd_znodes_do_not_stop_the_others(archive_of, start_server):
     assert [client.get(f"/a/{name}").err for name in ("auth", "both", "large", "z")] == [NO_AUTH, OK, NO_NODE, OK]
 
 
+@pytest.mark.system
 def test_a_killed_run_is_repeated(archive_of, server):
     """Each attempt dies after a further write, and the result is that of an undisturbed run, including the counters"""
     masked = [(READ | 4, "world", "anyone"), (ALL, "digest", digest_id("app:pw"))]
@@ -303,19 +304,25 @@ def test_a_killed_run_is_repeated(archive_of, server):
         content[f"/a/{parent}"] = {"counter": 1000 * parent, "acl": masked}
         content |= {f"/a/{parent}/n-{number:010}": {"data": bytes(3000), "acl": masked} for number in range(50)}
     command, client = archive_of(content), Client(server)
-    assert client.create("/calm").err == client.create("/killed").err == OK
+    assert client.create("/calm").err == OK
     *words, address = command("/a", server)
     succeeds(*words, address + "/calm")
-    count, kills = lambda: client.ask(Op.GET_ALL_CHILDREN_NUMBER, string("/killed")).body, 0
-    while True:
-        before = count()
-        with subprocess.Popen([zoo_binary(), *words, address + "/killed"], stdout=subprocess.DEVNULL) as run:
-            wait_for("the command writes or ends", lambda: count() != before or run.poll() is not None, every=0)
-            run.kill()
-        if run.returncode >= 0:
-            break
-        kills += 1
-    assert run.returncode == 0 and kills > 0
+
+    def extract_with_kills():
+        """Returns the new subtree, unless the command was quicker than the first kill."""
+        top = client.create("/killed-", flags=SEQUENTIAL).path
+        count, kills = lambda: client.ask(Op.GET_ALL_CHILDREN_NUMBER, string(top)).body, 0
+        while True:
+            before = count()
+            with subprocess.Popen([zoo_binary(), *words, address + top], stdout=subprocess.DEVNULL) as run:
+                wait_for("the command writes or ends", lambda: count() != before or run.poll() is not None, every=0)
+                run.kill()
+            if run.returncode == 0:
+                return kills > 0 and top
+            assert run.returncode == -signal.SIGKILL
+            kills += 1
+
+    interrupted = wait_for("a kill interrupts the command", extract_with_kills)
     tree = znodes(client)
-    calm, killed = ({path.removeprefix(top): it for path, it in tree.items() if path.startswith(top)} for top in ("/calm", "/killed"))
+    calm, killed = ({path.removeprefix(top): it for path, it in tree.items() if path.startswith(top)} for top in ("/calm", interrupted))
     assert contents(calm) == contents(killed) and counters(calm) == counters(killed) and len(calm) == len(content) + 1

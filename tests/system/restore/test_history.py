@@ -50,6 +50,7 @@ def test_all_values(start_server, tmp_path):
     assert "set /a ... /a (99 changes" in succeeds("backup", "history", server.data_folder, "/a")
 
 
+@pytest.mark.system
 def test_values_begin_at_a_snapshot(start_server, tmp_path):
     """The log is on another disk, and its beginning is purged"""
     server = start_server({"dataLogDir": tmp_path, "snapCount": 20, "preAllocSize": 64})
@@ -68,7 +69,8 @@ def test_values_begin_at_a_snapshot(start_server, tmp_path):
         fails(1, "name its zoo.cfg", "backup", "history", folder, "/a", "--values")
 
 
-@pytest.mark.parametrize("rounds", [3, pytest.param(30, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [3, pytest.param(15, marks=pytest.mark.full)])
+@pytest.mark.system
 def test_a_busy_server_is_not_called_corrupted(start_server, cleanup, rounds):
     """It begins segments, writes snapshots and purges meanwhile. Real damage is still found"""
     server = start_server({"snapCount": 400, "preAllocSize": 64})

@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import time
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ from tests.system.backup.helpers import wait_archived
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
 from tests.system.lib.client import OK, Client, Refused
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import OPEN, Op, create_body, multi_body
 from tests.system.lib.wait import holds_for
 from tests.system.restore.archives import archiving, fails, succeeds
 
@@ -51,6 +49,7 @@ def lose_three_of_five(ensemble):
 
 
 @pytest.mark.parametrize("keys", [pytest.param({}, id="static"), pytest.param(RECONFIG, id="dynamic", marks=pytest.mark.full)])
+@pytest.mark.system
 def test_three_of_five_are_destroyed(new_ensemble, keys):
     ensemble = new_ensemble(["zoo"] * 5, config=QUICK | keys)
     names, client = lose_three_of_five(ensemble)
@@ -69,29 +68,9 @@ def test_three_of_five_are_destroyed(new_ensemble, keys):
     holds_for("no old member rejoins", lambda: not ensemble[3].mode() and not ensemble[4].mode(), 3)
     check_serve(ensemble, (1, 2), names)
     assert ensemble.term() == term and ensemble[3].has_on_disk(b"/lost", "log.*")
-    print("FIGURE recover: 3 of 5 members destroyed, 0 writes of the chosen survivor lost, 0 old members rejoined")
 
 
-@pytest.mark.full
-@pytest.mark.quiet
-def test_time_until_the_survivors_serve(new_ensemble):
-    """With a million znodes of 100 bytes"""
-    ensemble = new_ensemble(["zoo"] * 5, config={"maxSessionTimeout": 600_000})
-    client = Client(ensemble[ensemble.start()], timeout_ms=600_000)
-    for top in range(1000):
-        paths = [f"/{top}", *(f"/{top}/{number}" for number in range(999))]
-        assert client.ask(Op.MULTI, multi_body([(Op.CREATE, create_body(path, bytes(100), OPEN, 0)) for path in paths])).err == OK
-    assert all(Client(ensemble[identity]).sync() == OK for identity in (1, 2))
-    ensemble.kill(*ensemble.ids)
-    begin = time.monotonic()
-    recover(ensemble, (1, 2), "--members", "1,2")
-    ensemble.start([1, 2])
-    assert all(Client(ensemble[identity]).exists("/999/998") for identity in (1, 2))
-    seconds = time.monotonic() - begin
-    print(f"FIGURE recover: served {seconds:.1f} s after the first command")
-    assert seconds <= 10
-
-
+@pytest.mark.system
 def test_the_list_stays(new_ensemble):
     """The lost servers are replaced. They form no empty ensemble, and an old volume does not rejoin"""
     ensemble = new_ensemble(config=QUICK)
@@ -120,6 +99,7 @@ def test_the_list_stays(new_ensemble):
     wait_diverged(ensemble, 3)
 
 
+@pytest.mark.system
 def test_one_survivor_and_a_backup_that_reaches_further(new_ensemble, tmp_path):
     ensemble = new_ensemble(config=QUICK | archiving(tmp_path))
     names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))

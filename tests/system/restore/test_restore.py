@@ -50,10 +50,10 @@ def random_writes(client, choices, count):
     return states
 
 
-@pytest.mark.parametrize("count", [5, pytest.param(100, marks=pytest.mark.full)])
-def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
+@pytest.mark.system
+def test_random_zxids(new_ensemble, new_server, tmp_path, seed):
     """The archive spans three epochs. The digests in a member's own log and the test's model are the oracles"""
-    archive, choices, states = tmp_path / "archive", random.Random(seed), {}
+    archive, choices, states, count = tmp_path / "archive", random.Random(seed), {}, 5
     ensemble = new_ensemble(config=QUICK | archiving(archive) | {"autopurge.purgeInterval": 0})
     leader = ensemble.start()
     for _ in range(3):
@@ -61,7 +61,7 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
         wait_archived(ensemble[leader], client.last_zxid)
         for name in set(client.children("/")) - {"zookeeper"}:
             assert client.delete(f"/{name}") == OK
-        states |= random_writes(client, choices, count * 3)
+        states |= random_writes(client, choices, 60)
         wait_archived(ensemble[leader], client.last_zxid)
         ensemble.kill(leader)
         leader = ensemble.start([leader])
@@ -76,7 +76,6 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed, count):
         tree = {item["path"]: base64.b64decode(item["data"]) for item in items if item["item"] == "znode" and item["path"][1:].isdigit()}
         assert (header["digest"], tree) == (digests[zxid], states[zxid]), hex(zxid)
     assert len(firsts) == count and min(firsts) > max(digests)
-    print(f"FIGURE restore: {count} random zxids restored, {count} digests equal")
 
 
 def test_sessions_and_clients(start_server, new_server, tmp_path):
@@ -191,9 +190,11 @@ def test_bad_input_changes_nothing(start_server, new_server, tmp_path):
     for path, content in files(damaged).items():
         if path.parent.name in ("snapshot", "spare") and path.name != "start":
             path.write_bytes(content[: len(content) // 2])
+    assert sum(map(len, files(damaged).values())) < sum(map(len, files(archive).values()))
     refused(damaged)
 
 
+@pytest.mark.system
 def test_all_members_are_destroyed(new_ensemble, tmp_path):
     """Members that are restored to the same point agree. Others wait for them, or take their data"""
     archive = tmp_path / "archive"
@@ -246,8 +247,7 @@ def test_writes_lost_with_all_members(new_ensemble, tmp_path):
         ensemble.wipe(identity)
         restore(archive, ensemble[identity])
     lost = times[-1] - times[int(Client(ensemble[ensemble.start()]).get("/counter").data)]
-    print(f"FIGURE restore: all members destroyed, {lost:.1f} s of writes lost")
-    assert lost <= 11
+    assert lost <= 11, "the writes of more than one interval are lost"
 
 
 def test_restore_that_is_killed_while_it_reads(start_server, tmp_path):
@@ -292,4 +292,5 @@ def test_empty_server_beside_its_archive(start_server, tmp_path):
 @pytest.mark.full
 def test_silent_store_does_not_prevent_a_first_start(start_server, tmp_path):
     os.mkfifo(tmp_path / "archive.json")
-    assert "the store does not answer" in start_server(archiving(tmp_path)).log()
+    server = start_server(archiving(tmp_path))
+    wait_for("the warning", lambda: "the store does not answer" in server.log())

@@ -64,10 +64,10 @@ def test_invalid_lists(w):
         "twice the same": [(ALL, "world", "anyone"), (ALL, "world", "anyone")],
         "same id, other perms": [(READ, "world", "anyone"), (WRITE, "world", "anyone")],
     }
-    for number, (name, acl) in enumerate(lists.items()):
+    for number, acl in enumerate(lists.values()):
         a.create(w.path(f"n{number}"), b"", acl)
         a.get_acl(w.path(f"n{number}"))
-    for number, (name, acl) in enumerate(lists.items()):
+    for number, acl in enumerate(lists.values()):
         a.create(w.path(f"s{number}"))
         a.set_acl(w.path(f"s{number}"), acl)
         a.get_acl(w.path(f"s{number}"))

@@ -79,7 +79,7 @@ def test_modes(w):
         c.add_watch("/", mode)
         c.exists("/alive")
     a = w.top()
-    for number, path in enumerate(("", "relative", f"{w.root}/", w.path("\0"), "//", w.path("none/deeper"))):
+    for path in ("", "relative", f"{w.root}/", w.path("\0"), "//", w.path("none/deeper")):
         a.add_watch(path, 0)
         a.add_watch(path, 1)
         a.check_watches(path, 4)

@@ -1,21 +1,24 @@
-"""Each test here runs with Debian's Apache ZooKeeper, and in the full suite also with the releases in releases.py."""
+"""Each test here runs with Debian's Apache ZooKeeper. Where releases differ, `full` adds those in releases.py."""
 
 import os
 import random
 
 import pytest
 
-from tests.system.takeover.releases import SOURCES, fetch
-
-RELEASES = [
-    pytest.param(
-        name, marks=[pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}"), *([pytest.mark.full] if name in SOURCES else [])]
-    )
-    for name in ("debian", *SOURCES)
-]
+from tests.system.takeover.releases import NEWEST, SOURCES, fetch
 
 
-@pytest.fixture(params=RELEASES)
+def case(name):
+    # The tests of one release share its folders.
+    marks = [pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}")]
+    return pytest.param(name, marks=marks + [pytest.mark.full] * (name in SOURCES))
+
+
+every_release = pytest.mark.parametrize("release", [case(name) for name in ("debian", *SOURCES)], indirect=True)
+also_newest_release = pytest.mark.parametrize("release", [case("debian"), case(NEWEST)], indirect=True)
+
+
+@pytest.fixture(params=[case("debian")])
 def release(request):
     """The version of a release, which is downloaded if it is missing."""
     return fetch(request.param).name

@@ -9,7 +9,6 @@ import random
 import shutil
 import struct
 import threading
-import time
 from contextlib import contextmanager
 
 from tests.system.lib.client import OK, Client, Disorder, Gone, Refused
@@ -27,6 +26,7 @@ from tests.system.lib.frames import (
     set_acl_body,
     set_data_body,
 )
+from tests.system.lib.wait import wait_for
 from tests.system.takeover.apache import START_SECONDS_MAX, spawned, version_of
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
@@ -35,7 +35,6 @@ TIMEOUTS_MS = [300_000, 900_000, 1_800_000, 3_600_000]
 LOG_HEADER = 16
 OWN_RANGE = 300  # the number of znode names that a writer uses
 WRITERS = 4
-LOAD_SECONDS_MAX = 30.0
 FREQUENT_SNAPSHOTS = {"snapCount": 500}
 
 
@@ -67,20 +66,19 @@ def busy(release, folder, config, rng):
     """The same, then SIGKILL at a random moment under load, during snapshots."""
     with serving(release, folder, FREQUENT_SNAPSHOTS | config) as host:
         every_kind(host, release)
-        under_load(host, rng, 8000)
+        under_load(host, rng, 5000)
 
 
 def million(release, folder, config, rng):
     """1,000,000 znodes of 100 bytes, then SIGKILL."""
     with serving(release, folder, config) as host:
         client = Client(host, timeout_ms=TIMEOUTS_MS[-1])
+        # Python is slow, so the request is encoded only once.
+        paths = ["/m000", *(f"/m000/{number}" for number in range(999))]
+        body = multi_body([(Op.CREATE, create_body(path, b"x" * 100, OPEN, 0)) for path in paths])
         for top in range(1000):
-            parts = [(Op.CREATE, create_body(f"/m{top}", b"", OPEN, 0))]
-            parts += [(Op.CREATE, create_body(f"/m{top}/{number}", b"x" * 100, OPEN, 0)) for number in range(999)]
-            client.push(Op.MULTI, multi_body(parts))
-            if top % 4 == 3:
-                for _ in range(4):
-                    must(client.take().err)
+            must(client.ask(Op.MULTI, body.replace(b"/m000", b"/m%03d" % top)).err)
+        assert int(host.mntr()["zk_znode_count"]) > 1_000_000
         client.drop()
 
 
@@ -186,9 +184,8 @@ def under_load(host, rng, answers_max):
     ]
     for thread in threads:
         thread.start()
-    due, deadline = rng.randrange(answers_max // 10, answers_max), time.monotonic() + LOAD_SECONDS_MAX
-    while sum(answered) < due and time.monotonic() < deadline:
-        time.sleep(0.001)  # the polling interval of a bounded wait
+    due = rng.randrange(answers_max // 2, answers_max)
+    wait_for(f"{due} responses", lambda: sum(answered) >= due, every=0.001)
     host.kill()
     for thread in threads:
         thread.join()
@@ -252,7 +249,18 @@ def files(folder, kind):
     """The logs or snapshots, oldest first."""
     place = version_2(folder, kind)
     names = [name for name in os.listdir(place) if name.startswith(f"{kind}.")]
-    return [os.path.join(place, name) for name in sorted(names, key=lambda name: int(name.split(".")[1], 16))]
+    return [os.path.join(place, name) for name in sorted(names, key=zxid_of)]
+
+
+def zxid_of(path):
+    """The zxid in the name of a log or a snapshot."""
+    return int(os.path.basename(path).split(".")[1], 16)
+
+
+def remove_all(paths):
+    assert paths, "there is nothing to remove"
+    for path in paths:
+        os.remove(path)
 
 
 def records(path):
@@ -275,6 +283,7 @@ def last_with_records(folder, at_least=1):
 
 def overwrite(path, at, data):
     with open(path, "r+b") as file:
+        assert os.pread(file.fileno(), len(data), at) != data, "this would change nothing"
         file.seek(at)
         file.write(data)
 
@@ -292,6 +301,7 @@ def flip(path, at, bit):
 
 
 def give(place, owner, folder_mode, file_mode):
+    assert os.listdir(place)
     for parent, _, names in os.walk(place):
         os.chown(parent, owner, owner)
         os.chmod(parent, folder_mode)

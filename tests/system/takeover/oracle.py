@@ -55,8 +55,8 @@ def copy_folder(source, target):
     subprocess.run(["cp", "-a", "--sparse=always", "--reflink=auto", source, target], check=True)
 
 
-def outcome(kind, folder, config=None, *, user=None):
-    """Starts `kind` ("zoo" or a release) directly on `folder`, reads everything, and stops it."""
+def outcome(kind, folder, config=None, *, user=None, top="/"):
+    """Starts `kind` ("zoo" or a release) directly on `folder`, reads its state and the znodes from `top` down, and stops it."""
     with spawned(kind, folder, config, user=user) as host:
         begin = time.monotonic()
         try:
@@ -66,7 +66,7 @@ def outcome(kind, folder, config=None, *, user=None):
             log = host.log_tail(200_000)
             return Refusal(last_error(log), log[-4000:])
         try:
-            return read_state(host, begin)
+            return read_state(host, begin, top)
         except Different:
             # Without a log to replay, Apache starts from such a snapshot, and fails only when a client reads the znode.
             log = host.log_tail(200_000)
@@ -91,12 +91,12 @@ def last_error(log):
     return lines[-1].strip()[:300]
 
 
-def read_state(host, begin):
+def read_state(host, begin, top):
     zxid = int(re.search(rb"Zxid: 0x([0-9a-f]+)", four_letters(host.host, host.port, b"srvr"))[1], 16)
     sessions, ephemerals = read_dump(four_letters(host.host, host.port, b"dump").decode())
     start_seconds = time.monotonic() - begin
     client = Client(host, timeout_ms=READER_SESSION_MS)
-    tree = read_tree(client)
+    tree = read_tree(client, top)
     acls = read_acls(client, list(tree))
     digest = read_digest(host, client)
     client.end()

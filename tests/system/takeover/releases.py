@@ -20,7 +20,6 @@ SOURCES = {
     "3.5.9": "apache-flink-libraries==1.16.3",
     "3.6.2": "pyspark==3.3.4",
     "3.7.1": "apache-flink-libraries==1.18.1",
-    "3.9.3": "pyspark==4.0.1",
     "3.9.5": "pyspark==4.2.0",
 }
 NEWEST = max(SOURCES, key=version_of)

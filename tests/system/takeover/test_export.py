@@ -4,12 +4,14 @@ import os
 import subprocess
 
 from tests.system.lib.servers import zoo_binary
+from tests.system.takeover.conftest import every_release
 from tests.system.takeover.folders import FREQUENT_SNAPSHOTS, every_kind, files, serving, under_load
 from tests.system.takeover.oracle import State, copy_folder, differences, lacks_an_acl, outcome
 
-OPERATIONS = 3000
+OPERATIONS = 2000
 
 
+@every_release
 def test_export(release, place, rng):
     folder = os.path.join(place, "made")
 

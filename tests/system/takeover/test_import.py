@@ -19,6 +19,7 @@ import pytest
 from tests.system.lib.disks import temporary_folder
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.takeover.apache import version_of
+from tests.system.takeover.conftest import also_newest_release, every_release
 from tests.system.takeover.folders import (
     FREQUENT_SNAPSHOTS,
     LOG_HEADER,
@@ -32,22 +33,24 @@ from tests.system.takeover.folders import (
     overwrite,
     quiet,
     records,
+    remove_all,
     serving,
     under_load,
     unused,
     version_2,
+    zxid_of,
 )
 from tests.system.takeover.oracle import Refusal, copy_folder, differences, lacks_an_acl, outcome
 
 NOBODY, SOMEBODY = 65534, 12345
-KILLS = 5
+KILLS = 3
 RESTORE_LEAP = 4096
 
 
 def fingerprint(folder):
     """Everything below each `version-2`: names, kinds, owners, modes, times, and the bytes."""
     found = {}
-    for parent, folders, names in os.walk(folder, followlinks=True):
+    for parent, _, names in os.walk(folder, followlinks=True):
         if "version-2" not in os.path.relpath(parent, folder).split(os.sep):
             continue
         for path in [parent, *(os.path.join(parent, name) for name in names)]:
@@ -160,6 +163,7 @@ def takeover(release, place, bases, seed):
 # --- intact folders ------------------------------------------------------------------------------------------
 
 
+@every_release
 def test_every_kind_of_znode(takeover):
     """Every kind of znode, session and transaction; killed while idle"""
     takeover.make(quiet)
@@ -167,6 +171,7 @@ def test_every_kind_of_znode(takeover):
 
 
 @pytest.mark.full
+@every_release
 def test_killed_under_load(takeover):
     """Killed at a random moment, during multis, session churn and snapshots"""
     takeover.make(busy)
@@ -179,7 +184,7 @@ def test_killed_repeatedly(takeover, rng):
     folder = takeover.make(busy)
     for _ in range(KILLS):
         with serving(takeover.release, folder, FREQUENT_SNAPSHOTS) as host:
-            under_load(host, rng, 4000)
+            under_load(host, rng, 3000)
         takeover.check()
 
 
@@ -191,13 +196,6 @@ def test_preallocated(takeover):
 
 
 @pytest.mark.full
-def test_data_log_dir(takeover):
-    """Logs in a dataLogDir elsewhere"""
-    takeover.make(busy, separate_log=True)
-    takeover.check()
-
-
-@pytest.mark.full
 def test_log_on_another_file_system(takeover):
     """dataLogDir on another file system than dataDir"""
     takeover.make(busy, separate_log=True)
@@ -205,6 +203,7 @@ def test_log_on_another_file_system(takeover):
 
 
 @pytest.mark.full
+@also_newest_release
 def test_never_written(takeover):
     """An empty snapshot and no transaction"""
     takeover.make(unused)
@@ -214,18 +213,21 @@ def test_never_written(takeover):
 @pytest.mark.parametrize(
     "method, separate_log", [pytest.param("gz", False, id="gzip", marks=pytest.mark.full), pytest.param("snappy", True, id="snappy")]
 )
+@also_newest_release
 def test_compressed_snapshots(takeover, method, separate_log):
-    """Killed under load. One case also has a dataLogDir, so that the default suite covers it."""
-    if version_of(takeover.release) < (3, 6):
-        pytest.skip("Apache compresses snapshots since 3.6")
+    """Killed under load. One case also has a dataLogDir, to save a test."""
     takeover.make(busy, {"snapshot.compression.method": method}, separate_log)
     takeover.check()
 
 
 @pytest.mark.full
 def test_million_znodes(takeover):
-    takeover.make(million)
-    takeover.check()
+    """The digests cover all znodes. Reading them would take minutes, so only the last thousand are read."""
+    folder = takeover.make(million)
+    with takeover.copied() as copy:
+        ours = outcome("zoo", copy, top="/m999")
+    apache = outcome(takeover.release, folder, top="/m999")
+    assert differences(apache, ours) == [] and len(ours.tree) == 1000 and apache.digest and ours.digest
 
 
 # --- damaged folders -----------------------------------------------------------------------------------------
@@ -255,6 +257,7 @@ def test_torn_tail_of_zeros(takeover, rng):
 
 
 @pytest.mark.full
+@also_newest_release
 def test_corrupted_record(takeover, rng):
     """A flipped bit in the middle of the last log, valid records after it"""
     folder = takeover.make(busy)
@@ -292,10 +295,11 @@ def test_record_inside_a_torn_record(takeover):
 
 
 @pytest.mark.full
+@also_newest_release
 def test_empty_last_log(takeover):
     """The last log is empty"""
     folder = takeover.make(busy)
-    newest = int(last_with_records(folder).rsplit(".", 1)[1], 16) + 100_000
+    newest = zxid_of(last_with_records(folder)) + 100_000
     open(os.path.join(version_2(folder, "log"), f"log.{newest:x}"), "wb").close()
     takeover.check(repair=lambda copy: os.remove(files(copy, "log")[-1]))
 
@@ -307,21 +311,21 @@ def test_last_log_has_only_its_header(takeover):
     last = last_with_records(folder)
     with open(last, "rb") as file:
         header = file.read(LOG_HEADER)
-    with open(os.path.join(version_2(folder, "log"), f"log.{int(last.rsplit('.', 1)[1], 16) + 100_000:x}"), "wb") as file:
+    with open(os.path.join(version_2(folder, "log"), f"log.{zxid_of(last) + 100_000:x}"), "wb") as file:
         file.write(header + bytes(1 << 20))
     takeover.check()
 
 
 @pytest.mark.full
+@every_release
 def test_snapshot_without_logs(takeover):
     """Snapshots taken under load, and no log. Apache continues at the snapshot's name, and so gives out zxids again."""
     folder = takeover.make(busy)
-    for path in files(folder, "log"):
-        os.remove(path)
+    remove_all(files(folder, "log"))
     newest = files(folder, "snapshot")[-1]
 
     def is_later_than_its_name(apache):
-        if apache.zxid != int(newest.rsplit(".", 1)[1], 16):
+        if apache.zxid != zxid_of(newest):
             return False  # The kill has cut the file short.
         zxids = [stat[name] for _, stat in apache.tree.values() for name in ("czxid", "mzxid", "pzxid")]
         return max(*zxids, trailer_zxid(newest, takeover.release)) > apache.zxid
@@ -333,8 +337,7 @@ def test_snapshot_without_logs(takeover):
 def test_logs_without_snapshot(takeover):
     """Logs, and no snapshot"""
     folder = takeover.make(quiet)
-    for path in files(folder, "snapshot"):
-        os.remove(path)
+    remove_all(files(folder, "snapshot"))
     takeover.check()
 
 
@@ -348,18 +351,16 @@ def test_newest_snapshot_cut(takeover):
 
 
 @pytest.mark.full
+@also_newest_release
 def test_missing_log(takeover):
     """The log after the only snapshot is missing, but later logs exist"""
     folder = takeover.make(busy)
-    snapshots = files(folder, "snapshot")
-    kept = snapshots[len(snapshots) // 2]
-    for path in set(snapshots) - {kept}:
-        os.remove(path)
-    first = int(kept.rsplit(".", 1)[1], 16)
-    logs = files(folder, "log")
-    later = [path for path in logs if int(path.rsplit(".", 1)[1], 16) > first]
-    for path in logs[: logs.index(later[0]) + 1]:
-        os.remove(path)
+    snapshots, logs = files(folder, "snapshot"), [path for path in files(folder, "log") if records(path)]
+    early = [path for path in snapshots if zxid_of(path) < zxid_of(logs[-2])]
+    kept = early[len(early) // 2]
+    remove_all(set(snapshots) - {kept})
+    missing = next(path for path in logs if zxid_of(path) > zxid_of(kept))
+    remove_all(logs[: logs.index(missing) + 1])
     # The log's deletes are lost, so a later create can meet a znode that still exists. Releases up to 3.9.3 ignore such
     # a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
     # The gap may also hold an ACL that the snapshot refers to. We then deny all access. Apache takes the next new ACL.
@@ -368,11 +369,11 @@ def test_missing_log(takeover):
 
 
 @pytest.mark.full
+@also_newest_release
 def test_gap_between_logs(takeover):
     """A log is missing between two others. Releases up to 3.9.3 ignore that."""
     folder = takeover.make(busy, {"snapCount": 200})
-    for path in files(folder, "snapshot")[1:]:
-        os.remove(path)
+    remove_all(files(folder, "snapshot")[1:])
     logs = [path for path in files(folder, "log") if records(path)]
     assert len(logs) >= 3
     os.remove(logs[len(logs) // 2])

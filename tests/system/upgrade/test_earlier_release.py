@@ -18,7 +18,8 @@ from tests.system.lib.servers import zoo_binary
 from tests.system.lib.web import admin_keys, fetch
 from tests.system.upgrade.conftest import EARLIER
 
-pytestmark = [pytest.mark.full, pytest.mark.kazoo, pytest.mark.timeout(1800)]
+# The tests share the build of the earlier release.
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("earlier"), pytest.mark.kazoo, pytest.mark.timeout(1800)]
 
 KEYS = {"extendedTypesEnabled": "true", "znode.container.checkIntervalMs": 500, "snapCount": 1000}
 
@@ -71,7 +72,6 @@ def test_up_and_back_and_up_again_under_load(new_earlier_ensemble, start_load, n
     for binary in (zoo_binary(), earlier, zoo_binary()):
         roll(ensemble, load, binary)
     load.finish()
-    print(f"FIGURE upgrade: {load.acknowledged()} acknowledged writes, {len(load.lost_sessions)} sessions lost")
     leader = ensemble[ensemble.leader()]
     wait_archived(leader, write(leader))
     assert [len(timeline["spans"]) for timeline in timelines(store)] == [1]

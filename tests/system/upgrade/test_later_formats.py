@@ -76,6 +76,7 @@ def check_refusals(server, commands, kinds):
         overwrite(path, 0, header)
 
 
+@pytest.mark.system
 def test_a_standalone_server_refuses_later_files(start_server, tmp_path):
     server = start_server({"snapCount": 10})
     add_snapshots(server)
@@ -110,6 +111,7 @@ def test_repair_refuses_a_later_copy(start_server, tmp_path):
         assert done.returncode == 3 and REFUSAL in done.stderr, done
 
 
+@pytest.mark.system
 def test_a_member_refuses_later_files_but_replaces_damaged_ones(new_ensemble):
     ensemble = new_ensemble(config={"snapCount": 10})
     member = ensemble[min(set(ensemble.ids) - {ensemble.start()})]
