@@ -65,6 +65,7 @@ def scenario(words="", *, full="", only_ours=False, **options):
             word = "".join(kind.lower() if letter.islower() else kind for letter, kind in zip(word, kinds))
         plan = Plan(word, **options)
         marks = {
+            "system": True,  # the load keeps a core busy, and its checks wait for sessions to expire
             "full": is_full,
             "apache": "A" in word.upper(),
             "namespaces": plan.network != "loopback",

@@ -9,7 +9,7 @@ from tests.system.lib.frames import OPEN, Op, create_body
 SENT, RECEIVED = b"/as-sent-0", b"/altered-0"
 
 
-def alter_a_record(new_ensemble, followers):
+def alter_a_record(new_ensemble, followers, can_rejoin=True):
     """Server 3 leads, and these followers log a znode under another name. Returns the ensemble and its earlier znodes."""
     ensemble = new_ensemble(config=QUICK)
     relays = [ensemble.relay(identity, 3) for identity in followers]
@@ -18,6 +18,7 @@ def alter_a_record(new_ensemble, followers):
     names = check_serve(ensemble, ensemble.ids, write(ensemble, 3, "base"))
     for relay in relays:
         relay.rewrite = SENT, RECEIVED
+        relay.is_silent = not can_rejoin
     # One attempt only: the followers may leave before the leader answers.
     with_client(ensemble, 3, lambda client: client.push(Op.CREATE, create_body(SENT.decode(), b"", OPEN, 0)))
     ensemble.wait("the followers have the record", lambda: all(ensemble[each].has_on_disk(RECEIVED) for each in followers))
@@ -42,8 +43,9 @@ def test_follower_differs(new_ensemble):
 @pytest.mark.full
 def test_follower_differs_and_crashes(new_ensemble):
     """It is killed before it has the snapshot. Its own log must not bring the wrong tree back"""
-    ensemble, names = alter_a_record(new_ensemble, [1])
+    ensemble, names = alter_a_record(new_ensemble, [1], can_rejoin=False)
     ensemble.kill(1)
+    ensemble.relays[1, 3].is_silent = False
     ensemble.start([1])
     check_serve(ensemble, ensemble.ids, names | {"as-sent-0"})
 

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -98,7 +99,9 @@ def test_restored_data_dir(ensemble, load):
 
 
 def log_files(member):
-    return list(Path(member.data_folder).glob("*/log.*"))
+    files = list(Path(member.data_folder).glob("*/log.*"))
+    assert files, f"{member.name} has no log"
+    return files
 
 
 def write_until_snapshot(ensemble, client, identity):
@@ -120,31 +123,32 @@ def test_full_disk(ensemble, load):
     with_full_disk(ensemble, load, 1)
 
 
-@scenario(full="ZZZ", small_disk=3)
+@scenario(full="ZZZ", small_disk=3, start=(2, 3))
 def test_full_disk_of_leader(ensemble, load):
     """The leader's disk is full, and another member takes over"""
-    while (leader := ensemble.leader()) != 3:
-        ensemble.kill(leader)
-        ensemble.wait_leader(but=[leader, None])
-        back(ensemble, load, leader)
+    assert ensemble.start([1]) == 3
     with_full_disk(ensemble, load, 3)
 
 
 @pytest.mark.fault_injection
-@scenario(full="ZZZ", only_ours=True)
+@scenario(full="ZZZ", only_ours=True, config={"fsync.warningthresholdms": 3000})
 def test_hanging_disk(ensemble, load):
     """A follower's disk hangs for four seconds under load; the others serve, and it resumes when the disk does"""
     leader = ensemble.leader()
     follower = choose(load, others(ensemble, leader))
+    # Otherwise the hang could be over before the heavy load begins.
+    load.hold()
     ensemble.stop(follower)
     ensemble[follower].environment["ZOO_FAULT"] = "hang:300"
-    back(ensemble, load, follower)
+    ensemble.start([follower])
     # The follower receives many batches from the leader, and single requests from many of its own clients.
     with (
         writing(ensemble[leader], connections=64, outstanding=1, data=100),
         writing(ensemble[follower], connections=1500, outstanding=1, data=100, rate=3000),
     ):
-        wait_for_writes(ensemble, leader, 100_000)
+        load.go_on()
+        ensemble.wait("the disk has hung", lambda: int(ensemble[follower].figures().get("zk_fsync_threshold_exceed_count", 0)))
+        wait_for_writes(ensemble, leader, 5_000)
         ensemble.wait("the follower serves", lambda: ensemble[follower].mode() == "follower")
     load.progress()
 
@@ -158,6 +162,7 @@ def with_full_disk(ensemble, load, identity):
     for _ in range(2):
         grow(ensemble, 20 if ensemble[identity].kind == "zoo" else 2)
         load.progress()
+    ensemble.wait(f"server {identity} notices", lambda: ended() or "disk_full" in ensemble[identity].ask("mntr"))
     ensemble.wait_leader(but=[identity, None])
     load.progress()
     give_room(disk)
@@ -188,7 +193,7 @@ def grow(ensemble, megabytes):
 
 
 # The follower is paused for 20,000 writes, which may take long on a slow machine.
-@scenario(full="ZZZ", config={"initLimit": 120})
+@scenario(full="ZZZ", config={"initLimit": 120, "syncLimit": 120})
 def test_wiped_under_full_load(ensemble, load):
     """An empty follower rejoins under full write load, and catches up on all writes before it serves"""
     leader = ensemble.leader()
@@ -228,8 +233,10 @@ def test_slow_installation(ensemble, load):
     with writing(ensemble[leader], keys=5_000, data=10_000, rate=500) as is_writing:
         wait_for_writes(ensemble, leader, 6_500)
         known, snapshots = ensemble[follower].log_length(), snapshots_sent(ensemble, leader)
+        begin = time.monotonic()
         ensemble.spawn([follower])
         wait_for_join(ensemble, follower, known, is_writing)
+        assert time.monotonic() - begin >= 4, "the disk did not hang"
     assert snapshots_sent(ensemble, leader) == snapshots + 1
     load.progress()
 
@@ -254,9 +261,8 @@ def wait_for_writes(ensemble, leader, count):
 
 @contextmanager
 def writing(member, **options):
-    """Runs `zoo-server bench` until the block ends, for at most a minute. Yields a function that reports whether it is
-    still running."""
-    options = {"connections": 8, "outstanding": 64, "keys": 1000, "duration": "60s", **options}
+    """Runs `zoo-server bench` until the block ends. Yields a function that reports whether it is still running."""
+    options = {"connections": 8, "outstanding": 64, "keys": 1000, "duration": "900s", **options}
     words = ["set", "--hosts", member.address, "--keep", *(word for key, value in options.items() for word in (f"--{key}", str(value)))]
     process = subprocess.Popen([zoo_binary(), "bench", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:

@@ -45,6 +45,7 @@ def test_empty_member_with_one_intact_of_three(new_ensemble, remedy):
     check_serve(ensemble, ensemble.running(), later if remedy == "start" else base)
 
 
+@pytest.mark.system
 def test_old_votes_do_not_clear_a_loss(new_ensemble):
     """The leader's machine dies without closing its connections, and returns with an older log. The followers still name
     it in their votes. It must not then lead a follower that lags, while the only member with all writes is down"""
@@ -84,11 +85,13 @@ def test_old_votes_do_not_clear_a_loss(new_ensemble):
 
 
 @pytest.mark.parametrize("fault", ["silent", pytest.param("closed", marks=full)])
+@pytest.mark.system
 def test_best_candidate_has_no_quorum_port(new_ensemble, fault):
     """The other two elect one of themselves, and the best candidate follows"""
     ensemble = new_ensemble(config=QUICK | {"initLimit": 10})
     relays = [ensemble.relay(identity, 3) for identity in (1, 2)]
     names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "base"))
+    ensemble.wait("no member is ahead of server 3", lambda: len(set(map(ensemble.zxid, ensemble.ids))) == 1)
     ensemble.shut_down(1, 2, 3)
     for relay in relays:
         relay.is_silent = True
@@ -96,6 +99,7 @@ def test_best_candidate_has_no_quorum_port(new_ensemble, fault):
             relay.refuse()
     start_in_turn(ensemble, (3, 2, 1))
     assert ensemble.wait_settled() != 3
+    assert fault == "closed" or any(relay.has_ignored for relay in relays), "nobody has tried to follow server 3"
     check_serve(ensemble, ensemble.ids, names)
 
 

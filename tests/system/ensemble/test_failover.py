@@ -1,4 +1,4 @@
-"""A sick member is replaced or left in time. These tests check the order of events, and test_failover_figures.py the times."""
+"""A sick member is replaced or left in time. These tests check the order of events, and `benches/compare/targets` the times."""
 
 import pytest
 
@@ -73,6 +73,7 @@ def test_a_follower_that_is_cut_off_closes_a_connection_before_its_session_expir
         pytest.param("pause", "loopback", id="frozen-process"),
     ],
 )
+@pytest.mark.system
 def test_a_silent_leader_is_replaced(cleanup, fault, network):
     ensemble = start(cleanup, config=PATIENT, network=network)
     holder = hold_lock(ensemble[LEADER])
@@ -92,6 +93,7 @@ def test_an_idle_ensemble_replaces_a_dead_leader(cleanup):
     assert all(client.sync() == OK for client in clients)
 
 
+@pytest.mark.system
 def test_failover_can_be_turned_off(cleanup):
     ensemble = start(cleanup, config=PATIENT | {"zoo.failover": 0}, network="loopback")
     clients, term = [Client(ensemble[identity]) for identity in FOLLOWERS], ensemble.term()
@@ -142,6 +144,8 @@ def test_a_candidate_with_a_slow_disk_stays_if_nobody_else_can_lead(cleanup):
     ensemble.wait_settled()
 
 
+@pytest.mark.system
+@pytest.mark.kazoo
 def test_an_observer_follows_the_voters_away_from_a_frozen_leader(new_ensemble):
     ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
     leader = ensemble.start()

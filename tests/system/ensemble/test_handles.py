@@ -27,6 +27,8 @@ from tests.system.lib.ensemble import CONFIG
 from tests.system.lib.frames import CLOSED, OPEN, Op, create_body, frame, request, set_data_body
 from tests.system.lib.wait import wait_for
 
+pytestmark = pytest.mark.system
+
 SESSION_MS = 2000
 LIVES_MS = 60_000
 # The time that a busy machine may take for a step that involves no timeout.
@@ -111,7 +113,7 @@ def short_pair(first, second):
         return Pair(first, second, SESSION_MS)
 
 
-def check_expiry(first, second, watcher, apply_seconds):
+def check_expiry(first, second, watcher):
     witnesses = [Client(server, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS) for server in (first, second)]
     pair = wait_for("a short session moves", lambda: short_pair(first, second))
 
@@ -123,7 +125,7 @@ def check_expiry(first, second, watcher, apply_seconds):
     # The watcher asks the leader, and a learner applies the expiry later. As soon as it shows the expiry to any
     # client, it must not answer the session.
     for witness, client in zip(witnesses, (pair.older, pair.newer)):
-        until("the server applies the expiry", lambda: witness.exists(pair.path) is None, apply_seconds)
+        until("the server applies the expiry", lambda: witness.exists(pair.path) is None)
         assert not is_answered(client), "a connection is answered after its session has expired"
     for witness in witnesses:
         witness.end()
@@ -176,7 +178,7 @@ def check_order(first, second):
         assert seen and seen["version"] + 1 == later["version"], "the first read misses earlier writes"
 
 
-def check_all_pairs(servers, leader, apply_seconds):
+def check_all_pairs(servers, leader):
     def check(pair):
         first, second = pair
         ours = "zoo" == first.kind == leader.kind
@@ -185,7 +187,7 @@ def check_all_pairs(servers, leader, apply_seconds):
                 check_move(first, second, ours)
                 check_close(first, second, watcher)
                 if ours:
-                    check_expiry(first, second, watcher, apply_seconds)
+                    check_expiry(first, second, watcher)
             if second.kind == "zoo":
                 check_restarted_xids(first, second)
                 check_order(first, second)
@@ -197,27 +199,16 @@ def check_all_pairs(servers, leader, apply_seconds):
         list(pool.map(check, itertools.product(servers, repeat=2)))
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(PATIENCE_SECONDS, id="patient"),
-        pytest.param(2 * CONFIG["tickTime"] / 1000, id="two_ticks", marks=[pytest.mark.full, pytest.mark.quiet]),
-    ]
-)
-def apply_seconds(request):
-    """The time that a server has to apply an expiry. Two ticks are enough only on a quiet machine."""
-    return request.param
-
-
-def test_handles_standalone(start_server, apply_seconds):
+def test_handles_standalone(start_server):
     server = start_server(CONFIG | {"zoo.shards": 3})
     # Connections are assigned to the shards round-robin.
-    check_all_pairs([server] * 3, server, apply_seconds)
+    check_all_pairs([server] * 3, server)
 
 
 @pytest.mark.parametrize("word", ["ZZZz", *(pytest.param(word, marks=[pytest.mark.apache, pytest.mark.full]) for word in ("ZAZ", "ZZA"))])
-def test_handles(word, new_ensemble, two_shards, apply_seconds):
+def test_handles(word, new_ensemble, two_shards):
     ensemble = new_ensemble(**layout(word))
     # Server 3 leads by its id.
     ensemble.start([2, 3])
     leader = ensemble.start([1, *ensemble.observers])
-    check_all_pairs(list(ensemble.members.values()), ensemble[leader], apply_seconds)
+    check_all_pairs(list(ensemble.members.values()), ensemble[leader])

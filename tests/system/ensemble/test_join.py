@@ -13,6 +13,8 @@ LOAD = ["--connections", "16", "--outstanding", "64", "--rate", "10000", "--warm
 # The load alone raises the leader's memory for up to 45 s.
 WARM_UP_SECONDS = 60
 GROWTH_MB_MAX = 128
+# More than the leader's ring of 64 MiB holds.
+MISSED_WRITES = 100_000
 
 
 def peak_memory(member, seconds):
@@ -26,10 +28,9 @@ def peak_memory(member, seconds):
 
 @pytest.mark.full
 @pytest.mark.quiet
-@pytest.mark.parametrize("away_seconds", [pytest.param(0, id="wiped"), pytest.param(60, id="away")])
-def test_join(away_seconds, new_ensemble, cleanup):
+def test_join(new_ensemble, cleanup):
     ensemble = new_ensemble(config=CONFIG)
-    leader, joiner = ensemble[ensemble.start([1, 2])], ensemble[3]
+    leader = ensemble[ensemble.start([1, 2])]
     ensemble.start([3])
     bench = [zoo_binary(), "bench", "set", "--hosts", f"{ensemble[1].address},{ensemble[2].address}", "--quiet", *DATA]
     subprocess.run([*bench, "--keep", "--prepare-only"], check=True, timeout=600)
@@ -37,10 +38,16 @@ def test_join(away_seconds, new_ensemble, cleanup):
     cleanup.callback(load.kill)
     before = peak_memory(leader, WARM_UP_SECONDS)
     ensemble.kill(3)
-    before = max(before, peak_memory(leader, away_seconds))
-    if not away_seconds:
-        ensemble.wipe(3)
-    begin, samples = time.monotonic(), []
+    ensemble.wipe(3)
+    check_joins(ensemble, leader, load, before)
+    ensemble.kill(3)
+    due = ensemble.zxid(leader.identity) + MISSED_WRITES
+    ensemble.wait("the follower is far behind", lambda: ensemble.zxid(leader.identity) >= due)
+    check_joins(ensemble, leader, load, max(before, leader.memory("RssAnon")))
+
+
+def check_joins(ensemble, leader, load, before):
+    joiner, begin, samples = ensemble[3], time.monotonic(), []
 
     def is_back():
         samples.append(leader.memory("RssAnon"))

@@ -9,6 +9,8 @@ import socket
 import threading
 import time
 
+import pytest
+
 from tests.system.lib.client import Client, Gone
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
@@ -65,6 +67,7 @@ def is_answered(client):
         return False
 
 
+@pytest.mark.system
 def test_lag(new_ensemble, cleanup):
     ensemble = new_ensemble(config=CONFIG)
     ensemble.start([1, 2])
@@ -100,4 +103,4 @@ def test_a_follower_that_has_synchronized_shows_no_lag(new_ensemble):
     ensemble.kill(follower)
     ensemble.start([follower])
     lags = lambda: [each["lag"] for each in fetch(ensemble[leader], "/console/api/member").json()["learners"]]
-    wait_for("no lag", lambda: lags() == [0, 0], 15)
+    wait_for("no lag", lambda: lags() == [0, 0])

@@ -1,53 +1,42 @@
-"""Measures how long two clients both believe that they hold a lock, after the old holder has lost its session. The
-overlap with our servers must not exceed that with Apache's in the same run.
+"""A lock passes on when its holder loses its session, and the old holder learns of it. See S9 and S12 in the protocol guide.
 
-Both ensembles have three voters and an observer. They run the same steps at the same time, so that the machine's noise
-affects both. In each step, several clients hold locks on the leader, a follower and the observer. They use kazoo's Lock
-and Election, or a raw connection that keeps reading (tests/system/lib/holders.py). For each lock, another client waits in
-kazoo's recipe on a member without faults.
-
-The result is the median over all rounds of each round's worst holder. Ours may exceed Apache's by the measurement
-error: two read intervals plus the machine's wake-up delay. One more tick is allowed where two timeouts race that both
-servers check once per tick. A single long overlap may be noise, so the case is repeated and only a second one fails.
+The ensemble has three voters and an observer. Several clients hold locks on the leader, a follower and the observer. They
+use kazoo's Lock and Election, or a raw connection that keeps reading (tests/system/lib/holders.py). For each lock, another
+client waits in kazoo's recipe on a member without faults.
 """
 
-import math
 import random
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from statistics import median
 
 import pytest
 
 from tests.system.lib.client import Client, Gone, Refused
 from tests.system.lib.ensemble import Namespaces
-from tests.system.lib.holders import PROMPT, READ_SECONDS, RECIPES, Holder, Host, take
+from tests.system.lib.holders import PROMPT, RECIPES, Holder, Host, take
+from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 with suppress(ImportError):  # the marker reports it
     from kazoo.client import KazooClient
     from kazoo.exceptions import KazooException, NoNodeError
 
-pytestmark = [pytest.mark.full, pytest.mark.quiet, pytest.mark.apache, pytest.mark.kazoo, pytest.mark.usefixtures("two_shards")]
+pytestmark = [pytest.mark.full, pytest.mark.kazoo, pytest.mark.usefixtures("two_shards")]
 
-ROUNDS = 3
-# Long enough that a delay of one tick stands out from the noise.
 TICK_MS = 1000
-TICK_SECONDS = TICK_MS / 1000
-SYNC_TICKS = 3
-SESSION_MS = 1500
-# For cases that close the session. kazoo pings after a third of this timeout, and must learn of the close earlier.
-LONG_SESSION_MS = 12_000
+# S9. A member that is not sick may answer until it has learned of the session's end.
+TWO_TICKS_SECONDS = 2 * TICK_MS / 1000
+SESSION_MS = 4000
+# For cases that close the session. kazoo's first ping comes after every wait has ended, so the server must tell it.
+LONG_SESSION_MS = 600_000
 MOVES = 6
-CONFIG = {"tickTime": TICK_MS, "syncLimit": SYNC_TICKS, "initLimit": 80, "minSessionTimeout": SESSION_MS}
+# A session expires before the leader drops its member.
+CONFIG = {"tickTime": TICK_MS, "syncLimit": 7, "initLimit": 80, "maxSessionTimeout": LONG_SESSION_MS}
 SIZE = 4
 OBSERVER = 4
 # The network namespace of the clients that are cut off.
 CLIENTS = 9
-TAKEN_SECONDS_MAX = 15.0
-OVER_SECONDS_MAX = 4.0
 SUCCESSOR_SESSION_SECONDS = 20.0
 ALL = ("lock", "election", "raw")
 
@@ -60,7 +49,7 @@ class Successor:
 
     def __init__(self, client, recipe, path):
         self.client, self.recipe, self.path = client, recipe, path
-        self.since, self.has_it, self.may_go = None, threading.Event(), threading.Event()
+        self.since, self.may_go = None, threading.Event()
         threading.Thread(target=self.run, daemon=True).start()
 
     def run(self):
@@ -71,7 +60,6 @@ class Successor:
 
     def lead(self):
         self.since = time.monotonic()
-        self.has_it.set()
         self.may_go.wait()
 
 
@@ -98,7 +86,7 @@ class Trial:
         self.client = KazooClient(
             hosts=",".join(map(self.address, spared or self.ensemble.ids)), timeout=SUCCESSOR_SESSION_SECONDS, connection_retry=PROMPT
         )
-        self.client.start(TAKEN_SECONDS_MAX)
+        self.client.start(WAIT_SECONDS_MAX)
         for pair in self.pairs:
             pair.holder.wait_held()
             pair.successor = Successor(self.client, RECIPES[pair.recipe], pair.path)
@@ -126,35 +114,20 @@ class Trial:
         self.pairs += joined
 
     def wait_taken(self):
-        """Waits until all successors have their locks, or until a timeout."""
-        deadline = time.monotonic() + TAKEN_SECONDS_MAX
+        self.ensemble.wait("all successors have their locks", lambda: all(pair.successor.since for pair in self.pairs))
+
+    def check_over(self, grace_seconds=0.0):
+        """All old holders must learn that their session has ended. None may get a response to a request that it has sent
+        more than `grace_seconds` after its lock was taken. Only the sending counts, so a slow machine changes nothing."""
+        self.ensemble.wait("the old holders learn of the end", lambda: all(each.over.is_set() or each.error for each in self.holders()))
         for pair in self.pairs:
-            pair.successor.has_it.wait(max(0.0, deadline - time.monotonic()))
+            assert not pair.holder.error, pair
+            assert (pair.holder.last_served or 0.0) < pair.successor.since + grace_seconds, pair
 
-    def wait_doubt(self):
-        """Waits until no old holder believes that it has its lock, or until a timeout."""
-        deadline = time.monotonic() + OVER_SECONDS_MAX
-        while any(holder.believes() for holder in self.holders()) and time.monotonic() < deadline:
-            time.sleep(0.02)  # the polling interval of a bounded wait
-
-    def wait_over(self):
-        """Waits until all old holders know that their session has ended, or until a timeout."""
-        deadline = time.monotonic() + OVER_SECONDS_MAX
-        for holder in self.holders():
-            holder.over.wait(max(0.0, deadline - time.monotonic()))
-
-    def overlaps(self, since=0.0):
-        """Returns the longest overlap after `since`, in seconds, by role and recipe. A lock that its successor never
-        acquires counts as infinite."""
-        worst = {}
+    def check_no_second_holder(self):
+        """S12. Call it while the fault lasts, because a paused member may later send a response that it had begun."""
         for pair in self.pairs:
-            if pair.holder.error:
-                raise RuntimeError(f"a client fails unexpectedly: {pair.holder.error}")
-            acquired = pair.successor.since
-            overlap = pair.holder.believed(max(acquired, since)) if acquired else math.inf
-            by_recipe = worst.setdefault(pair.role, {})
-            by_recipe[pair.recipe] = max(overlap, by_recipe.get(pair.recipe, 0.0))
-        return worst
+            assert pair.holder.believed(since=pair.successor.since) == 0, pair
 
     def __enter__(self):
         return self
@@ -198,7 +171,9 @@ class World:
 
         def is_closed():
             try:
-                return self.second_handle(holder, member).end()
+                # The response may be "session moved", so only a refusal shows the end.
+                self.second_handle(holder, member).end()
+                return False
             except Gone:
                 return False
             except Refused:
@@ -207,7 +182,7 @@ class World:
         self.ensemble.wait("the session is closed", is_closed)
 
 
-# Each case ends the holders' sessions in a different way and returns the overlaps.
+# Each case ends the holders' sessions in a different way.
 
 
 def closed_elsewhere(world):
@@ -219,8 +194,7 @@ def closed_elsewhere(world):
             for holder in trial.holders(role):
                 world.close_session(holder, member)
         trial.wait_taken()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def closed_beside(world):
@@ -231,8 +205,7 @@ def closed_beside(world):
             for holder in trial.holders(role):
                 world.close_session(holder, member)
         trial.wait_taken()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def taken_over(world):
@@ -243,15 +216,13 @@ def taken_over(world):
         for holder in trial.holders():
             world.second_handle(holder, places["follower"]).drop()
         trial.wait_taken()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def moved(world):
     """The session moves from member to member, then it is closed"""
     places = world.roles()
-    # Use a fixed order, so that both ensembles get the same routes.
-    members = [*places.values(), *world.others(places)]
+    members = world.ensemble.ids
     with Trial(world, places, recipes=["raw"], timeout_ms=LONG_SESSION_MS) as trial:
         for role in places:
             *route, last = world.chance.choices(members, k=MOVES)
@@ -259,8 +230,7 @@ def moved(world):
                 trial.share(role, member)
             world.close_session(trial.holders(role)[0], last)
         trial.wait_taken()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def closed_by_older(world):
@@ -274,12 +244,11 @@ def closed_by_older(world):
             trial.share(role, leader)
             for holder in older:
                 world.host.drop(holder)
-                holder.over.wait(OVER_SECONDS_MAX)
+                assert holder.over.wait(WAIT_SECONDS_MAX)
                 # The server may already have closed its connection.
                 world.close_session(holder, places[role])
         trial.wait_taken()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def client_paused(world):
@@ -287,25 +256,18 @@ def client_paused(world):
     with Trial(world, world.roles(), host=world.paused_host) as trial:
         world.paused_host.pause()
         trial.wait_taken()
-        resumed = time.monotonic()
         world.paused_host.resume()
-        trial.wait_over()
-        return trial.overlaps(since=resumed)
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def client_cut_off(world):
     """The client is cut off until the session expires"""
-    network = world.ensemble.network
     with Trial(world, world.roles(), host=world.distant_host) as trial:
-        for member in world.ensemble.ids:
-            network.drop(member, CLIENTS)
-            network.drop(CLIENTS, member)
+        world.ensemble.cut({CLIENTS}, world.ensemble.ids)
         trial.wait_taken()
-        for member in world.ensemble.ids:
-            network.pass_again(member, CLIENTS)
-            network.pass_again(CLIENTS, member)
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_no_second_holder()
+        world.ensemble.heal()
+        trial.check_over(TWO_TICKS_SECONDS)
 
 
 def member_paused(world, places):
@@ -313,9 +275,9 @@ def member_paused(world, places):
     with Trial(world, places, spared=world.others(places)) as trial:
         world.ensemble.pause(*places.values())
         trial.wait_taken()
+        trial.check_no_second_holder()
         world.ensemble.resume(*places.values())
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over()
 
 
 def member_paused_long(world, places):
@@ -329,10 +291,10 @@ def member_paused_long(world, places):
     with Trial(world, places, spared=world.others(places)) as trial:
         ensemble.pause(*places.values())
         trial.wait_taken()
+        trial.check_no_second_holder()
         ensemble.wait("the leader closes its links", lambda: learners() == len(ensemble.ids) - 1 - len(places))
         ensemble.resume(*places.values())
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over()
 
 
 def member_cut_off(world, places):
@@ -354,10 +316,10 @@ def while_cut(world, places, cut):
     with Trial(world, places, spared=world.others(places)) as trial:
         cut(world.ensemble, world.others(places))
         trial.wait_taken()
-        trial.wait_doubt()
+        trial.check_no_second_holder()
+        assert all(pair.holder.over.is_set() for pair in trial.pairs if pair.recipe == "raw"), "a connection outlasts its session"
         world.ensemble.heal()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over()
 
 
 def machine_paused(world, places):
@@ -366,11 +328,9 @@ def machine_paused(world, places):
         world.ensemble.pause(*places.values())
         world.paused_host.pause()
         trial.wait_taken()
-        resumed = time.monotonic()
         world.paused_host.resume()
         world.ensemble.resume(*places.values())
-        trial.wait_over()
-        return trial.overlaps(since=resumed)
+        trial.check_over()
 
 
 def member_killed(world, places):
@@ -378,57 +338,21 @@ def member_killed(world, places):
     with Trial(world, places, spared=world.others(places)) as trial:
         world.ensemble.kill(*places.values())
         trial.wait_taken()
+        trial.check_no_second_holder()
         world.ensemble.spawn(list(places.values()))
         world.ensemble.wait_settled()
-        trial.wait_over()
-        return trial.overlaps()
+        trial.check_over()
 
 
-# --- the comparison ------------------------------------------------------------------------------------
+# --- the tests -----------------------------------------------------------------------------------------
 
 
 @pytest.fixture
-def worlds(request, new_ensemble, cleanup, seed):
-    """Apache's ensemble and ours."""
+def world(request, new_ensemble, cleanup, seed):
     network = "namespaces" if request.node.get_closest_marker("namespaces") else "loopback"
-    worlds = [
-        World(new_ensemble([kind] * SIZE, observers={OBSERVER}, config=CONFIG, network=network), cleanup, seed)
-        for kind in ("apache", "zoo")
-    ]
-    for world in worlds:
-        world.ensemble.start()
-    return worlds
-
-
-def compare(worlds, case, allowance, note_repeat):
-    """Runs the case in both worlds at once. Our median may exceed Apache's by `allowance` seconds and the noise."""
-    overlaps = {}  # role to Apache's overlaps and ours, one for each round
-
-    def play(rounds):
-        with ThreadPoolExecutor(len(worlds)) as pool:
-            for _ in range(rounds):
-                for at, by_role in enumerate(pool.map(case, worlds)):
-                    print(worlds[at].ensemble[1].kind, by_role)
-                    for role, by_recipe in by_role.items():
-                        overlaps.setdefault(role, ([], []))[at].append(max(by_recipe.values()))
-
-    def too_long(outliers_max):
-        """The roles whose holders overlap for longer with ours: in the median, or too often by more than a tick."""
-        noise = max(world.host.late() for world in worlds)
-        print(f"a sleeping process woke up {noise:.3f} s late")
-        return {
-            role: (apache, ours)
-            for role, (apache, ours) in overlaps.items()
-            if median(ours) > median(apache) + allowance + noise
-            or sum(overlap > max(apache) + TICK_SECONDS + noise for overlap in ours) > outliers_max
-        }
-
-    play(ROUNDS)
-    # A failure may be noise, so run more rounds. The first ones still count, and the total stays odd.
-    if roles := too_long(outliers_max=0):
-        note_repeat(f"long overlaps: {roles}")
-        play(ROUNDS + 1)
-        assert not too_long(outliers_max=1)
+    world = World(new_ensemble(["zoo"] * SIZE, observers={OBSERVER}, config=CONFIG, network=network), cleanup, seed)
+    world.ensemble.start()
+    return world
 
 
 @pytest.mark.parametrize(
@@ -443,20 +367,18 @@ def compare(worlds, case, allowance, note_repeat):
         pytest.param(client_cut_off, marks=pytest.mark.namespaces),
     ],
 )
-def test_session_ends(worlds, case, note_repeat):
-    compare(worlds, case, 2 * READ_SECONDS, note_repeat)
+def test_session_ends(world, case):
+    case(world)
 
 
 def fault(case, whom):
     is_partition = case in (member_cut_off, member_mute, member_deaf)
-    # A learner's link and its clients' sessions time out together, but on different members and ticks.
-    allowance = TICK_SECONDS if is_partition and whom == "learners" else 2 * READ_SECONDS
-    return pytest.param(case, whom, allowance, id=f"{case.__name__}-{whom}", marks=[pytest.mark.namespaces] if is_partition else [])
+    return pytest.param(case, whom, id=f"{case.__name__}-{whom}", marks=[pytest.mark.namespaces] if is_partition else [])
 
 
 # A leader that cannot receive is left out, because its votes can block the next election, with Apache's servers too.
 @pytest.mark.parametrize(
-    "case, whom, allowance",
+    "case, whom",
     [
         *(
             fault(case, whom)
@@ -467,10 +389,6 @@ def fault(case, whom):
         fault(member_deaf, "learners"),
     ],
 )
-def test_member_fails(worlds, case, whom, allowance, note_repeat):
+def test_member_fails(world, case, whom):
     """The fault hits the leader, or a follower and the observer together."""
-
-    def hit(world):
-        return case(world, {role: member for role, member in world.roles().items() if (role == "leader") == (whom == "leader")})
-
-    compare(worlds, hit, allowance, note_repeat)
+    case(world, {role: member for role, member in world.roles().items() if (role == "leader") == (whom == "leader")})

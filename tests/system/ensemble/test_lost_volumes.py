@@ -69,6 +69,7 @@ def test_imported_member_without_its_data_volume_rejoins(new_ensemble):
 
 
 @pytest.mark.parametrize("remedy", ["mount", pytest.param("initialize", marks=pytest.mark.full)])
+@pytest.mark.system
 def test_members_that_have_all_lost_their_logs_wait(new_ensemble, remedy):
     """Their snapshots lack acknowledged writes. They serve once the logs are back, or the operator gives those up"""
     ensemble = new_ensemble(config=TWO_VOLUMES)
@@ -92,6 +93,7 @@ def test_members_that_have_all_lost_their_logs_wait(new_ensemble, remedy):
     check_serve(ensemble, ensemble.ids, names)
 
 
+@pytest.mark.system
 def test_empty_members_beside_their_archive_need_a_leader_with_data(new_ensemble, tmp_path):
     """One wiped member rejoins. If all are wiped, they found no empty ensemble until the operator says so"""
     ensemble = new_ensemble(config=QUICK | archiving(tmp_path / "archive"))

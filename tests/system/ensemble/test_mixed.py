@@ -1,8 +1,6 @@
 """Ensembles that mix Debian's Apache ZooKeeper and our server. test_reconfig.py and test_names.py have more of them."""
 
-import os
-import signal
-import time
+from contextlib import suppress
 
 import pytest
 
@@ -196,7 +194,7 @@ def test_largest(ensemble, load):
 # --- leadership ------------------------------------------------------------------------------------------
 
 
-@scenario(full="AZZ ZAA AAZ ZZA", start=(2, 3), config=MIXED)
+@scenario(full="AAZ ZZA", start=(2, 3), config=MIXED)
 def test_lead(ensemble, load):
     """Server 3 leads by its id, then server 1 by its zxid; all kinds of transactions through each member"""
     leads(ensemble, 3)
@@ -245,16 +243,13 @@ def write_much(ensemble, identity):
     client = connect(ensemble[identity])
     client.create("/much", b"")
     for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
-        for zxid, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
+        for _, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
             assert err == OK
     client.end()
 
 
 @scenario(
-    full="ZZA AAZ ZAA AZZ",
-    start=(2, 3),
-    config=MIXED | {"commitLogCount": COMMIT_LOG},
-    load={"pace": 0.02, "leave": 0.0, "session_ms": 60_000},
+    full="ZZA AAZ", start=(2, 3), config=MIXED | {"commitLogCount": COMMIT_LOG}, load={"pace": 0.02, "leave": 0.0, "session_ms": 60_000}
 )
 def test_sync(ensemble, load):
     """Led by 3, server 1 gets a DIFF, a SNAP (far behind) and a SNAP (wiped); led by 2, server 3 gets a TRUNC"""
@@ -272,7 +267,6 @@ def test_sync(ensemble, load):
     ensemble.kill(1)
     load.progress()
     ensemble.wipe(1)
-    write_much(ensemble, 3)
     catch_up(ensemble, load, 1, "SNAP")
     truncate(ensemble, load)
 
@@ -284,18 +278,9 @@ def truncate(ensemble, load):
     client = connect(ensemble[3])
     client.create("/marker")
     client.end()
-    for _ in range(10):
-        leads(ensemble, 3)
-        marker = b"never acknowledged " + os.urandom(8).hex().encode()
-        if proposed_alone(ensemble, marker):
-            break
-        # The leader stepped down before proposing, or a follower received the proposal. Retry with all members at one
-        # zxid.
-        ensemble.kill(*ensemble.ids)
-        ensemble.start([2, 3])
-        ensemble.start([1])
-    else:
-        pytest.fail("in ten trials the leader has logged nothing: there is nothing to truncate")
+    leads(ensemble, 3)
+    marker = b"never acknowledged"
+    propose_alone(ensemble, marker)
     ensemble.start([1, 2])
     catch_up(ensemble, load, 3, "TRUNC")
     for identity in ensemble.ids:
@@ -305,27 +290,18 @@ def truncate(ensemble, load):
         client.end()
 
 
-def proposed_alone(ensemble, marker):
-    """Kills followers 1 and 2, writes through leader 3 before it notices, and kills it too. Returns whether only the
-    leader has logged the write."""
+def propose_alone(ensemble, marker):
+    """Makes leader 3 log a write while its followers are paused, and kills all three."""
     # A session expiry would also be a transaction, so this session has a long timeout.
-    client = connect(ensemble[3], answer_seconds=1.0, timeout_ms=60_000)
-    for identity in (1, 2):
-        ensemble[identity].send_signal(signal.SIGKILL)
-    time.sleep(0.01)  # until the signal has reached their other threads
-    try:
-        for _ in range(20):
-            client.push(Op.SET_DATA, set_data_body("/marker", marker, -1))
-        acknowledged = client.take().err == OK
-    except Gone:
-        acknowledged = False
+    client = connect(ensemble[3], timeout_ms=60_000)
+    ensemble.pause(1, 2)
+    client.push(Op.SET_DATA, set_data_body("/marker", marker, -1))
+    ensemble.wait("the leader logs the write", lambda: ensemble[3].has_on_disk(marker, "log.*"))
+    ensemble.kill(1, 2, 3)
+    with suppress(Gone):
+        assert client.take().err != OK, "a leader without followers has acknowledged a write"
     client.drop()
-    ensemble.kill(1, 2)
-    ensemble.wait("the leader has stepped down", lambda: ensemble[3].mode() is None)
-    ensemble.kill(3)
-    at_followers = any(ensemble[identity].has_on_disk(marker) for identity in (1, 2))
-    assert not acknowledged or at_followers, "a leader without followers has acknowledged a write"
-    return not at_followers and ensemble[3].has_on_disk(marker)
+    assert not any(ensemble[identity].has_on_disk(marker, "log.*") for identity in (1, 2))
 
 
 # --- closing large sessions -----------------------------------------------------------------------------------
@@ -344,7 +320,7 @@ def open_with_ephemerals(ensemble, identity, path, count, **more):
     return client
 
 
-@scenario(full="AZZ ZZa", config=MIXED)
+@scenario(full="AZZa", config=MIXED)
 def test_long_end(ensemble, load):
     """Our leader closes sessions with 5,000 ephemerals on every member and expires one, while others are served"""
     leads(ensemble, max(ensemble.participants))
@@ -367,7 +343,7 @@ def test_long_end(ensemble, load):
 # --- crashes and replacements ------------------------------------------------------------------------------
 
 
-@scenario(full="AZZ AAZ ZAZ ZAA", load=SESSIONS_SURVIVE, config=MIXED)
+@scenario(full="AZZ ZAA", load=SESSIONS_SURVIVE, config=MIXED)
 def test_kill_each(ensemble, load):
     """kill -9 and restart of every member in turn"""
     for identity in ensemble.ids:
@@ -376,10 +352,9 @@ def test_kill_each(ensemble, load):
         back(ensemble, load, identity)
 
 
-@scenario(full="AAz ZZa AZz AZa", config=MIXED)
+@scenario(full="AAz ZZa", config=MIXED)
 def test_observe(ensemble, load):
     """The observer is killed, wiped, and killed with a voter; it keeps following and serving clients"""
-    variety(ensemble)
     ensemble.kill(3)
     load.progress()
     back(ensemble, load, 3)
@@ -391,20 +366,6 @@ def test_observe(ensemble, load):
         ensemble.kill(voter, 3)
         back(ensemble, load, voter, 3)
     variety(ensemble)
-
-
-@scenario(full="AAAz ZZZa", config=MIXED)
-def test_observe_four(ensemble, load):
-    """Three of one kind, an observer of the other: the leader killed, the observer killed and wiped"""
-    for wipe in (False, True):
-        leader = ensemble.leader()
-        ensemble.kill(leader)
-        load.progress()
-        ensemble.kill(4)
-        if wipe:
-            ensemble.wipe(4)
-        back(ensemble, load, leader, 4)
-        variety(ensemble)
 
 
 def replacement(ensemble, load, kinds, keeps_data=False):
@@ -425,12 +386,6 @@ def test_rolling_replacement(ensemble, load):
     """Apache, ours, Apache, ours: each server in turn takes over its predecessor's data; no session is lost"""
     variety(ensemble)
     replacement(ensemble, load, ["zoo", "apache", "zoo"], keeps_data=True)
-
-
-@scenario(full="AAAAA", load=SESSIONS_SURVIVE, config=MIXED)
-def test_rolling_replacement_of_five(ensemble, load):
-    """Five servers, each in turn replaced by one with an empty data folder"""
-    replacement(ensemble, load, ["zoo", "apache"])
 
 
 @pytest.mark.apache

@@ -24,6 +24,7 @@ def test_dns_outage(ensemble, load):
         ensemble.note(f"DNS: {failure}")
         ensemble.network.dns.failure = failure
         restart_leader(ensemble, load)
+        assert failure in ensemble.network.dns.suffered, "nobody has asked for a name"
 
 
 @scenario("ZZZ", only_ours=True, network="pods")

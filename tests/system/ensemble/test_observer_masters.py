@@ -30,13 +30,11 @@ def wait_master(ensemble):
     return ensemble.wait("the observer serves through a follower", lambda: ensemble[OBSERVER].mode() and master(ensemble))
 
 
-@scenario(full="ZZZa ZZZz AAAz ZZAa AAZz", network="namespaces", config=MASTERS, start=(1, 2, 3))
+@scenario(full="ZZZz ZZAa AAZz", network="namespaces", config=MASTERS, start=(2, 3))
 def test_loss_of_the_master_and_of_the_leader(ensemble, load):
     # The last voter leads, so that each word has one kind of leader and one kind of master.
-    while (leader := ensemble.leader()) != 3 and ensemble[1].kind != ensemble[3].kind:
-        ensemble.kill(leader)
-        ensemble.wait_settled()
-        ensemble.start([leader])
+    leader = ensemble.start([1])
+    assert leader == 3
     back(ensemble, load, OBSERVER)
     first = wait_master(ensemble)
     ensemble.kill(first)

@@ -56,7 +56,7 @@ def test_leader_does_not_hear(ensemble, load):
 @scenario(full="ZZZ", network="namespaces", config=SOON, load={"sure_sync": False})
 def test_all_cut_off(ensemble, load):
     """All members are cut off from each other and acknowledge nothing; then the partition heals"""
-    for identity in ensemble.ids:
+    for identity in ensemble.ids[:-1]:
         ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
     acknowledges_nothing(ensemble, load)
     ensemble.heal()

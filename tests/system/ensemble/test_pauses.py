@@ -1,6 +1,5 @@
 """Members are paused with SIGSTOP."""
 
-import os
 import time
 
 from tests.system.ensemble.scenario import SOON, SYNC_SECONDS, choose, others, scenario
@@ -59,7 +58,6 @@ def test_asleep(ensemble, load):
     for role, victim in (("follower", others(ensemble, leader)[0]), ("observer", 4), ("leader", leader)):
         clients, paths = ensemble.wait("eight short sessions", lambda: short_sessions(ensemble, victim))
         ensemble.pause(victim)
-        ensemble.wait("all of its threads are stopped", lambda: stands_still(ensemble[victim].pid))
         other = next(identity for identity in others(ensemble, leader, victim))
         ensemble.wait("the sessions have expired", lambda: are_over(ensemble[other], clients, paths))
         ensemble.resume(victim)
@@ -82,19 +80,6 @@ def short_sessions(ensemble, identity):
     except Gone:
         pass
     return None
-
-
-def stands_still(pid):
-    """Whether SIGSTOP has reached every thread."""
-
-    def state(thread):
-        try:
-            with open(f"/proc/{pid}/task/{thread}/stat") as file:
-                return file.read().rpartition(")")[2].split()[0]
-        except (FileNotFoundError, ProcessLookupError):
-            return "gone"
-
-    return all(state(thread) in ("T", "gone") for thread in os.listdir(f"/proc/{pid}/task"))
 
 
 def are_over(member, clients, paths):

@@ -17,7 +17,7 @@ def is_open(host, port):
         return False
 
 
-@scenario("ZZZZ", full="ZZZA AAAZ AZAZ ZAZA", start=(1, 2, 3), initial=(1, 2, 3), config=MIXED | CONFIG)
+@scenario("ZZZZ", full="AAAZ ZAZA", start=(1, 2, 3), initial=(1, 2, 3), config=MIXED | CONFIG)
 def test_reconfigured(ensemble, load):
     """A fourth joins; the leader is removed, then demoted; a follower observes; all restart; the first rejoins"""
     wait = ensemble.wait

@@ -4,7 +4,6 @@ import re
 import signal
 import subprocess
 import time
-from pathlib import Path
 
 import pytest
 
@@ -14,6 +13,8 @@ from tests.system.lib import damage
 from tests.system.lib.client import OK, Client
 from tests.system.lib.frames import OPEN, Op, create_body, set_data_body
 from tests.system.lib.servers import zoo_binary
+
+pytestmark = pytest.mark.system
 
 CONFIG = {
     "tickTime": 2000,
@@ -25,6 +26,8 @@ CONFIG = {
     "maxSessionTimeout": DAY_MS,
 }
 FORCED = CONFIG | {"forceSnapshotSync": "true"}
+# A leader sends a snapshot if its disk takes more than half a tick to measure the log.
+PATIENT = CONFIG | {"tickTime": 20_000}
 VALUE_BYTES = 100_000
 # The leader's ring of 64 MiB holds fewer values.
 BEYOND_RING = 750
@@ -83,34 +86,29 @@ def miss_writes(ensemble, count):
     return leader
 
 
-@pytest.mark.parametrize(
-    "observers, restarts",
-    [((), True), pytest.param((), False, marks=pytest.mark.full), pytest.param((3,), True, marks=pytest.mark.full)],
-    ids=["new_leader", "same_leader", "observer"],
-)
-def test_diff_from_the_log(observers, restarts, new_ensemble):
-    ensemble = new_ensemble(config=CONFIG, observers=observers)
+@pytest.mark.parametrize("observers", [pytest.param((), id="new_leader"), pytest.param((3,), id="observer", marks=pytest.mark.full)])
+def test_diff_from_the_log(observers, new_ensemble):
+    ensemble = new_ensemble(config=PATIENT, observers=observers)
     miss_writes(ensemble, 1500)
-    if restarts:
-        ensemble.shut_down(1, 2)
-        ensemble.start([1, 2])
+    ensemble.shut_down(1, 2)
+    ensemble.start([1, 2])
     assert returns_by(ensemble, 3) == "DIFF"
     check_values(ensemble, 3, BEYOND_RING, 1)
 
 
 @pytest.mark.full
 def test_a_long_diff_keeps_no_old_values(new_ensemble):
-    ensemble = new_ensemble(config=CONFIG)
-    leader = miss_writes(ensemble, 10_000)
-    put(ensemble, leader, 8000, 2)
+    ensemble = new_ensemble(config=PATIENT)
+    leader = miss_writes(ensemble, 6000)
+    put(ensemble, leader, 4500, 2)
     assert returns_by(ensemble, 3) == "DIFF"
-    assert ensemble[3].memory("VmHWM") < 1.4 * 10_000 * VALUE_BYTES / MIB
-    check_values(ensemble, 3, 8000, 2)
+    assert ensemble[3].memory("VmHWM") < 1.4 * 6000 * VALUE_BYTES / MIB
+    check_values(ensemble, 3, 4500, 2)
 
 
 @pytest.mark.full
 def test_a_damaged_segment_leads_to_a_snapshot(new_ensemble):
-    ensemble = new_ensemble(config=CONFIG | {"zoo.scrub.interval": 0})
+    ensemble = new_ensemble(config=PATIENT | {"zoo.scrub.interval": 0})
     leader = miss_writes(ensemble, 1500)
     content = value(10, 1)[:40]
     (segment,) = (path for path in damage.used_segments(ensemble[leader].data_folder) if content in open(path, "rb").read())
@@ -121,8 +119,9 @@ def test_a_damaged_segment_leads_to_a_snapshot(new_ensemble):
 
 
 @pytest.mark.full
+@pytest.mark.apache
 def test_an_apache_follower_gets_a_diff_from_the_log(new_ensemble):
-    ensemble = new_ensemble(kinds=["zoo", "zoo", "apache"], config=CONFIG, jvm_flags=["-Xmx2g"])
+    ensemble = new_ensemble(kinds=["zoo", "zoo", "apache"], config=PATIENT, jvm_flags=["-Xmx2g"])
     leader = miss_writes(ensemble, 4000)
     before = ensemble[leader].figures()
     ensemble.start([3], LONG_SECONDS)
@@ -133,18 +132,19 @@ def test_an_apache_follower_gets_a_diff_from_the_log(new_ensemble):
 
 
 @pytest.mark.full
-def test_five_million_znodes_and_two_million_missed_writes(new_ensemble):
-    ensemble = new_ensemble(config=CONFIG)
-    leader, keys = ensemble.start([1, 2]), ["--keys", "5000000", "--data", "100"]
+def test_a_diff_of_many_small_writes(new_ensemble):
+    ensemble = new_ensemble(config=PATIENT)
+    leader, keys = ensemble.start([1, 2]), ["--keys", "1000000", "--data", "100"]
     ensemble.start([3])
     bench(ensemble, [leader], "set", *keys, "--prepare-only")
     wait_caught_up(ensemble, 3)
     last, before = ensemble.zxid(3), ensemble[3].memory()
     ensemble.kill(3)
-    while ensemble.zxid(leader) - last < 2_000_000:
-        bench(ensemble, [leader], "set", *keys, "--reuse", "--rate", "100000", "--warm-up", "0s", "--duration", "3s")
+    while ensemble.zxid(leader) - last < 500_000:
+        bench(ensemble, [leader], "set", *keys, "--reuse", "--rate", "100000", "--warm-up", "0s", "--duration", "1s")
     print(f"missed {ensemble.zxid(leader) - last} writes, and had {before:.0f} MiB")
     assert returns_by(ensemble, 3) == "DIFF"
+    assert "choosing between log and snapshot" in ensemble[leader].log(), "the ring still had the writes"
     wait_caught_up(ensemble, 3)
     assert ensemble[3].ask("hash").split()[-1:] == ensemble[leader].ask("hash").split()[-1:] != []
 
@@ -155,20 +155,10 @@ def fill(ensemble, leader, shape):
     put(ensemble, leader, {"few_values": 1500, "values": 7000, "small_znodes": 10}[shape], 0)
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(("few_values", None), id="few_values"),
-        *(
-            pytest.param((shape, kind), id=f"{shape}-{kind}", marks=[pytest.mark.full, *marks])
-            for shape in ("values", "small_znodes")
-            for kind, marks in [("group", [pytest.mark.cgroups]), ("AS", [])]
-        ),
-    ]
-)
-def tight(request, new_ensemble, cgroup, cleanup):
+@pytest.fixture
+def tight(shape, kind, new_ensemble, cgroup, cleanup):
     """Returns a function that starts an ensemble with a large tree, and gives server 3 a limit of which it uses 70 %. The
     limit applies from that server's next start. Without a limit, only its peak is checked."""
-    shape, kind = request.param
     checks = []
 
     def start(config, first):
@@ -193,6 +183,7 @@ def tight(request, new_ensemble, cgroup, cleanup):
     assert all(check() for check in checks), "server 3 has needed too much memory"
 
 
+@pytest.mark.parametrize("shape, kind", [("few_values", None), pytest.param("small_znodes", "AS", marks=pytest.mark.full)])
 def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     ensemble, relay = tight(FORCED, [1, 2])
     member = ensemble[3]
@@ -204,6 +195,7 @@ def test_a_snapshot_replaces_the_tree_and_a_cut_loses_nothing(tight):
     ensemble.kill(3)
     ensemble.spawn([3])
     ensemble.wait("the transfer fails", lambda: "reloading the old data" in member.log(member.log_start), LONG_SECONDS)
+    assert relay.has_cut_short
     # Server 3 has the highest id, so it now leads, and sends its reloaded tree to server 1.
     ensemble.kill(2)
     assert ensemble.wait_settled(LONG_SECONDS) == 3
@@ -229,13 +221,9 @@ def test_a_start_without_enough_memory_says_so_and_harms_nothing(cgroup, start_s
         assert client.get("/2999").data == value(2999, 0)
 
 
-def is_stopped(member):
-    """SIGSTOP reaches the other threads only once one of them has handled it."""
-    states = [task.read_text().rpartition(")")[2].split()[0] for task in Path(f"/proc/{member.pid}/task").glob("*/stat")]
-    return set(states) == {"T"}
-
-
 @pytest.mark.full
+@pytest.mark.cgroups
+@pytest.mark.parametrize("shape, kind", [("values", "group")])
 def test_a_truncation_replaces_the_tree(tight):
     ensemble, _ = tight(CONFIG, [1, 3])
     member = ensemble[3]
@@ -243,7 +231,6 @@ def test_a_truncation_replaces_the_tree(tight):
         wait_caught_up(ensemble, identity)
     with Client(member) as client:
         ensemble.pause(1, 2)
-        ensemble.wait("the followers have stopped", lambda: is_stopped(ensemble[1]) and is_stopped(ensemble[2]))
         client.push(Op.CREATE, create_body("/never-committed", b"", OPEN, 0))
         ensemble.wait("the leader logs the write", lambda: member.has_on_disk(b"/never-committed", "log.*"))
         ensemble.kill(1, 2, 3)

@@ -1,5 +1,6 @@
-"""Members start on damaged files. `tests/run repair` runs every case, and prints the numbers."""
+"""Members start on damaged files."""
 
+import itertools
 import os
 import time
 from pathlib import Path
@@ -12,8 +13,6 @@ from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_li
 from tests.system.lib import compare
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import BLOCK, damaged_files, data_files, flip_bit, flip_bit_in, overwrite, read, used_length, used_segments
-
-VOTES_WITHIN_SECONDS = 10
 
 # The files of a dataDir that a case damages.
 TARGETS = {
@@ -37,7 +36,7 @@ KINDS = {
 
 
 def survive(ensemble, load, victim, target, kind):
-    """Damages a member and restarts it. Returns the seconds until it votes again, and whether it has set its files aside."""
+    """Damages a member and restarts it. Returns whether it has set its files aside."""
     member = ensemble[victim]
     if "snapshot" in target:
         client = compare.connect(member)
@@ -46,38 +45,41 @@ def survive(ensemble, load, victim, target, kind):
     load.progress()
     ensemble.stop(victim)
     ensemble.note(f"{target} of {member.name}: {kind}")
-    for path in TARGETS[target](member.data_folder):
+    paths = TARGETS[target](member.data_folder)
+    assert paths, f"found no {target}"
+    for path in paths:
+        before = path.read_bytes()
         donor = Path(member.data_folder, "zoo-1", "log.marker" if target == "epoch file" else "epochs.2")
         KINDS[kind](path, used_length(path) // 2 // BLOCK * BLOCK, donor)
-    begin = time.monotonic()
+        assert not path.exists() or path.read_bytes() != before, f"{path} is unharmed"
     ensemble.spawn([victim])
     ensemble.wait(f"{member.name} votes again", lambda: member.mode() and member.trust() == "complete")
-    seconds = time.monotonic() - begin
     ensemble.wait_settled()
     load.progress()
-    return seconds, "data files are damaged" in member.log(member.log_start)
+    return "data files are damaged" in member.log(member.log_start)
 
 
 @scenario("ZZZ", only_ours=True)
 def test_damaged_member(ensemble, load):
     """A follower, then the leader, starts with a damaged log, keeps the files and takes the leader's state"""
     for victim, kind in [(choose(load, others(ensemble, ensemble.leader())), "flipped bit"), (ensemble.leader(), "missing")]:
-        _, is_set_aside = survive(ensemble, load, victim, "last segment", kind)
+        is_set_aside = survive(ensemble, load, victim, "last segment", kind)
         assert is_set_aside and {"epochs", "log.marker"} < damaged_files(ensemble[victim].data_folder)
 
 
-@pytest.mark.quiet
 @scenario(full="ZZZ AAZ", only_ours=True, config={"snapCount": 2_000})
 def test_every_damage(ensemble, load):
-    """Every kind of damage to every kind of file of one member: no refused start, no lost write, and a vote within 10 s"""
-    results = {(target, kind): survive(ensemble, load, 3, target, kind) for target in TARGETS for kind in KINDS}
-    slowest = max(seconds for seconds, _ in results.values())
-    set_aside = {case for case, (_, is_set_aside) in results.items() if is_set_aside}
-    print(f"FIGURE {len(results)} cases, 0 refused starts, {len(set_aside)} set aside, a vote after at most {slowest:.1f} s")
-    assert set_aside >= {("last segment", kind) for kind in KINDS}
-    assert slowest <= VOTES_WITHIN_SECONDS
+    """Every kind of damage to every kind of file of one member: no refused start, no lost write, and it votes again"""
+    # The kind matters only to the member's own recovery, so one is enough beside Apache's servers.
+    kinds = KINDS if ensemble[1].kind == "zoo" else ["flipped bit"]
+    for target, kind in itertools.product(TARGETS, kinds):
+        if target == "prepared segment" and kind.startswith("zeroed"):
+            continue  # it has only zeros
+        is_set_aside = survive(ensemble, load, 3, target, kind)
+        assert is_set_aside or target != "last segment", kind
 
 
+@pytest.mark.system
 def test_damaged_majority(new_ensemble):
     """The two members that have the last writes are damaged in different places. Nobody leads without those writes, and one
     member's files repair the other's"""

@@ -117,6 +117,7 @@ def test_cve_2018_8012_a_peer_without_the_password_gets_no_vote_and_no_data(with
 
 
 @pytest.mark.parametrize("source", ["127.0.0.1", pytest.param("127.0.0.2", marks=pytest.mark.full)])
+@pytest.mark.system
 def test_guesses_are_limited_and_keep_no_member_out(with_sasl, source):
     """Both ports and all user names share the limit. The guesser is at the members' address, or at another."""
     ensemble = with_sasl("digest", config={"quorumCnxnTimeoutMs": 60_000})
@@ -201,6 +202,7 @@ def test_members_start_without_the_kdc_and_elect_after_their_tickets_have_expire
     "kinds", [("zoo",) * 3, pytest.param(("zoo", "apache", "zoo"), marks=[pytest.mark.apache, pytest.mark.full])], ids="-".join
 )
 @pytest.mark.parametrize("mechanism", MOSTLY_DIGEST)
+@pytest.mark.system
 def test_the_rolling_upgrade(with_sasl, mechanism, kinds):
     ensemble = with_sasl(mechanism, kinds, config=step_keys(0))
     ensemble.start()

@@ -88,6 +88,7 @@ def roll_back(ensemble, ids, epochs):
 
 
 @pytest.mark.parametrize("epochs", [pytest.param(3, id="higher-epoch"), pytest.param(0, id="same-zxids", marks=full)])
+@pytest.mark.system
 def test_member_from_before_a_restore(three, epochs):
     """It stays out, also after a restart of all. It keeps its files, and joins once the operator discards them"""
     _, names = roll_back(three, (1, 2), epochs)

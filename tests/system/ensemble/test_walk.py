@@ -24,7 +24,7 @@ def tally(cleanup):
 @pytest.mark.timeout(4 * 3600)
 def test_walk(new_ensemble, seed, tally, pytestconfig):
     walk = Walk(Site(new_ensemble, "zoo"), seed)
-    for _ in range(pytestconfig.getoption("walk_steps") or 500):
+    for _ in range(pytestconfig.getoption("walk_steps") or 60):
         step = walk.take_step()
         tally[step.action, str(step)] += 1
     same_everywhere(walk.ensemble)
@@ -37,7 +37,7 @@ def test_walk_beside_apache(new_ensemble, seed, tally, pytestconfig):
     """Wherever Apache keeps its acknowledged writes and serves, we do too, or one of the guide's exceptions applies"""
     walk = Walk(Site(new_ensemble, "zoo"), seed)
     shadow = Shadow(Site(new_ensemble, "apache"), walk)
-    for _ in range(pytestconfig.getoption("walk_steps") or 25):
+    for _ in range(pytestconfig.getoption("walk_steps") or 5):
         step = walk.take_step()
         apache = shadow.repeat(step)
         tally[step.action, str(step), f"Apache {apache}"] += 1

@@ -16,6 +16,7 @@ class NameServer:
         self.records = {}  # name to address
         self.pointers = {}  # address to name
         self.failure = None  # SERVFAIL or NXDOMAIN for every query, or SILENT
+        self.suffered = set()  # the failures that a query has met
         self.is_open = True
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind((host, 53))
@@ -27,7 +28,9 @@ class NameServer:
             while self.is_open:
                 try:
                     query, peer = self.socket.recvfrom(512)
-                    if (failure := self.failure) != SILENT:
+                    if failure := self.failure:
+                        self.suffered.add(failure)
+                    if failure != SILENT:
                         self.socket.sendto(self._answer(query, failure), peer)
                 except OSError:
                     pass  # a timeout, or the sender's address is gone

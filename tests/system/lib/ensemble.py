@@ -194,6 +194,12 @@ class Namespaces:
             self._ip("-n", self.name(target), "rule", "add", "pref", "10", "from", self.host(source), "blackhole")
             self._ip("-n", self.name(target), "route", "flush", "cache")
 
+    def check_drops(self, source, target):
+        """Asks the kernel what it does with such a packet. For a black hole, it answers with an error."""
+        route = ["route", "get", self.host(target), "from", self.host(source), "iif", "eth0"]
+        done = subprocess.run(["ip", "-n", self.name(target), *route], capture_output=True, text=True, timeout=20)
+        assert "RTNETLINK answers" in done.stderr, f"packets from {source} still reach {target}: {done}"
+
     def pass_again(self, source, target):
         if source in self.rules[target]:
             self.rules[target].remove(source)
@@ -201,7 +207,7 @@ class Namespaces:
             self._ip("-n", self.name(target), "route", "flush", "cache")
 
     def _inside(self, identity, commands):
-        self._ip("netns", "exec", self.name(identity), "sh", "-ec", "; ".join(commands))
+        return self._ip("netns", "exec", self.name(identity), "sh", "-ec", "; ".join(commands))
 
     def unplug(self, identity):
         """Drops all that `identity` receives, and addresses all that it sends to a network card that does not exist. The
@@ -214,6 +220,7 @@ class Namespaces:
                 *(f"ip neigh replace {host} lladdr 02:00:00:00:00:ff dev eth0 nud permanent" for host in hosts),
             ],
         )
+        self.check_drops(254, identity)
 
     def plug_in(self, identity):
         """Undoes `unplug`."""
@@ -222,7 +229,8 @@ class Namespaces:
     def reset(self, identity, peers):
         """Resets the connections between `identity` and `peers`. Its new attempts fail at once, and theirs get no answer."""
         hosts = [self.host(peer) for peer in peers]
-        kill = "ss --kill --tcp " + " or ".join(f"dst {host}" for host in hosts)
+        to_peers = " or ".join(f"dst {host}" for host in hosts)
+        kill = f"ss --kill --tcp {to_peers}"
         # The resets need a way out, so the way in closes first. Otherwise a quick server would connect again in between.
         self._inside(
             identity,
@@ -233,6 +241,8 @@ class Namespaces:
                 kill,
             ],
         )
+        left = self._inside(identity, [f"ss --no-header --tcp --numeric state established {to_peers}"])
+        assert not left, f"these connections were not reset:\n{left}"
 
     def close(self):
         atexit.unregister(self.close)
@@ -316,7 +326,7 @@ def namespaces_permitted():
 def resets_permitted():
     """Whether `ss --kill` works. It needs a kernel with CONFIG_INET_DIAG_DESTROY, and fails silently without."""
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as near:
-        subprocess.run(["ss", "--kill", "--tcp", "dst", "%s:%d" % listener.getsockname()], capture_output=True, timeout=20)
+        subprocess.run(["ss", "--kill", "--tcp", "dst", f"127.0.0.1:{listener.getsockname()[1]}"], capture_output=True, timeout=20)
         return near.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
 
 
@@ -595,6 +605,7 @@ class Ensemble:
         return self.wait_settled(seconds_max)
 
     def kill(self, *ids):
+        assert ids, "nobody to kill"
         for identity in ids:
             self.note(f"kill -9 {self.members[identity].name}")
         # Signal all before waiting for any, so that they die at the same time.
@@ -614,9 +625,11 @@ class Ensemble:
             self.stop(identity)
 
     def pause(self, *ids):
+        assert ids, "nobody to pause"
         for identity in ids:
             self.note(f"SIGSTOP {self.members[identity].name}")
             self.members[identity].pause()
+            assert self.members[identity].alive(), f"{self.members[identity].name} has ended"
             self.members[identity].paused = True
 
     def resume(self, *ids):
@@ -643,6 +656,10 @@ class Ensemble:
 
     def wipe(self, identity):
         """Deletes all data of a member, as if its disk were replaced."""
+        assert os.listdir(self.members[identity].data_folder), f"{self.members[identity].name} has no data to lose"
+        self._empty(identity)
+
+    def _empty(self, identity):
         member = self.members[identity]
         assert not member.alive(), f"{member.name} runs"
         self.note(f"wipe {member.name}")
@@ -662,7 +679,7 @@ class Ensemble:
 
     def restore(self, identity, copy):
         """Replaces the data of a stopped member with a copy, which may be from any member of any ensemble."""
-        self.wipe(identity)
+        self._empty(identity)
         self.note(f"{self.members[identity].name} gets {copy}")
         copy_folder(copy, self.members[identity].data_folder)
 
@@ -703,11 +720,12 @@ class Ensemble:
     def cut(self, some, others, one_way=False):
         """Drops all packets from `some` to `others`, and in the opposite direction unless `one_way` is set."""
         self.note(f"cut {sorted(some)} {'->' if one_way else '|'} {sorted(others)}")
-        for source in some:
-            for target in others:
-                self.network.drop(source, target)
-                if not one_way:
-                    self.network.drop(target, source)
+        ways = [way for pair in itertools.product(some, others) for way in ([pair] if one_way else [pair, pair[::-1]])]
+        assert ways, "nothing to cut"
+        for way in ways:
+            self.network.drop(*way)
+        for way in ways:
+            self.network.check_drops(*way)
 
     def reset(self, identity):
         """Resets a member's connections to the other members, and allows no new ones. `heal` does not undo this."""

@@ -67,6 +67,7 @@ class Holder:
         self.held, self.over = threading.Event(), threading.Event()
         self.changes = []  # (when, whether it believes from then on)
         self.session = self.error = None
+        self.last_served = None  # of a raw holder that is over: when it sent the last request that succeeded
 
     def learn(self, news):
         if "error" in news:
@@ -79,6 +80,7 @@ class Holder:
             if news["believes"]:
                 self.held.set()
         if news.get("over"):
+            self.last_served = news.get("last_served")
             self.over.set()
 
     def wait_held(self):
@@ -157,13 +159,10 @@ class Host:
         with self.lock:
             self._tell(drop=holder.number)
 
-    def late(self):
-        """Measures the machine's noise: how many seconds late a sleeping thread of the process wakes up. Returns the
-        90th percentile of the per-second maximums."""
-        return sorted(self.lateness)[len(self.lateness) * 9 // 10] if self.lateness else 0.0
-
     def pause(self):
         os.kill(self.process.pid, signal.SIGSTOP)
+        change = os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        assert change.si_code == os.CLD_STOPPED, "the holders' process has ended"
 
     def resume(self):
         os.kill(self.process.pid, signal.SIGCONT)
@@ -265,14 +264,16 @@ class RawHolder:
         if self.path:
             self.acquire()
         self.say(believes=True)
+        last_served, asked = None, time.monotonic()
         try:
             while not self.is_dropped and self.is_answered():
                 time.sleep(READ_SECONDS)  # sets the request rate
+                last_served, asked = asked, time.monotonic()
         except Gone:
             pass
         self.say(believes=False)
         client.end() if self.is_dropped else client.drop()
-        self.say(over=True)
+        self.say(over=True, last_served=last_served)
 
     def acquire(self):
         self.client.create(self.path)

@@ -17,6 +17,7 @@ class Relay:
         self.target, self.port = target, free_port()
         self.rewrite = None  # (old, new): replaces these bytes in what the target sends
         self.is_silent = False  # new connections are accepted, and lead nowhere
+        self.has_ignored = False  # whether that has happened
         self.bytes_max = None  # a connection is closed once the target has sent this many bytes on it
         self.has_cut_short = False  # whether that has happened
         self._sockets, self._cut = [], set()
@@ -25,6 +26,7 @@ class Relay:
 
     def cut(self):
         """The open connections pass nothing on from now on, not even their end. New ones work."""
+        assert set(self._sockets) - self._cut, "no connection to cut"
         self._cut.update(self._sockets)
 
     def refuse(self):
@@ -40,7 +42,9 @@ class Relay:
             while True:
                 near = self._listener.accept()[0]
                 self._sockets.append(near)
-                if not self.is_silent:
+                if self.is_silent:
+                    self.has_ignored = True
+                else:
                     threading.Thread(target=self._serve, args=(near,), daemon=True).start()
 
     def _dial(self):

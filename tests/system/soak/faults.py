@@ -4,7 +4,6 @@ import random
 import time
 from collections import Counter
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 from tests.system.backup.helpers import away
 from tests.system.lib.commands import zoo_server
@@ -95,8 +94,6 @@ class Faults:
     @contextmanager
     def _paused(self, victim):
         self.ensemble.pause(victim)
-        status = Path(f"/proc/{self.ensemble[victim].pid}/status")
-        self.stage.wait(f"server {victim} is stopped", lambda: "State:\tT" in status.read_text())
         yield
         self.ensemble.resume(victim)
 

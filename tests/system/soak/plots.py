@@ -24,7 +24,7 @@ def fault_chart(spans, axis):
     width, height = plot.WIDTH - plot.LEFT - plot.RIGHT, (plot.HEIGHT - plot.TOP - 10) / len(KINDS)
     out = [
         '<svg font-family="sans-serif" font-size="11">',
-        f'<text x="{plot.LEFT}" y="18" font-size="12" font-weight="bold">Faults, in the colour of the member; black: no single member</text>',
+        f'<text x="{plot.LEFT}" y="18" font-size="12" font-weight="bold">Faults, coloured by member; black: no single member</text>',
     ]
     for tick in axis.ticks:
         out.append(f'<path d="M{plot.LEFT + width * axis.share(tick):.1f} {plot.TOP}V{plot.HEIGHT - 10}" stroke="#ddd" />')

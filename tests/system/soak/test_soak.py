@@ -108,7 +108,7 @@ def stage(cleanup, monkeypatch, caplog):
     return stage
 
 
-@pytest.mark.full
+@pytest.mark.release
 @pytest.mark.timeout(0)  # the length is an option, and every wait has its own bound
 @pytest.mark.namespaces
 @pytest.mark.ext4
@@ -119,9 +119,9 @@ def stage(cleanup, monkeypatch, caplog):
 @(pytest.mark.seccomp if IS_EPOLL else pytest.mark.io_uring)
 def test_soak(stage, output, cleanup, new_server, seed):
     def figure(text):
-        print(f"FIGURE soak on {BACKEND}: {text}", flush=True)
+        print(f"soak on {BACKEND}: {text}", flush=True)
 
-    minutes, ensemble = float(os.environ.get("ZOO_TEST_SOAK_MINUTES", 5)), stage.ensemble
+    minutes, ensemble = float(os.environ.get("ZOO_TEST_SOAK_MINUTES", 60)), stage.ensemble
     spared = [ensemble[identity].pid for identity in SPARED]
     load = Load(stage, cleanup, seed, output)
     faults, gauges = Faults(stage, load.bulk), Gauges(stage, load.latencies)
