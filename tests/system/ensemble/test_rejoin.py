@@ -99,11 +99,11 @@ def test_diff_from_the_log(observers, new_ensemble):
 @pytest.mark.full
 def test_a_long_diff_keeps_no_old_values(new_ensemble):
     ensemble = new_ensemble(config=PATIENT)
-    leader = miss_writes(ensemble, 6000)
-    put(ensemble, leader, 4500, 2)
+    leader = miss_writes(ensemble, 10_000)
+    put(ensemble, leader, 8000, 2)
     assert returns_by(ensemble, 3) == "DIFF"
-    assert ensemble[3].memory("VmHWM") < 1.4 * 6000 * VALUE_BYTES / MIB
-    check_values(ensemble, 3, 4500, 2)
+    assert ensemble[3].memory("VmHWM") < 1.4 * 10_000 * VALUE_BYTES / MIB
+    check_values(ensemble, 3, 8000, 2)
 
 
 @pytest.mark.full
