@@ -2,7 +2,7 @@
 //! `getData`, from after the socket read to before the socket write.
 //!
 //! ```sh
-//! cargo bench --bench codec
+//! cargo bench --profile dist --bench codec
 //! ```
 
 mod parts;

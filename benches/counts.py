@@ -8,7 +8,7 @@
 |---|---|---|
 | allocations a request | a counting allocator in the bench (benches/counted) around the product's pure parts | 1 %, or 0.02 |
 | instructions a request | the same work under callgrind, without its preparation | 2 % |
-| system calls a request, by name | strace on a real server; a load of fixed bursts (benches/counted/load.rs) | 40 %, or 0.005; lone writes 15 % |
+| system calls a request, by name | strace on a real server; fixed bursts (benches/counted/load.rs) | 40 %, or 0.005; lone writes 15 % |
 | syncs per thousand writes | fdatasync in the same, and what the server counts itself (mntr) | the same |
 
 A count below the baseline passes. If it is lower by more than the tolerance, the script suggests updating the baseline.
@@ -31,8 +31,8 @@ import sys
 import tempfile
 import time
 
+from benches.binaries import bench_binary, choose_server
 from tests.system import ROOT
-from tests.system.lib.bench_binary import bench_binary
 from tests.system.lib.servers import Server, four_letters
 
 BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
@@ -252,8 +252,7 @@ def main():
     if not all(shutil.which(tool) for tool in needed):
         subprocess.run([os.path.join(ROOT, "tests/system/lib/setup"), "--bench"], check=True)
     binary = bench_binary("counted", "ZOO_COUNTED")
-    if not args.quick and "ZOO_SERVER" not in os.environ:
-        subprocess.run(["cargo", "build", "--release", "--bin", "zoo-server", "-q"], cwd=ROOT, check=True)
+    choose_server(builds=not args.quick)
     baseline, machine = read_baseline()
     same_tools = machine == tools()
     counts = allocations(binary)

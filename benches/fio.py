@@ -25,9 +25,9 @@ import statistics
 import subprocess
 import sys
 
+from benches.binaries import bench_binary
 from benches.compare.lib.figures import plain
 from tests.system import ROOT
-from tests.system.lib.bench_binary import bench_binary
 
 SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
 TARGET = 0.9

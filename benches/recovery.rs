@@ -2,7 +2,7 @@
 //! ring on the real file system.
 //!
 //! ```sh
-//! cargo bench --bench recovery
+//! cargo bench --profile dist --bench recovery
 //! ```
 
 mod parts;

@@ -9,8 +9,8 @@
 //! [`ImageSource`] and produces the snapshot's records.
 //!
 //! First prints a table of medians. The two maps take turns, so that noise affects both alike. Then runs the same
-//! measurements with criterion. Times are the thread's CPU time. `cargo bench --bench tree -- table` prints only the
-//! table; other arguments go to criterion.
+//! measurements with criterion. Times are the thread's CPU time. `cargo bench --profile dist --bench tree -- table`
+//! prints only the table; other arguments go to criterion.
 
 mod parts;
 

@@ -1,7 +1,7 @@
 //! Measures the watch table: adding, firing and removing one-shot, persistent and recursive watches.
 //!
 //! ```sh
-//! cargo bench --bench watch
+//! cargo bench --profile dist --bench watch
 //! ```
 
 mod parts;

@@ -2,7 +2,7 @@
 //! encoded and decoded, but there are no network, disks or clocks.
 //!
 //! ```sh
-//! cargo bench --bench zab
+//! cargo bench --profile dist --bench zab
 //! ```
 
 mod parts;

@@ -21,6 +21,7 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+from benches.binaries import bench_binary
 from benches.compare.lib import machine
 from benches.compare.lib.begin import set_up
 from benches.compare.lib.contenders import ETCD as ETCD_BINARY
@@ -28,9 +29,8 @@ from benches.compare.lib.contenders import Etcd, ZooKeeper
 from benches.compare.lib.failover import CRASH, DEAD_MACHINE, pause_after
 from benches.compare.lib.load import Failed
 from benches.compare.lib.report import APACHE, BACKENDS, ETCD, OURS, Report
-from benches.compare.lib.sides import ROOT, One, server_binary, wait_quiet
+from benches.compare.lib.sides import ROOT, One, in_turns, server_binary, wait_quiet
 from benches.compare.lib.workloads import WORKLOADS
-from tests.system.lib.bench_binary import bench_binary
 from tests.system.lib.ensemble import namespaces_permitted
 from tests.system.takeover.releases import NEWEST, fetch
 
@@ -44,14 +44,6 @@ JVM_WARM_UP_SECONDS = 20
 FAILOVER_ROUNDS = 3
 # 10,000 clients, and some files.
 DESCRIPTORS_MIN = 11_000
-
-
-def in_turns(sides, rounds):
-    """Yields each side once per round. Every round begins with another side, because the machine's speed drifts."""
-    sides = list(sides)
-    for number in range(rounds):
-        first = number % len(sides)
-        yield from sides[first:] + sides[:first]
 
 
 class Comparison:

@@ -3,7 +3,7 @@
     benches/compare/builds OLD NEW                 two `zoo-server` binaries; about 4 minutes
     benches/compare/builds OLD NEW --at-most 2     fails if NEW is more than 2 % slower in any row
 
-Copy target/release/zoo-server before you make a change, and pass the copy as OLD.
+Build both with `cargo build --profile dist`. Copy target/dist/zoo-server before you make a change, and pass the copy as OLD.
 
 Both builds run at the same time, each under its own pipelined load, so the machine's noise affects both alike. They
 compete for the cores, and the more efficient build completes more requests. This method needs a load that uses all

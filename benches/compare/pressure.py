@@ -123,7 +123,8 @@ class Pressure:
             self.tell(
                 "overload",
                 {"per_second": rate, "p99_us": p99, "memory": memory.most},
-                f"with 16 times as many requests in flight it does {rate:,.0f} writes/s, p99 {with_unit(p99, 'us')} ({with_unit(waiting, 'us')} is what the queue "
+                f"with 16 times as many requests in flight it does {rate:,.0f} writes/s, "
+                f"p99 {with_unit(p99, 'us')} ({with_unit(waiting, 'us')} is what the queue "
                 f"alone takes), memory {with_unit(memory.first, 'bytes')} → at most {with_unit(memory.most, 'bytes')}",
             )
             late = [moment[3] for result in results for moment in result["timeline"]]
@@ -134,7 +135,8 @@ class Pressure:
             self.judge(p99 <= 10 * waiting, f"latency is that of the queue: p99 {p99 / waiting:.1f} times its mean")
             self.judge(
                 last <= 3 * first,
-                f"and does not grow with time: p99 of a second {with_unit(first, 'us')} in the first half, {with_unit(last, 'us')} in the second",
+                f"and does not grow with time: p99 of a second {with_unit(first, 'us')} in the first half, "
+                f"{with_unit(last, 'us')} in the second",
             )
             self.judge(
                 memory.most <= memory.first + (256 << 20), f"memory is bounded: {with_unit(memory.most - memory.first, 'bytes')} more"
@@ -147,7 +149,8 @@ class Pressure:
             self.tell(
                 "open",
                 {"per_second": result["per_second"], "memory": memory.most},
-                f"offered {2 * can['per_second']:,.0f}/s at a fixed rate it does {result['per_second']:,.0f}/s, memory at most {with_unit(memory.most, 'bytes')}",
+                f"offered {2 * can['per_second']:,.0f}/s at a fixed rate it does {result['per_second']:,.0f}/s, "
+                f"memory at most {with_unit(memory.most, 'bytes')}",
             )
             self.judge(not result["errors"] and not result["wrong"], f"no response is wrong: {result['errors'] or 'no errors'}")
             self.judge(
@@ -181,7 +184,8 @@ class Pressure:
                     self.tell(
                         f"snapshot {which} {at}",
                         result["latency_us"],
-                        f"{which:7} {watch.count} snapshots ({100 * watch.share:.0f} % of the time): p50 {with_unit(result['latency_us']['p50'], 'us')}, "
+                        f"{which:7} {watch.count} snapshots ({100 * watch.share:.0f} % of the time): "
+                        f"p50 {with_unit(result['latency_us']['p50'], 'us')}, "
                         f"p99 {with_unit(p99[which][-1], 'us')}, max {with_unit(result['latency_us']['max'], 'us')}",
                     )
             ratio = statistics.median(p99["with"]) / statistics.median(p99["without"])
@@ -227,7 +231,8 @@ class Pressure:
             self.tell(
                 "storm",
                 {**fired, "calm_us": calm, "stormy_us": stormy},
-                f"the write was answered after {with_unit(fired['write'], 's')}, the last event read after {with_unit(fired['all'], 's')} (by a client in Python)",
+                f"the write was answered after {with_unit(fired['write'], 's')}, "
+                f"the last event read after {with_unit(fired['all'], 's')} (by a client in Python)",
             )
             self.tell(
                 "beside",

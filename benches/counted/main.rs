@@ -2,7 +2,7 @@
 //! under callgrind or strace.
 //!
 //! ```sh
-//! cargo bench --bench counted                                        # the table of allocations
+//! cargo bench --profile dist --bench counted                                        # the table of allocations
 //! benches/counts                                                     # all counts, compared with the committed ones
 //! ```
 

@@ -2,8 +2,8 @@
 //! canned responses on another.
 //!
 //! ```sh
-//! cargo bench --bench generator
-//! cargo bench --bench generator -- --rounds 5 --seconds 5
+//! cargo bench --profile dist --bench generator
+//! cargo bench --profile dist --bench generator -- --rounds 5 --seconds 5
 //! ```
 //!
 //! Prints two rates: requests per second of elapsed time, and requests per second of the generator's CPU time. Other

@@ -1,9 +1,9 @@
 //! Measures the real log core and ring on a real folder.
 //!
 //! ```sh
-//! cargo bench --bench log                                   # criterion: a group commit by the number of records in it
-//! cargo bench --bench log -- append --frame 65536 --seconds 2 --folder /var/tmp/x    # one figure, as a line of JSON
-//! cargo bench --bench log -- read --folder /var/tmp/x
+//! cargo bench --profile dist --bench log                                   # criterion: a group commit by the number of records in it
+//! cargo bench --profile dist --bench log -- append --frame 65536 --seconds 2 --folder /var/tmp/x    # one figure, as a line of JSON
+//! cargo bench --profile dist --bench log -- read --folder /var/tmp/x
 //! ```
 //!
 //! `fio-profiles/run` runs the last two commands, alternating with fio.

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 
+from benches.binaries import choose_server
 from benches.compare.lib.sides import ROOT
 
 
@@ -14,10 +15,9 @@ def set_up(is_wanted, benches=()):
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda number, _: sys.exit(128 + number))
-    if not is_wanted:
-        return
-    subprocess.run([os.path.join(ROOT, "tests", "system", "lib", "setup"), "--bench"], check=True)
-    if "ZOO_SERVER" not in os.environ:
-        subprocess.run(["cargo", "build", "--release", "--bins", *(f"--bench={bench}" for bench in benches)], check=True, cwd=ROOT)
-    # Otherwise the kernel would write the build output to disk minutes later, during a measurement.
-    os.sync()
+    if is_wanted:
+        subprocess.run([os.path.join(ROOT, "tests", "system", "lib", "setup"), "--bench"], check=True)
+    choose_server(is_wanted, benches)
+    if is_wanted:
+        # Otherwise the kernel would write the build output to disk minutes later, during a measurement.
+        os.sync()

@@ -15,11 +15,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from benches.binaries import bench_binary
 from benches.compare.lib.load import Load
 from benches.compare.lib.sides import START_SECONDS_MAX, One, Three, resident_bytes, server_binary
 from benches.compare.lib.workloads import DATA_BYTES
 from tests.system import TEST_ENV
-from tests.system.lib.bench_binary import bench_binary
 from tests.system.lib.client import OK, Client, Gone, Refused
 from tests.system.lib.ensemble import NETWORKS
 from tests.system.lib.servers import launched, spawn_child

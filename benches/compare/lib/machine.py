@@ -5,6 +5,7 @@ import platform
 import re
 import subprocess
 
+from benches.binaries import IS_BUILT_HERE
 from tests.system import ROOT
 
 
@@ -49,7 +50,6 @@ def _disk(folder):
 
 def describe(folder, server_binary, etcd_binary=None):
     """Returns all known facts, as a dictionary for the JSON output."""
-    is_built_here = "ZOO_SERVER" not in os.environ
     return {
         "processor": _processor(),
         "cores": len(os.sched_getaffinity(0)),
@@ -61,8 +61,8 @@ def describe(folder, server_binary, etcd_binary=None):
         "apache": _apache() or "?",
         "etcd": etcd_binary and _said(etcd_binary, "--version").partition("\n")[0].replace(" Version:", ""),
         "zoo_server": _said(server_binary, "--version") or "?",
-        "commit": _said("git", "-C", ROOT, "describe", "--always", "--dirty") if is_built_here else "unknown commit",
-        "rustc": _said("rustc", "--version") if is_built_here else "unknown compiler",
+        "commit": _said("git", "-C", ROOT, "describe", "--always", "--dirty") if IS_BUILT_HERE else "unknown commit",
+        "rustc": _said("rustc", "--version") if IS_BUILT_HERE else "unknown compiler",
         "fio": _said("fio", "--version"),
         "load_average_at_start": os.getloadavg()[0],
         "is_ahead_of_others": os.sched_getscheduler(0) in (os.SCHED_FIFO, os.SCHED_RR),

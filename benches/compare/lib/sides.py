@@ -36,6 +36,14 @@ QUIET_SECONDS, QUIET_SECONDS_MAX = 0.2, 60.0
 PROBE = "/compare-probe"
 
 
+def in_turns(sides, rounds):
+    """Yields each side once per round. Every round begins with another side, because the machine's speed drifts."""
+    sides = list(sides)
+    for number in range(rounds):
+        first = number % len(sides)
+        yield from sides[first:] + sides[:first]
+
+
 def resident_bytes(pid):
     """Returns the current and the peak resident memory of a process."""
     with open(f"/proc/{pid}/status") as file:

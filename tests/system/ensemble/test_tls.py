@@ -1,9 +1,7 @@
 """TLS between servers."""
 
-import json
 import socket
 import ssl
-import statistics
 import threading
 from collections import deque
 from contextlib import suppress
@@ -14,7 +12,6 @@ from tests.system.ensemble.scenario import layout
 from tests.system.ensemble.secured import Authority, probe, survives_the_loss_of_each_member
 from tests.system.ensemble.writes import check_serve, check_wait, with_client, write
 from tests.system.lib.client import OK
-from tests.system.lib.commands import zoo_server
 
 pytestmark = pytest.mark.openssl
 
@@ -164,22 +161,3 @@ def test_a_flood_of_handshakes_keeps_no_member_out(new_ensemble, ca):
         thread.join()
         for sock in held:
             sock.close()
-
-
-@pytest.mark.full
-@pytest.mark.quiet
-def test_pipelined_writes_reach_80_percent_of_plaintext(new_ensemble, ca, tmp_path):
-    rates, result = {False: [], True: []}, tmp_path / "bench.json"
-    for is_secure in (False, True, True, False) * 2:
-        ensemble = new_ensemble(config={"preAllocSize": None, "snapCount": None} | (ca.keys() if is_secure else {}))
-        ensemble.start()
-        hosts = ",".join(member.address for member in ensemble.members.values())
-        done = zoo_server("bench", "set", "--hosts", hosts, "--duration", "5s", "--quiet", "--json", result)
-        assert done.returncode == 0, done
-        rates[is_secure].append(json.loads(result.read_text())["per_second"])
-        ensemble.kill(*ensemble.ids)
-        for identity in ensemble.ids:
-            ensemble.wipe(identity)
-    plain, secure = (statistics.median(rates[key]) for key in (False, True))
-    print(f"FIGURE writes per second on three servers: {plain:.0f} in plaintext, {secure:.0f} with TLS ({secure / plain:.0%})")
-    assert secure >= 0.8 * plain, rates

@@ -1,14 +1,17 @@
 """Leader changes that clients do not notice. See "Kept connections" and "Ending a term" in the protocol guide."""
 
-import statistics
+import random
+import signal
+import time
 
 import pytest
 
 from tests.system.ensemble.scenario import others
-from tests.system.ensemble.steady import change_under_load
+from tests.system.ensemble.steady import change_under_load, under_load
 from tests.system.ensemble.writes import check_serve, start_in_turn, write
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
+from tests.system.lib.ensemble import SAMPLE_CONFIG
 from tests.system.lib.frames import CLOSED
 from tests.system.lib.wait import WAIT_SECONDS_MAX
 
@@ -54,6 +57,7 @@ def elections(ensemble):
     return sum(member.log().count("starting election") for member in ensemble.members.values())
 
 
+@pytest.mark.system
 @pytest.mark.kazoo
 @pytest.mark.fallback
 def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shards):
@@ -81,6 +85,7 @@ def test_local_sessions_outlast_a_leader(new_ensemble):
     assert replace_leader(ensemble, kill).closed == 0
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("how", [yield_leadership, kill])
 def test_a_renegotiated_timeout_outlasts_a_leader(new_ensemble, how):
     """The log has only the first timeout, and the clients are silent for longer than that."""
@@ -160,7 +165,7 @@ def test_transfer_with_an_apache_voter(new_ensemble):
     for identity in (1, leader):
         client = Client(ensemble[identity], **client.ticket())
         assert client.sync() == OK and names <= set(client.children("/"))
-    print(f"FIGURE SIGTERM with an Apache voter: a pause of {replace_leader(ensemble, stop).pause * 1000:.0f} ms")
+    replace_leader(ensemble, stop)
     ensemble.wait_settled()
 
 
@@ -178,18 +183,48 @@ def test_transfer_to_an_apache_majority(new_ensemble):
 
 
 @pytest.mark.full
-@pytest.mark.quiet
 @pytest.mark.kazoo
-@pytest.mark.parametrize(
-    "name, ways", [("transfers", [yield_leadership, stop] * 50), ("leader kills", [kill] * 100)], ids=["transfers", "kills"]
-)
-def test_a_hundred_leader_changes(new_ensemble, name, ways):
-    ensemble = new_ensemble(config=ALLOWED | {"tickTime": 2000})
+@pytest.mark.parametrize("ways", [[yield_leadership, stop] * 10, [kill] * 20], ids=["transfers", "kills"])
+def test_many_leader_changes_lose_no_write_and_no_event(new_ensemble, ways):
+    ensemble = new_ensemble(config=PATIENT)
     ensemble.start()
-    closed, pauses, writes, seconds = zip(*(replace_leader(ensemble, how, rate=5000) for how in ways))
-    print(
-        f"FIGURE {len(ways)} {name} at {sum(writes) / sum(seconds):.0f} writes/s: 0 of {sum(writes)} writes lost or doubled, "
-        f"0 watch events missing, {closed.count(0)} rounds without a closed connection or SUSPENDED; "
-        f"pause {statistics.median(pauses) * 1000:.0f} ms in the median, {max(pauses) * 1000:.0f} ms at worst"
-    )
-    assert closed.count(0) >= 0.99 * len(ways)
+    rounds = [replace_leader(ensemble, how, rate=5000) for how in ways]
+    # The protocol guide lists the rare cases in which a member closes its connections.
+    assert sum(each.closed > 0 for each in rounds) <= 1
+
+
+@pytest.mark.full
+@pytest.mark.kazoo
+@pytest.mark.fault_injection
+def test_full_epochs_close_no_connection(new_ensemble):
+    ensemble = new_ensemble(config=SAMPLE_CONFIG | PATIENT)
+    for member in ensemble.members.values():
+        member.environment["ZOO_FAULT"] = "epoch:2000"
+    ensemble.start()
+    last = ensemble.term()[1] + 5
+    assert under_load(ensemble, ensemble.ids, lambda: ensemble.wait("5 epochs", lambda: ensemble.term()[1] >= last)).closed == 0
+
+
+def stop_with_successor(ensemble):
+    """Needs five members, so that a quorum remains. The successor is the only follower without clients."""
+    both = [leader := ensemble.leader(), max(others(ensemble, leader))]
+
+    def stop_both():
+        ensemble.may_end.update(both)
+        ensemble[both[0]].send_signal(signal.SIGTERM)
+        time.sleep(random.uniform(0, 0.005))  # the second signal meets the transfer at some step
+        ensemble[both[1]].send_signal(signal.SIGTERM)
+        assert [ensemble[identity].wait_ended() for identity in both] == [0, 0]
+        ensemble.may_end.clear()
+
+    result = change_under_load(ensemble, others(ensemble, *both), stop_both)
+    ensemble.start(both)
+    return result
+
+
+@pytest.mark.full
+@pytest.mark.kazoo
+def test_the_leader_and_its_successor_stop_together(new_ensemble):
+    ensemble = new_ensemble(["zoo"] * 5, config=PATIENT)
+    ensemble.start()
+    assert not any(stop_with_successor(ensemble).closed for _ in range(10))

@@ -1,7 +1,6 @@
-"""One trial of the matrix: a new ensemble, lock holders of every kind on every member, and one fault."""
+"""One trial of the matrix of faults: a new ensemble, lock holders of every kind on every member, and one fault."""
 
 import itertools
-import os
 import random
 import threading
 import time
@@ -13,8 +12,8 @@ from tests.system.lib import compare
 from tests.system.lib.holders import Host
 from tests.system.lib.wait import wait_for
 
-# The longest session can expire this late: syncLimit, an election, its timeout, and two ticks.
-WATCH_SECONDS = 48
+# A session can expire this long after its timeout: syncLimit, an election, and two ticks.
+LATE_SECONDS = 18
 RIVAL_SESSION_MS = 40_000
 RECIPES = {"Curator": "latch", "kazoo": "lock"}
 ROLES = {"leader": sickness.LEADER, "follower": sickness.FOLLOWER}
@@ -32,6 +31,10 @@ class Fault(NamedTuple):
         return f"{self.role}: {self.name}"
 
 
+FAULTS = [Fault(role, name) for role in ROLES for name in sickness.FAULTS if (role, name) != ("follower", "dead machine")]
+OURS = "ZZZ"
+
+
 class Cell(NamedTuple):
     client: str
     activity: str
@@ -42,6 +45,8 @@ class Cell(NamedTuple):
 
 
 CELLS = [Cell(*each) for each in itertools.product(RECIPES, ("idle", "busy"), (4, 10, 30))]
+# These sessions are the first to be lost, and only they are shorter than syncLimit.
+SHORT_CELLS = [cell for cell in CELLS if cell.session_seconds == 4]
 
 
 class Score(NamedTuple):
@@ -86,13 +91,13 @@ class Contest:
         return f"{self.cell}, route {self.route}: " + ", ".join(f"{when - since:.2f} s {what}" for when, what in sorted(events))
 
 
-def place(ensemble, hosts, sick):
+def place(ensemble, hosts, sick, cells):
     """Returns the contests, once every holder is on its member and every rival waits."""
     contests = {}
 
     def are_in_place():
         # While a JVM warms up, a short session may give its first member up.
-        due = [key for key in itertools.product(CELLS, ROUTES) if key not in contests or not contests[key].is_in_place()]
+        due = [key for key in itertools.product(cells, ROUTES) if key not in contests or not contests[key].is_in_place()]
         for cell, route in due:
             if old := contests.get((cell, route)):
                 old.host.drop(old.holder)
@@ -118,23 +123,26 @@ def score(ensemble, contests):
     return Score(sum(each.is_lost() for each in contests), max(map(Contest.twice, contests)), max(map(Contest.twice, running)))
 
 
-def run(word, fault, new_curator_host):
-    """Returns the score of each cell, in the order of CELLS."""
+def run(word, fault, new_curator_host, cells):
+    """Returns the score of each cell. Prints the story of each lock that `OURS` loses, in seconds since the fault."""
     sick, has_disk = ROLES[fault.role], fault.name == "hanging disk"
     with ExitStack() as stack:
         with _starting:
             ensemble = sickness.start(stack, word, sickness.SMALL_LOG, disks=[sick] if has_disk else [])
             hosts = {"Curator": stack.enter_context(new_curator_host()), "kazoo": stack.enter_context(Host())}
-            contests = place(ensemble, hosts, sick)
+            contests = place(ensemble, hosts, sick, cells)
         # The outcome depends on where the fault falls between two ticks, and between two pings.
         time.sleep(random.uniform(2, 6))
         assert ensemble.leader() == sickness.LEADER and not any(map(Contest.is_lost, contests)), "the machine is too busy"
         began = time.monotonic()
         sickness.FAULTS[fault.name](ensemble, sick, stack)
-        time.sleep(max(0.0, began + WATCH_SECONDS - time.monotonic()))
-        scores = [score(ensemble, [each for each in contests if each.cell == cell]) for cell in CELLS]
-        if "ZOO_TEST_TRACE" in os.environ:
-            print(f"\n{word}, {fault}:", *(each.story(began) for each in contests if each.is_lost()), sep="\n  ")
+        time.sleep(max(0.0, began + max(cell.session_seconds for cell in cells) + LATE_SECONDS - time.monotonic()))
+        scores = [score(ensemble, [each for each in contests if each.cell == cell]) for cell in cells]
+        if word == OURS:
+            for lost in filter(Contest.is_lost, contests):
+                print(f"{fault}, {lost.story(began)}")
+            leader = ensemble.leader()
+            assert leader != sick and ensemble[leader].figures()["zk_synced_followers"] == "1", f"{fault} had no effect"
         assert all(host.process.poll() is None for host in hosts.values()), "the clients' process has ended"
         assert not any(each.rival.error or each.rival.over.is_set() for each in contests), "a rival has given up"
         for member in ensemble.members.values():
