@@ -106,7 +106,7 @@ impl Client {
     pub fn close(&self) {
         let state = self.state();
         if state.is_connected()
-            && let Ok(ticket) = self.submit(OpCode::CLOSE_SESSION, None, |_| {})
+            && let Ok(ticket) = self.submit(OpCode::CLOSE_SESSION, None, &|_| {})
         {
             // Ignore the result, because the client closes in any case.
             let _ = Ticket { timeout: Some(CLOSE_TIMEOUT), ..ticket }.wait();
@@ -159,7 +159,7 @@ impl Client {
         &self,
         op: OpCode,
         watch: Option<NewWatch>,
-        encode: impl FnOnce(&mut Vec<u8>),
+        encode: &dyn Fn(&mut Vec<u8>),
     ) -> Result<Ticket, ErrorKind> {
         let (caller, receiver) = mpsc::channel();
         let is_full = |state: &State| state.pending.len() >= PENDING_MAX;

@@ -162,7 +162,7 @@ impl Client {
         let servers = &self.shared.servers;
         let requests = ops.iter().map(|op| op.to_request(servers).map_err(|invalid| op.error(invalid)));
         let requests: Vec<_> = requests.collect::<Result<_, _>>()?;
-        let ticket = self.submit(OpCode::MULTI, None, |out| encode_multi(&requests, out));
+        let ticket = self.submit(OpCode::MULTI, None, &|out| encode_multi(&requests, out));
         Ok(PendingMulti { servers, ops, ticket: ticket.map_err(|kind| Error::new("multi", None, kind))? })
     }
 
@@ -177,7 +177,7 @@ impl Client {
             ReadOp::Children(path) => request(path).map(MultiOp::GetChildren),
         });
         let requests: Vec<_> = requests.collect::<Result<_, _>>()?;
-        let ticket = self.submit(OpCode::MULTI_READ, None, |out| encode_multi(&requests, out));
+        let ticket = self.submit(OpCode::MULTI_READ, None, &|out| encode_multi(&requests, out));
         ticket.and_then(wait_for_outcomes).map_err(|kind| Error::new("multi_read", None, kind))
     }
 }

@@ -311,10 +311,10 @@ impl Client {
         &self,
         op: OpCode,
         watch: Option<NewWatch>,
-        encode: impl FnOnce(&mut Vec<u8>),
+        encode: impl Fn(&mut Vec<u8>),
         decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
     ) -> Result<T, ErrorKind> {
-        let body = self.submit(op, watch, encode)?.wait()?;
+        let body = self.submit(op, watch, &encode)?.wait()?;
         Ok(decode(&mut Reader::new(&body))?)
     }
 

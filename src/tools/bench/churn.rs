@@ -35,7 +35,9 @@ impl Churn {
 }
 
 impl Work for Churn {
-    const CHURNS: bool = true;
+    fn churns(&self) -> bool {
+        true
+    }
 
     fn begins(&mut self, connection: &mut Connection) {
         connection.step = OPENED;

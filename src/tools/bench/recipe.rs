@@ -112,7 +112,9 @@ impl<const IS_ELECTION: bool> Recipe<IS_ELECTION> {
 }
 
 impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
-    const CHURNS: bool = IS_ELECTION;
+    fn churns(&self) -> bool {
+        IS_ELECTION
+    }
 
     fn begins(&mut self, connection: &mut Connection) {
         self.contender(connection).step = Step::Enter;

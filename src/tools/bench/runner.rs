@@ -161,16 +161,16 @@ struct CreatedZnodes {
 }
 
 /// Runs a finite workload on every worker, without measuring.
-fn all<W: Work + Send>(
+fn all<W: Work>(
     workers: &mut [Worker],
     until: u64,
     is_strict: bool,
     work: impl FnMut(usize) -> W,
 ) -> Result<(), Failure> {
     let never = AtomicBool::new(false);
-    let works = (0..workers.len()).map(work).map(|work| (work, Recorder::silent())).collect();
+    let works = (0..workers.len()).map(work).map(|work| (Box::new(work) as _, Recorder::silent())).collect();
     let plan = Plan { until, pace: None, stop: &never, strict: is_strict };
-    run_in_parallel(workers, works, &plan, |_| {})?;
+    run_in_parallel(workers, works, &plan, &mut |_| {})?;
     Ok(())
 }
 
@@ -248,12 +248,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs a finite workload on every worker, without measuring.
-    fn all<W: Work + Send>(
-        &mut self,
-        until: u64,
-        is_strict: bool,
-        work: impl FnMut(usize) -> W,
-    ) -> Result<(), Failure> {
+    fn all<W: Work>(&mut self, until: u64, is_strict: bool, work: impl FnMut(usize) -> W) -> Result<(), Failure> {
         all(&mut self.workers, until, is_strict, work)
     }
 
@@ -274,11 +269,11 @@ impl<'a> Runner<'a> {
         let mut works = Vec::new();
         for (thread, worker) in self.workers.iter().enumerate() {
             let work = Batch::new(op, template, numbers(worker, thread as u32), tolerated, &done);
-            works.push((work, Recorder::silent()));
+            works.push((Box::new(work) as _, Recorder::silent()));
         }
         self.limit(batch_outstanding(self.args));
         let screen = &mut self.screen;
-        let records = run_in_parallel(&mut self.workers, works, &Plan::strict(&stop), |over| {
+        let records = run_in_parallel(&mut self.workers, works, &Plan::strict(&stop), &mut |over| {
             progress::count(screen, what, &done, total, over);
         })?;
         let mut faults = Faults::default();
@@ -490,7 +485,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs one phase of the measurement: `warm_up`, then `duration`. Every thread runs the same kind of workload.
-    fn part<W: Work + Send>(
+    fn part<W: Work>(
         &mut self,
         measured: &mut Measured,
         warm_up: Duration,
@@ -511,14 +506,15 @@ impl<'a> Runner<'a> {
         });
         let (sender, seconds) = mpsc::channel();
         let record = || Recorder::new(from, until, args.workload.headline(), Some(sender.clone()));
-        let works =
-            (0..self.workers.len()).map(|thread| (work(thread), record().after(measured.nanoseconds))).collect();
+        let works = (0..self.workers.len())
+            .map(|thread| (Box::new(work(thread)) as _, record().after(measured.nanoseconds)))
+            .collect();
         drop(sender);
         let stop = Arc::clone(&self.stop);
         let plan = Plan { until, pace, stop: &stop, strict: false };
         let (screen, timeline, label) = (&mut self.screen, &mut measured.timeline, args.label());
         let (cpu, begin) = (cpu_time(), now);
-        let records = run_in_parallel(&mut self.workers, works, &plan, |_| {
+        let records = run_in_parallel(&mut self.workers, works, &plan, &mut |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
         // Count only the time between `from` and `until` as measured time. The workers stop before `until` if their
@@ -706,11 +702,11 @@ type ThreadResult = (Recorder, BTreeMap<Op, Histogram<u64>>);
 
 /// Runs each worker on its own thread, and runs the closure `meanwhile` on the calling thread. The closure gets a
 /// channel receiver, which disconnects when all workers have finished.
-fn run_in_parallel<W: Work + Send>(
+fn run_in_parallel(
     workers: &mut [Worker],
-    works: Vec<(W, Recorder)>,
+    works: Vec<(Box<dyn Work + '_>, Recorder)>,
     plan: &Plan<'_>,
-    meanwhile: impl FnOnce(&Receiver<()>),
+    meanwhile: &mut dyn FnMut(&Receiver<()>),
 ) -> Result<Vec<ThreadResult>, Failure> {
     let (running, over) = mpsc::channel::<()>();
     thread::scope(|scope| {
@@ -720,7 +716,7 @@ fn run_in_parallel<W: Work + Send>(
             .map(|(worker, (mut work, mut record))| {
                 let running = running.clone();
                 thread::Builder::new().spawn_scoped(scope, move || {
-                    let ended = worker.run(&mut work, plan, &mut record);
+                    let ended = worker.run(&mut *work, plan, &mut record);
                     let by_operation = record.finish();
                     drop(running);
                     ended.map(|()| (record, by_operation))

@@ -45,9 +45,11 @@ const STALL_TIMEOUT: u64 = 30_000_000_000;
 const OPENING_MAX: usize = 128;
 
 /// A workload: builds requests and checks responses.
-pub(super) trait Work {
+pub(super) trait Work: Send {
     /// Whether this is a churn workload, which repeatedly opens a connection, uses it briefly and closes it.
-    const CHURNS: bool = false;
+    fn churns(&self) -> bool {
+        false
+    }
 
     /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool;
@@ -230,14 +232,14 @@ impl Worker {
     }
 
     /// Runs the workload until all requests are sent and answered. Returns an error if the run was aborted.
-    pub(super) fn run<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
+    pub(super) fn run(&mut self, work: &mut dyn Work, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
         let mut now = self.clock();
         self.issuing = true;
         (self.open_at, self.received_at) = (now, now);
         self.cursor = (0, 0);
-        self.churns = W::CHURNS;
+        self.churns = work.churns();
         self.down.clear();
-        if !W::CHURNS {
+        if !self.churns {
             let is_down = |at: &usize| matches!(self.connections[*at].state, State::Down { .. });
             self.down.extend((0..self.connections.len()).rev().filter(is_down));
         }
@@ -252,7 +254,7 @@ impl Worker {
             self.issuing = now < plan.until && !work.is_done() && !plan.stop.load(Ordering::Relaxed);
             if !self.issuing {
                 let since = *ending_since.get_or_insert(now);
-                if !self.connections.iter().any(|connection| is_busy::<W>(connection, plan)) {
+                if !self.connections.iter().any(|connection| is_busy(connection, plan, self.churns)) {
                     break;
                 }
                 if now - since > STALL_TIMEOUT && plan.until != u64::MAX {
@@ -296,7 +298,7 @@ impl Worker {
     }
 
     /// Starts the first requests or connections.
-    fn begin<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
+    fn begin(&mut self, work: &mut dyn Work, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         self.open_some(plan, record, now)?;
         // Skip the connections that follow a fixed rate: they send only when a request is due.
         let paced = plan.pace.as_ref().map_or(0, |pace| pace.paced(self.connections.len()));
@@ -341,16 +343,16 @@ impl Worker {
 
     /// Sends a connection's next requests. In a churn workload, which keeps opening and closing sessions, this method
     /// also reopens the connection if it is closed.
-    fn serve<W: Work>(
+    fn serve(
         &mut self,
         at: usize,
-        work: &mut W,
+        work: &mut dyn Work,
         plan: &Plan<'_>,
         record: &mut Recorder,
         now: u64,
     ) -> Result<(), String> {
         let connection = &mut self.connections[at];
-        if !W::CHURNS || connection.is_open() {
+        if !self.churns || connection.is_open() {
             return self.fill(at, work, plan, record, now);
         }
         if !self.issuing || !matches!(connection.state, State::Down { retry_at } if retry_at <= now) {
@@ -374,10 +376,10 @@ impl Worker {
 
     /// Queues as many new requests as the limits allow on the connection with index `at`. Writes these requests to the
     /// socket.
-    fn fill<W: Work>(
+    fn fill(
         &mut self,
         at: usize,
-        work: &mut W,
+        work: &mut dyn Work,
         plan: &Plan<'_>,
         record: &mut Recorder,
         mut now: u64,
@@ -389,7 +391,7 @@ impl Worker {
             }
             let mut has_added = false;
             while connection.has_space() {
-                match plan.pace.as_ref().filter(|pace| !W::CHURNS && at < pace.paced(usize::MAX)) {
+                match plan.pace.as_ref().filter(|pace| !self.churns && at < pace.paced(usize::MAX)) {
                     Some(pace) => {
                         if connection.owed == 0 || !self.issuing {
                             break;
@@ -403,8 +405,8 @@ impl Worker {
                         record.sent_late(now.saturating_sub(since), now);
                     }
                     // The run is ending, so send no new requests. Workloads that repeatedly open and close sessions
-                    // (`CHURNS`) are an exception, because they must still finish their open sessions.
-                    None if !self.issuing && !W::CHURNS => break,
+                    // (`churns`) are an exception, because they must still finish their open sessions.
+                    None if !self.issuing && !self.churns => break,
                     None => {
                         if !work.next(connection, now) {
                             break;
@@ -431,10 +433,10 @@ impl Worker {
     }
 
     /// Handles a connection whose socket the poller reports as ready.
-    fn react<W: Work>(
+    fn react(
         &mut self,
         ready: Ready,
-        work: &mut W,
+        work: &mut dyn Work,
         plan: &Plan<'_>,
         record: &mut Recorder,
     ) -> Result<(), String> {
@@ -501,11 +503,11 @@ impl Worker {
     ///
     /// The watch workload needs this flag. It writes on the first connection, and must not start writing until all
     /// watches are set.
-    fn receive<W: Work>(
+    fn receive(
         &mut self,
         at: usize,
         has_ended: bool,
-        work: &mut W,
+        work: &mut dyn Work,
         plan: &Plan<'_>,
         record: &mut Recorder,
     ) -> Result<(u64, bool), Lost> {
@@ -615,11 +617,11 @@ impl Worker {
     }
 
     /// Handles an unexpected connection loss.
-    fn lose<W: Work>(
+    fn lose(
         &mut self,
         at: usize,
         lost: &Lost,
-        work: &mut W,
+        work: &mut dyn Work,
         plan: &Plan<'_>,
         record: &mut Recorder,
     ) -> Result<(), String> {
@@ -649,7 +651,7 @@ impl Worker {
     }
 
     /// Does the periodic work: reopens connections, pings idle ones and detects timeouts.
-    fn tick<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
+    fn tick(&mut self, work: &mut dyn Work, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         self.open_some(plan, record, now)?;
         if plan.strict && now.saturating_sub(self.received_at) > 2 * STALL_TIMEOUT {
             return Err("no server has answered for 60 s".to_owned());
@@ -671,7 +673,7 @@ impl Worker {
                     self.refused(at, &error, plan, record)?;
                 }
                 State::Connecting | State::Opening => {}
-                State::Down { .. } if W::CHURNS => self.serve(at, work, plan, record, now)?,
+                State::Down { .. } if self.churns => self.serve(at, work, plan, record, now)?,
                 State::Down { .. } => {}
             }
         }
@@ -694,25 +696,25 @@ impl Worker {
 }
 
 /// Whether the run must still wait for this connection.
-fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
+fn is_busy(connection: &Connection, plan: &Plan<'_>, churns: bool) -> bool {
     match connection.state {
-        State::Open => connection.outstanding() > 0 || W::CHURNS,
-        State::Connecting | State::Opening => W::CHURNS || plan.strict,
-        State::Down { .. } => plan.strict && !W::CHURNS,
+        State::Open => connection.outstanding() > 0 || churns,
+        State::Connecting | State::Opening => churns || plan.strict,
+        State::Down { .. } => plan.strict && !churns,
     }
 }
 
 /// The state needed to process the bytes that one socket read returned.
-struct ReadContext<'a, 'p, W> {
+struct ReadContext<'a, 'p> {
     access: &'a Access,
     connection: &'a mut Connection,
-    work: &'a mut W,
+    work: &'a mut dyn Work,
     plan: &'a Plan<'p>,
     record: &'a mut Recorder,
     now: u64,
 }
 
-impl<W: Work> ReadContext<'_, '_, W> {
+impl ReadContext<'_, '_> {
     /// Handles all complete frames. Returns the number of bytes consumed and the next action.
     fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
         let mut at = 0;
@@ -739,7 +741,7 @@ impl<W: Work> ReadContext<'_, '_, W> {
             // The session has expired, so the server will close this connection. Reconnecting opens a new session.
             return Ok(());
         }
-        if W::CHURNS && self.connection.is_open() {
+        if self.work.churns() && self.connection.is_open() {
             let slot = Slot { since: self.connection.open_since, key: 0, op: Op::Connect };
             self.good(slot);
         }

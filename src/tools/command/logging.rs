@@ -13,8 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use zoo_runtime::admin::iso_time;
@@ -34,8 +33,11 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
     check_targets(&args.log_level)?;
-    let filter = EnvFilter::builder()
-        .parse(&args.log_level)
+    // `Targets` would read an empty part as the level `error`.
+    let parts: Vec<_> = args.log_level.split(',').filter(|part| !part.is_empty()).collect();
+    let filter: Targets = parts
+        .join(",")
+        .parse()
         .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
@@ -43,10 +45,11 @@ pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
     let _ = LIMIT.set(limit.clone());
     WAITING.lock().has_writer = true;
     IS_JSON.store(args.log_format == LogFormat::Json, Ordering::Relaxed);
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Line).log_internal_errors(false);
+    let builder =
+        tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_writer(|| Line).log_internal_errors(false);
     let started = match args.log_format {
-        LogFormat::Text => builder.with_ansi(false).finish().with(limit).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).finish().with(limit).try_init(),
+        LogFormat::Text => builder.with_ansi(false).finish().with(filter).with(limit).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).finish().with(filter).with(limit).try_init(),
     };
     started.map_err(|error| error.to_string())
 }

@@ -116,6 +116,17 @@ impl Context {
         command: FourLetterCommand,
         render: impl FnOnce(StatusReports) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        self.gather_boxed(command, Box::new(|reports| drop(reply.send(render(reports))))).await?;
+        answer.await.map_err(|_| Unavailable::Failed)
+    }
+
+    /// This is not generic, because Tokio's code for two tasks would be compiled again for each caller.
+    async fn gather_boxed(
+        &self,
+        command: FourLetterCommand,
+        render: Box<dyn FnOnce(StatusReports) + Send>,
+    ) -> Result<(), Unavailable> {
         let guard = async {
             let own = self.queue(command).lock_owned().await;
             (own, if is_listing(command) { Some(self.listings.clone().lock_owned().await) } else { None })
@@ -136,7 +147,7 @@ impl Context {
                 Err(reason) => Err(reason),
             };
             // Ignore the result: the send fails only if the client has disconnected.
-            drop(reply.send(result));
+            let _ = reply.send(result);
             pause.await;
             drop(guard);
         });
