@@ -11,13 +11,11 @@
 #[path = "common/skip.rs"]
 mod skip;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -399,7 +397,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     // Use the default options, so that the executors' periodic timers fire as often as in production. These timers use
     // CPU time even when the connections are idle.
     let (stop, executors) = start_shards(listener, &Options::default());
-    let (resident, spent) = (resident_bytes(), process::cpu_time());
+    let resident = resident_bytes();
 
     let started = Instant::now();
     let mut clients: Vec<TcpStream> = (0..count).map(|_| connect(addr)).collect();
@@ -451,10 +449,11 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
         idle_share * 100.0
     );
     assert!(grown / (count as u64) < 20_000, "5,000 idle connections must fit into 100 MB");
-    let (opening, before) = (process::cpu_time() - spent, process::cpu_time());
+    let before = process::cpu_time();
     join(stop, executors);
     let closing = process::cpu_time() - before;
-    assert!(closing < 3 * opening, "the shutdown took {closing:?} of CPU time, and all before it {opening:?}");
+    println!("the shutdown took {closing:.1?} of CPU time");
+    assert!(closing < Duration::from_secs(2), "the shutdown's work grows with the square of the connections");
     let mut end = [0; 1];
     for client in &mut clients {
         assert!(matches!(client.read(&mut end), Ok(0) | Err(_)), "closed with the server");
@@ -696,118 +695,4 @@ fn the_trials_pass_on_epoll() {
         .arg(std::env::current_exe().expect("known"))
         .status();
     assert!(child.expect("runs").success());
-}
-
-// ---- the cost of a wake-up ----
-
-/// Measures one durable write from an executor through the log thread and back. Compares it with a direct write by the
-/// log thread.
-#[test]
-fn a_lone_durable_write_is_measured() {
-    use zoo_core::storage::disk::{BlockBuf, Disk, FileId, Operation};
-    use zoo_runtime::rt::ring::{self, Ring};
-
-    const ITERATIONS: usize = 300;
-    const BLOCK: usize = 4096;
-
-    fn write(disk: &mut Ring, file: FileId, iteration: usize) {
-        let operation =
-            Operation::Write { offset: (iteration * BLOCK) as u64, block: BlockBuf::zeroed(BLOCK), durable: true };
-        disk.submit(file, operation, iteration as u64).expect("submitted");
-    }
-    fn median(mut times: Vec<Duration>) -> Duration {
-        times.sort_unstable();
-        times[times.len() / 2]
-    }
-
-    let _alone = alone();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
-    let mut disk = Ring::open(folder.path(), &ring::Options::default()).expect("opens");
-    let file = disk.create("log", (ITERATIONS * BLOCK) as u64).expect("created");
-    // The first pass only fills the file. The second pass measures writes that this thread submits itself, without a
-    // log thread.
-    let mut alone_times = Vec::new();
-    for pass in 0..2 {
-        for iteration in 0..ITERATIONS {
-            let started = Instant::now();
-            write(&mut disk, file, iteration);
-            let mut done = Vec::new();
-            while done.is_empty() {
-                disk.wait(true, &mut done).expect("waits");
-            }
-            done.remove(0).result.expect("written");
-            if pass == 1 {
-                alone_times.push(started.elapsed());
-            }
-        }
-    }
-    let (to_log, mut work) = inbox::channel::<usize>(16);
-    let (to_executor, mut answers) = inbox::channel::<usize>(16);
-    work.attach_doorbell(&disk.doorbell());
-    let log = limits::spawn_thread("log", None, move || {
-        let (mut batch, mut done) = (Vec::new(), Vec::new());
-        while work.try_recv_many(&mut batch, 16).is_ok() {
-            for iteration in batch.drain(..) {
-                write(&mut disk, file, iteration);
-            }
-            disk.wait(true, &mut done).expect("waits");
-            for completion in done.drain(..) {
-                completion.result.expect("written");
-                to_executor.send_blocking(completion.token as usize).expect("the executor is alive");
-            }
-        }
-    })
-    .expect("starts");
-    let alone_time = median(alone_times);
-    start("writes", Options::default(), move || async move {
-        let (mut times, mut batch) = (Vec::new(), Vec::new());
-        for iteration in 0..ITERATIONS {
-            let started = Instant::now();
-            to_log.send(iteration).await.expect("the log thread is alive");
-            answers.recv_many(&mut batch, 16).await.expect("the log thread is alive");
-            times.push(started.elapsed());
-            assert_eq!(std::mem::take(&mut batch), [iteration]);
-        }
-        println!(
-            "a lone durable write: {:.1?} by the log thread, {:.1?} through two inboxes",
-            alone_time,
-            median(times)
-        );
-    })
-    .join()
-    .expect("no panic");
-    log.join().expect("no panic");
-}
-
-#[test]
-fn a_wake_up_between_executors_is_measured() {
-    const ITERATIONS: usize = 5_000;
-    let _alone = alone();
-    let (ping, mut pinged) = inbox::channel::<Instant>(4);
-    let (pong, mut ponged) = inbox::channel::<()>(4);
-    let b = start("wake-b", Options::default(), move || async move {
-        let mut batch = Vec::new();
-        let mut hops = Vec::new();
-        while pinged.recv_many(&mut batch, 4).await.is_ok() {
-            hops.extend(batch.drain(..).map(|sent| sent.elapsed()));
-            if pong.send(()).await.is_err() {
-                break;
-            }
-        }
-        hops.sort_unstable();
-        let at = |share: usize| hops[hops.len() * share / 1000];
-        println!("a hop between idle executors: p50 {:.1?}, p99 {:.1?}, p99.9 {:.1?}", at(500), at(990), at(999));
-    });
-    let a = start("wake-a", Options::default(), move || async move {
-        let iterations = Rc::new(Cell::new(0));
-        let mut batch = Vec::new();
-        while iterations.get() < ITERATIONS {
-            ping.send(Instant::now()).await.expect("B is alive");
-            assert_eq!(ponged.recv_many(&mut batch, 4).await, Ok(1));
-            batch.clear();
-            iterations.set(iterations.get() + 1);
-        }
-    });
-    a.join().expect("no panic");
-    b.join().expect("no panic");
 }

@@ -22,6 +22,6 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: zoo-server
-          path: target/dist
+          path: target/artifacts
           if-no-files-found: error
           compression-level: 0

@@ -42,16 +42,22 @@ fn bench(words: &[&str]) -> Ran {
     }
 }
 
-/// A short run against a responder with the given behavior.
+/// Calls `run` with longer and longer durations, until it fails or completes this many operations. A stall of the
+/// machine can fill a whole short run.
+fn long_enough(operations: u32, run: impl Fn(&str) -> Ran) -> Ran {
+    let is_over = |ran: &Ran| ran.code != Some(0) || number(&ran.run["operations"]) >= operations.into();
+    let ran = ["200ms", "2s", "20s"].into_iter().map(run).find(is_over);
+    ran.unwrap_or_else(|| panic!("fewer than {operations} operations in 20 s"))
+}
+
+/// A run against a responder with the given behavior. By default, it is just long enough to meet a fault.
 fn against(character: Character, words: &[&str]) -> Ran {
-    let responder = Responder::start(None, character).expect("it starts");
-    let hosts = responder.address().to_string();
-    let mut all = vec!["get", "--hosts", &hosts, "--warm-up", "0", "--connections", "4"];
-    all.extend(words);
-    if !words.contains(&"--duration") {
-        all.extend(["--duration", "300ms"]);
-    }
-    bench(&all)
+    let run = |duration: &[&str]| {
+        let responder = Responder::start(None, character.clone()).expect("it starts");
+        let hosts = responder.address().to_string();
+        bench(&[&["get", "--hosts", &hosts, "--warm-up", "0", "--connections", "4"], words, duration].concat())
+    };
+    if words.contains(&"--duration") { run(&[]) } else { long_enough(1000, |duration| run(&["--duration", duration])) }
 }
 
 fn number(value: &Value) -> f64 {
@@ -245,14 +251,14 @@ fn every_workload_succeeds_and_cleans_up() {
     let hosts = format!("127.0.0.1:{}", server.port);
     let before = server.tells("zk_znode_count");
     for workload in WORKLOADS {
-        let small =
-            ["--hosts", &hosts, "--duration", "600ms", "--warm-up", "100ms", "--keys", "200", "--watchers", "20"];
+        let small = ["--hosts", &hosts, "--warm-up", "100ms", "--keys", "200", "--watchers", "20"];
         // Keep few requests in flight, so that even a slow machine answers them within the short run.
         let few = ["--connections", "4", "--outstanding", "4"];
         for paced in [&[][..], &["--rate", "500", "--server-stages"]] {
-            let ran = bench(&[&[workload][..], &small, &few, paced].concat());
+            let ran = long_enough(1, |duration| {
+                bench(&[&[workload, "--duration", duration][..], &small, &few, paced].concat())
+            });
             assert_eq!(ran.code, Some(0), "{workload} {paced:?}: {}{}", ran.stdout, ran.stderr);
-            assert!(number(&ran.run["operations"]) > 0.0, "{workload} {paced:?}: {}", ran.stdout);
         }
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_ephemerals_count"), 0, "{workload} has left ephemerals");
@@ -267,10 +273,10 @@ fn the_recipes_grant_in_turn_and_clean_up() {
     let hosts = format!("127.0.0.1:{}", server.port);
     let before = server.tells("zk_znode_count");
     for (workload, contenders) in [("lock", "1"), ("lock", "8"), ("election", "1"), ("election", "8")] {
-        let ran =
-            bench(&[workload, "--hosts", &hosts, "--connections", contenders, "--duration", "1s", "--warm-up", "0"]);
+        let ran = long_enough(10, |duration| {
+            bench(&[workload, "--hosts", &hosts, "--connections", contenders, "--duration", duration, "--warm-up", "0"])
+        });
         assert_eq!(ran.code, Some(0), "{workload} {contenders}: {}{}", ran.stdout, ran.stderr);
-        assert!(number(&ran.run["operations"]) > 0.0, "{workload} {contenders}: {}", ran.stdout);
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_global_sessions"), 0, "{workload} has left sessions");
     }

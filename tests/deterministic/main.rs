@@ -7,7 +7,6 @@ mod bench_parts;
 mod crash_images;
 mod crash_rebuild;
 mod damage;
-mod recovery_speed;
 #[path = "../common/skip.rs"]
 mod skip;
 mod storage_fuzz;

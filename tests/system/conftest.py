@@ -22,11 +22,11 @@ _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in P
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
 from tests.system.lib import curator, kdc, servers
+from tests.system.lib.cgroups import new_cgroup
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
 from tests.system.lib.ensemble import Ensemble, namespaces_permitted, resets_permitted
 from tests.system.lib.servers import Server, zoo_binary
-from tests.system.lib.wait import wait_for
 
 # --- needs ---------------------------------------------------------------------------------------------
 
@@ -138,7 +138,7 @@ def require(name):
 
 GROUPS = ("short", "system", "full", "release")
 # What a short test may need. None of it takes root to install.
-BASIC_NEEDS = {"kazoo", "fault_injection", "io_uring", "two_cores"}
+BASIC_NEEDS = {"kazoo", "io_uring", "two_cores"}
 
 
 def group_of(item):
@@ -172,8 +172,8 @@ def pytest_sessionstart(session):
     if not session.config.option.collectonly and not os.access(zoo_binary(), os.X_OK):
         raise pytest.UsageError(
             f"there is no server at {zoo_binary()}: "
-            "run `cargo build --release --features fault-injection`, or set ZOO_SERVER. "
-            "The server of `tests/run` is target/suite/zoo-server"
+            "run `cargo build --profile checked --features fault-injection`, or set ZOO_SERVER. "
+            "The server of `tests/run` is target/debug/zoo-server"
         )
 
 
@@ -292,30 +292,15 @@ def mount(cleanup):
     return lambda *arguments, **options: cleanup.enter_context(mounted(*arguments, **options))
 
 
-# The file with the limit, in versions 1 and 2 of control groups.
-LIMIT_FILES = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.cfs_quota_us", "cpu.max")}
-
-
 @pytest.fixture
 def cgroup(cleanup):
-    """Creates a control group with a limit, and an unlimited child group. Returns the options of launch.py for the child.
-    A limit for the controller "cpu" is in microseconds per 100 ms."""
+    """Creates control groups. See `new_cgroup`."""
 
     def new(limit, controller="memory"):
-        root = Path("/sys/fs/cgroup", controller)
-        root, name = (root, LIMIT_FILES[controller][0]) if root.is_dir() else (root.parent, LIMIT_FILES[controller][1])
-        outer = root / f"zoo-test-{os.getpid()}"
-        inner = outer / "inner"
         try:
-            outer.mkdir()
-            cleanup.callback(outer.rmdir)
-            (outer / name).write_text(str(limit))
-            inner.mkdir()
+            return new_cgroup(cleanup, limit, controller)
         except OSError as error:
             pytest.skip(f"cannot create a control group for {controller}: {error.strerror}")
-        cleanup.callback(inner.rmdir)
-        cleanup.callback(wait_for, "the processes of the group end", lambda: not (inner / "cgroup.procs").read_text())
-        return ["--group", str(inner)]
 
     return new
 

@@ -22,8 +22,8 @@ def build(arch):
         "CC": "cc -D_LINUX_OPENAT2_H",
     }
     say(f"compiling the server for {arch}")
-    run("cargo", "zigbuild", "--release", "--locked", "--bin", "zoo-server", "--target", f"{target(arch)}.{GLIBC}", env=environment)
-    binary = WORK / f"cargo-{arch}" / target(arch) / "release/zoo-server"
+    run("cargo", "zigbuild", "--profile=dist", "--locked", "--bin", "zoo-server", "--target", f"{target(arch)}.{GLIBC}", env=environment)
+    binary = WORK / f"cargo-{arch}" / target(arch) / "dist/zoo-server"
     check(binary, arch)
     return binary
 

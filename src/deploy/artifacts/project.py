@@ -12,7 +12,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 DEPLOY = ROOT / "src/deploy"
-WORK = ROOT / "target/dist-work"
+WORK = ROOT / "target/artifacts-work"
 
 # Each architecture, with Debian's name for it.
 ARCHES = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -11,7 +11,7 @@ ARG RUNTIME_IMAGE=debian:bookworm-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --bin zoo-server && cp target/release/zoo-server /zoo-server && rm -r target
+RUN cargo build --profile dist --locked --bin zoo-server && cp target/dist/zoo-server /zoo-server && rm -r target
 
 # A clone may have Windows line ends, a strict umask or no executable files. This stage removes these differences.
 FROM ${RUNTIME_IMAGE} AS files

@@ -13,7 +13,7 @@ A test fails if our server panics, or ends in a way that the test did not cause.
 or `kill`, and wait for an expected exit with `wait_ended`. No test expects a crash, such as SIGSEGV or SIGABRT.
 
 Environment:
-    ZOO_SERVER        the binary of "zoo" (default: target/release/zoo-server of this clone)
+    ZOO_SERVER        the binary of "zoo" (default: target/checked/zoo-server of this clone)
     ZOO_APACHE_CP     the class path of "apache" (default: Debian's zookeeper.jar), to compare another release
     ZOO_TEST_SHARDS   the number of shards of "zoo", unless a test sets it (default: the server's own choice)
     ZOO_TEST_IO       `epoll` forbids io_uring, so that "zoo" falls back to epoll (see tests/__init__.py)
@@ -140,7 +140,7 @@ def four_letters(host, port, word, timeout=5.0):
 
 def zoo_binary():
     """Returns the path of our server's binary."""
-    return os.path.abspath(os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server")))
+    return os.path.abspath(os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "checked", "zoo-server")))
 
 
 def launched(options, command):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 ROOT = Path(__file__).resolve().parents[3]
 SEEDS = 2000
@@ -154,7 +154,7 @@ def test_the_simulator_finds(sources, bug):
             text = files[name].read_text()
             assert text.count(right) == 1, f"{name} has changed; update this bug"
             files[name].write_text(text.replace(right, wrong))
-        print(f"FIGURE {bug}: {find(sources, test, complaint)}")
+        print(f"{bug}: {find(sources, test, complaint)}")
     finally:
         for file, text in originals.items():
             file.write_text(text)

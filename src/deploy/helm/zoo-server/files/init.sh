@@ -15,6 +15,7 @@ trap 'exit 1' TERM
 # Prints the ids of the other pods. The file changes while a pod waits, if an upgrade corrects replicaCount.
 peers() { seq "$(</chart/replicaCount)" | sed "/^$id\$/d"; }
 # send ID PORT [TEXT]: succeeds if that pod accepts a connection.
+# shellcheck disable=SC2016 # the inner shell expands these
 send() { timeout 2 bash -c 'printf %s "$2" >"/dev/tcp/$0/$1"' "$(host "$1")" "$2" "${3:-}" 2>/dev/null; }
 # save FILE: writes the standard input there. A crash leaves the old file or the new one.
 save() { cat >/data/incomplete; sync /data/incomplete; mv /data/incomplete "$1"; sync /data; }

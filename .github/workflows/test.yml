@@ -1,0 +1,65 @@
+# Runs three groups of tests/run for each change, and the long tests and Miri every night.
+name: test
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  CARGO_INCREMENTAL: 0
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full"]' || '["short", "lint", "system"]') }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ matrix.group == 'full' && 180 || 45 }}
+    container:
+      # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
+      image: rust:1.95-bookworm
+      options: --privileged --init --cgroupns host --ulimit memlock=-1 --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.group }}
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.group == 'system' || matrix.group == 'full'
+      # One Rust test needs Apache, which `tests/run` does not install.
+      - run: tests/system/lib/setup
+        if: matrix.group == 'short'
+      - run: tests/run ${{ matrix.group }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ matrix.group }}
+          path: target/test-logs
+      # The cache would keep only a part of the Python environment.
+      - run: rm -rf target/test-env
+
+  miri:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install nightly --profile minimal --component miri,rust-src
+      - run: cargo +nightly miri test -p zoo_core --lib tree::map
