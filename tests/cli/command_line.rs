@@ -24,10 +24,15 @@ fn run(folder: &Path, words: &[&str]) -> (Option<i32>, String, String) {
     (status.code(), String::from_utf8(stdout).expect("text"), String::from_utf8(stderr).expect("text"))
 }
 
-/// The lines of a log, without those that report a fallback on this machine.
+/// The lines of a log, without those that report a fallback or a slow disk on this machine.
 fn lines_on_any_machine(log: &str) -> Vec<&str> {
-    let fallbacks = ["io_uring is not available", "the file system refuses O_DIRECT"];
-    log.lines().filter(|line| !fallbacks.iter().any(|fallback| line.contains(fallback))).collect()
+    let of_machine = [
+        "io_uring is not available",
+        "the file system refuses O_DIRECT",
+        "fsync.warningthresholdms",
+        "overloaded disk",
+    ];
+    log.lines().filter(|line| !of_machine.iter().any(|text| line.contains(text))).collect()
 }
 
 /// A running server. Killed if a test ends early.
@@ -64,6 +69,11 @@ impl Running {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("answered");
         answer
+    }
+
+    /// A new server creates its transaction log in the background. A new session is a write, and so waits for it.
+    fn wait_for_log(&self) {
+        zoo_server::Client::connect(&format!("127.0.0.1:{}", self.port)).expect("a session");
     }
 
     /// Sends SIGTERM and waits. Returns the exit code and the log output.
@@ -126,6 +136,7 @@ fn a_server_serves_and_shuts_down() {
     assert_eq!(code, Some(1));
     assert!(err.contains("address already in use") && err.contains("what to do:"), "{err}");
 
+    server.wait_for_log();
     let (code, err) = server.terminate();
     assert_eq!(code, Some(0));
     let lines = lines_on_any_machine(&err);
@@ -231,11 +242,14 @@ fn logs_are_json_when_asked() {
 #[test]
 fn damaged_data_is_not_served() {
     let dir = tempfile::tempdir().expect("a folder");
-    assert_eq!(Running::start(dir.path(), &[]).terminate().0, Some(0));
+    let server = Running::start(dir.path(), &[]);
+    server.wait_for_log();
+    assert_eq!(server.terminate().0, Some(0));
     let entries = fs::read_dir(dir.path().join("data/zoo-1")).expect("listed");
     let log = entries
         .map(|entry| entry.expect("listed").path())
-        .find(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.")));
+        .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log.0")))
+        .min();
     let log = log.expect("a log");
     // Corrupt the log's identity.
     let mut bytes = fs::read(&log).expect("read");
