@@ -691,7 +691,7 @@ fn the_trials_pass_on_epoll() {
         return;
     }
     let child = Command::new("sh")
-        .args(["-c", "ulimit -l 0 && exec \"$0\" --nocapture --skip the_trials_pass_on_epoll"])
+        .args(["-c", "ulimit -l 0 && exec \"$0\" --quiet --skip the_trials_pass_on_epoll"])
         .arg(std::env::current_exe().expect("known"))
         .status();
     assert!(child.expect("runs").success());

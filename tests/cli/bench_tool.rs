@@ -199,7 +199,7 @@ impl Server {
         let mut child = Command::new(env!("CARGO_BIN_EXE_zoo-server"))
             .current_dir(folder)
             .args(["run", "-D", "clientPort=0", "-D", "4lw.commands.whitelist=*", "-D", "maxClientCnxns=0"])
-            .args(["-D", "admin.enableServer=false"])
+            .args(["-D", "admin.enableServer=false", "--log-level", "warn"])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
