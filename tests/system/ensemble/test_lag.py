@@ -103,4 +103,5 @@ def test_a_follower_that_has_synchronized_shows_no_lag(new_ensemble):
     ensemble.kill(follower)
     ensemble.start([follower])
     lags = lambda: [each["lag"] for each in fetch(ensemble[leader], "/console/api/member").json()["learners"]]
-    wait_for("no lag", lambda: lags() == [0, 0])
+    # The end of the session is another write, which would hide a wrong lag.
+    wait_for("no lag", lambda: lags() == [0, 0], 15)

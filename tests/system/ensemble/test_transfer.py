@@ -184,11 +184,10 @@ def test_transfer_to_an_apache_majority(new_ensemble):
 
 @pytest.mark.full
 @pytest.mark.kazoo
-@pytest.mark.parametrize("ways", [[yield_leadership, stop] * 10, [kill] * 20], ids=["transfers", "kills"])
-def test_many_leader_changes_lose_no_write_and_no_event(new_ensemble, ways):
+def test_a_hundred_leader_changes_lose_no_write_and_no_event(new_ensemble):
     ensemble = new_ensemble(config=PATIENT)
     ensemble.start()
-    rounds = [replace_leader(ensemble, how, rate=5000) for how in ways]
+    rounds = [replace_leader(ensemble, how, rate=5000) for how in [yield_leadership, kill, stop, kill] * 25]
     # The protocol guide lists the rare cases in which a member closes its connections.
     assert sum(each.closed > 0 for each in rounds) <= 1
 

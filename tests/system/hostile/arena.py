@@ -134,9 +134,8 @@ class Arena:
         grown, allowed = server.memory("VmHWM") - before, MEMORY_MB + 4 * sent_mb
         assert grown <= allowed, f"it cost {grown:.0f} MB of memory, allowed are {allowed:.0f} MB"
         if kept_mb is not None:
-            wait_for(
-                lambda: f"only {kept_mb} MB are kept, not {server.memory() - before:.0f} MB", lambda: server.memory() - before <= kept_mb
-            )
+            kept = lambda: server.memory() - before
+            wait_for(lambda: f"only {kept_mb} MB are kept, not {kept():.0f} MB", lambda: kept() <= kept_mb, 5.0)
 
     def check_unharmed(self):
         """Checks that all servers run, none has panicked, and the victims are served."""
