@@ -131,6 +131,7 @@ def test_full_disk_of_leader(ensemble, load):
 
 
 @pytest.mark.fault_injection
+@pytest.mark.fallback
 @scenario(full="ZZZ", only_ours=True, config={"fsync.warningthresholdms": 3000})
 def test_hanging_disk(ensemble, load):
     """A follower's disk hangs for four seconds under load; the others serve, and it resumes when the disk does"""

@@ -27,12 +27,15 @@ pytestmark = [pytest.mark.full, pytest.mark.kazoo, pytest.mark.usefixtures("two_
 TICK_MS = 1000
 # S9. A member that is not sick may answer until it has learned of the session's end.
 TWO_TICKS_SECONDS = 2 * TICK_MS / 1000
-SESSION_MS = 4000
+# For a holder that sends nothing. Its own report is timed, so the bound leaves room for a busy machine.
+TOLD_SECONDS_MAX = TWO_TICKS_SECONDS + 3
+# kazoo gives up a third of this before the expiry. A busy machine must not use up that margin.
+SESSION_MS = 8000
 # For cases that close the session. kazoo's first ping comes after every wait has ended, so the server must tell it.
 LONG_SESSION_MS = 600_000
 MOVES = 6
 # A session expires before the leader drops its member.
-CONFIG = {"tickTime": TICK_MS, "syncLimit": 7, "initLimit": 80, "maxSessionTimeout": LONG_SESSION_MS}
+CONFIG = {"tickTime": TICK_MS, "syncLimit": 12, "initLimit": 80, "maxSessionTimeout": LONG_SESSION_MS}
 SIZE = 4
 OBSERVER = 4
 # The network namespace of the clients that are cut off.
@@ -124,6 +127,12 @@ class Trial:
             assert not pair.holder.error, pair
             assert (pair.holder.last_served or 0.0) < pair.successor.since + grace_seconds, pair
 
+    def check_told(self):
+        """After a close, the server must also tell the holders that send nothing."""
+        self.check_over(TWO_TICKS_SECONDS)
+        for pair in self.pairs:
+            assert pair.holder.believed(since=pair.successor.since) < TOLD_SECONDS_MAX, pair
+
     def check_no_second_holder(self):
         """S12. Call it while the fault lasts, because a paused member may later send a response that it had begun."""
         for pair in self.pairs:
@@ -194,7 +203,7 @@ def closed_elsewhere(world):
             for holder in trial.holders(role):
                 world.close_session(holder, member)
         trial.wait_taken()
-        trial.check_over(TWO_TICKS_SECONDS)
+        trial.check_told()
 
 
 def closed_beside(world):
@@ -205,7 +214,7 @@ def closed_beside(world):
             for holder in trial.holders(role):
                 world.close_session(holder, member)
         trial.wait_taken()
-        trial.check_over(TWO_TICKS_SECONDS)
+        trial.check_told()
 
 
 def taken_over(world):

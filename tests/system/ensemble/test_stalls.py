@@ -17,7 +17,8 @@ from tests.system.lib.frames import CLOSED, OPEN, Op, create_body, multi_body, p
 from tests.system.lib.holders import Host
 from tests.system.lib.servers import spawn_child
 
-pytestmark = [pytest.mark.full, pytest.mark.kazoo]
+# Other tests could add stalls of their own, which exceed the default limits.
+pytestmark = [pytest.mark.full, pytest.mark.quiet, pytest.mark.kazoo]
 
 FOLLOWERS = (FOLLOWER, OTHER)
 SEQUENTIAL = 2
@@ -106,8 +107,7 @@ def cut_one_link(ensemble):
 
 # The fault, the members that must keep their connections, and a session timeout that outlasts the fault.
 HARMLESS = [
-    # On a busy machine, the stop could exceed the limit of 1.5 s.
-    pytest.param(lambda ensemble: stop_for(1, ensemble, LEADER), FOLLOWERS, 4000, id="leader-stops-for-1-s", marks=pytest.mark.quiet),
+    pytest.param(lambda ensemble: stop_for(1, ensemble, LEADER), FOLLOWERS, 4000, id="leader-stops-for-1-s"),
     pytest.param(cut_one_link, (OTHER, LEADER), 10_000, id="one-link-is-cut"),
     pytest.param(lambda ensemble: stop_for(5, ensemble, *ensemble.ids), FOLLOWERS, 15_000, id="all-stop-for-5-s"),
 ]
@@ -142,7 +142,6 @@ def elections_on_a_busy_machine(stack, seconds):
     return ensemble.term()[1] - epoch
 
 
-@pytest.mark.quiet
 def test_no_election_on_a_busy_machine(cleanup):
     assert elections_on_a_busy_machine(cleanup, 20) == 0
 
@@ -168,7 +167,6 @@ def read_long_lists(stack, thousands, readers, config=None):
     return max(seconds), max(each.pause for each in rounds)
 
 
-@pytest.mark.quiet
 def test_no_election_for_a_long_list(cleanup):
     """A quarter of 10 million children, with a quarter of the default limit"""
     read_long_lists(cleanup, 2500, [LEADER, FOLLOWER], {"zoo.failover": 100})

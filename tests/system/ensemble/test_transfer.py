@@ -16,8 +16,8 @@ from tests.system.lib.frames import CLOSED
 from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 ALLOWED = {"4lw.commands.whitelist": "*,ydld,rqld"}
-# Connections are kept for two ticks, which must suffice on a busy machine.
-PATIENT = ALLOWED | {"tickTime": 4000}
+# Connections are kept for two ticks, which must suffice on a busy machine. A stall must not move the leader either.
+PATIENT = ALLOWED | {"tickTime": 4000, "zoo.failover": "4s"}
 
 
 def transfer(*arguments):

@@ -15,7 +15,9 @@ from tests.system.lib.wait import wait_for
 ROUNDS = 3
 WRITERS = 4
 WINDOW = 32
-SESSION_MS = 600_000  # a shutdown that waited for a client would not end in time
+# A shutdown that waited for a client would take the session's timeout, or the 10 s for its unread responses.
+SESSION_MS = 600_000
+SECONDS_MAX = 9
 
 
 class Writer:
@@ -74,8 +76,8 @@ def test_signal_under_load(start_server, sign):
         assert deaf.socket.sock.recv(1), "the responses have not begun"
         goal = chance.randrange(100, 1500)
         wait_for("the load", lambda: sum(writer.acknowledged for writer in writers) > goal, every=0.001)
-        server.send_signal(sign)
-        assert server.wait_ended() == 0
+        code, seconds = server.stop(sign)
+        assert code == 0 and seconds < SECONDS_MAX
         server.check_no_panic()
         deaf.drop()
         server.start()
@@ -91,7 +93,8 @@ def test_sigterm_when_idle(start_server):
     clients = [Client(server, timeout_ms=SESSION_MS) for _ in range(50)]
     for client in clients[:25]:
         client.socket.send(b"\0\0")
-    assert server.stop()[0] == 0
+    code, seconds = server.stop()
+    assert code == 0 and seconds < SECONDS_MAX
     server.start()
     Client(server, **clients[0].ticket())  # the session still exists
 

@@ -146,6 +146,7 @@ def test_requests_that_never_end(start_server):
 
 @pytest.mark.cgroups
 @pytest.mark.full
+@pytest.mark.fallback
 def test_answers_that_nobody_takes(start_server, cgroup):
     """1 GiB, and 40 clients that list 100,000 children and do not read: the server survives and serves others."""
     server = start_server(CONFIG, launch=cgroup(GIB))

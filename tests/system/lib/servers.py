@@ -324,9 +324,9 @@ class Server:
         """Sends SIGKILL, so nothing is flushed. The data stays, and `start` can be called again."""
         self._end(signal.SIGKILL)
 
-    def stop(self):
+    def stop(self, sign=signal.SIGTERM):
         """Sends SIGTERM. If our server then needs SIGKILL, the test fails. Returns (exit code, seconds taken)."""
-        return self._end(signal.SIGTERM)
+        return self._end(sign)
 
     def _end(self, sign):
         process = self.process
