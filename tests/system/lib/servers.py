@@ -325,7 +325,7 @@ class Server:
         self._end(signal.SIGKILL)
 
     def stop(self, sign=signal.SIGTERM):
-        """Sends SIGTERM. If our server then needs SIGKILL, the test fails. Returns (exit code, seconds taken)."""
+        """Sends `sign`. If our server then needs SIGKILL, the test fails. Returns (exit code, seconds taken)."""
         return self._end(sign)
 
     def _end(self, sign):
