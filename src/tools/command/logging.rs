@@ -32,13 +32,7 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
-    check_targets(&args.log_level)?;
-    // `Targets` would read an empty part as the level `error`.
-    let parts: Vec<_> = args.log_level.split(',').filter(|part| !part.is_empty()).collect();
-    let filter: Targets = parts
-        .join(",")
-        .parse()
-        .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
+    let filter = parse_filter(&args.log_level)?;
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;
@@ -54,17 +48,23 @@ pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
     started.map_err(|error| error.to_string())
 }
 
-/// Rejects a log filter that contains an unknown target. The parser would accept a mistyped level as a target and
-/// enable only that target, which would turn off all logging.
-fn check_targets(filter: &str) -> Result<(), String> {
+/// Parses `--log-level`. `Targets` alone would take a mistyped level for a target, and an empty one for `error`. Either
+/// would hide warnings.
+fn parse_filter(filter: &str) -> Result<Targets, String> {
     const TARGETS: [&str; 7] = ["server", "ensemble", "storage", "backup", "import", "client", "http"];
-    let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
-    match filter.split(',').filter_map(|part| part.split('=').next()).find(|name| !is_known(name)) {
-        Some(name) => Err(format!(
-            "--log-level {filter}: {name:?} is not a level (off, error, warn, info, debug, trace) or a target ({})",
+    let is_level = |name: &str| !name.is_empty() && name.parse::<LevelFilter>().is_ok();
+    let is_valid = |part: &str| match part.split_once('=') {
+        Some((target, level)) => TARGETS.contains(&target) && is_level(level),
+        None => TARGETS.contains(&part) || is_level(part),
+    };
+    let parts = filter.split(',').filter(|part| !part.is_empty()).collect::<Vec<_>>().join(",");
+    match parts.split(',').find(|part| !is_valid(part)) {
+        Some(part) => Err(format!(
+            "--log-level {filter}: {part:?} is not a level (off, error, warn, info, debug, trace) or TARGET=LEVEL; the \
+             targets are {}",
             TARGETS.join(", ")
         )),
-        None => Ok(()),
+        None => parts.parse().map_err(|error| format!("--log-level {filter}: {error}")),
     }
 }
 
@@ -234,8 +234,16 @@ mod tests {
         let targets: Vec<_> = table.lines().skip(2).map_while(|row| row.split('`').nth(1)).collect();
         assert!(targets.contains(&"server"), "{targets:?}");
         for target in targets {
-            assert_eq!(check_targets(&format!("warn,{target}=debug")), Ok(()));
+            let filter = parse_filter(&format!("warn,{target}=debug,")).expect("a valid filter");
+            assert_eq!(filter.default_level(), Some(LevelFilter::WARN));
+            assert!(filter.would_enable(target, &tracing::Level::DEBUG));
         }
-        assert!(check_targets("warn,storag=debug").is_err());
+    }
+
+    #[test]
+    fn a_mistake_that_would_hide_warnings_is_rejected() {
+        for filter in ["warn,storag=debug", "inf", "info,server=", "=debug", "info=debug", "", ","] {
+            assert!(parse_filter(filter).is_err(), "{filter}");
+        }
     }
 }
