@@ -21,7 +21,7 @@ from tests.system import IS_EPOLL, ROOT, TEST_ENV
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests/system").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
-from tests.system.lib import curator, kdc, servers
+from tests.system.lib import curator, kdc, router, servers
 from tests.system.lib.cgroups import new_cgroup
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
@@ -104,6 +104,7 @@ NEEDS = {
     "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
     "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
+    "tun": Need(lambda: os.access(router.TUN, os.W_OK), f"provide {router.TUN}", False, ("namespaces",)),
     "socket_kill": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
     "cgroups": Need(has_cgroups, "make /sys/fs/cgroup writable", False, ("root",)),
     "io_uring": Need(

@@ -55,14 +55,19 @@ def layout(word):
     }
 
 
+def with_chosen_kinds(word):
+    """Applies ZOO_TEST_KINDS."""
+    kinds = itertools.cycle(os.environ.get("ZOO_TEST_KINDS", "Z"))
+    return "".join(kind.lower() if letter.islower() else kind for letter, kind in zip(word, kinds))
+
+
 def scenario(words="", *, full="", only_ours=False, **options):
     """Runs a test with each ensemble in `words`, and in the full suite also with those in `full`. `only_ours`: Apache's
     servers would fail, so ZOO_TEST_KINDS does not apply. `options` go to `Plan`."""
 
     def parameter(word, is_full):
         if not only_ours and "A" not in word.upper():
-            kinds = itertools.cycle(os.environ.get("ZOO_TEST_KINDS", "Z"))
-            word = "".join(kind.lower() if letter.islower() else kind for letter, kind in zip(word, kinds))
+            word = with_chosen_kinds(word)
         plan = Plan(word, **options)
         marks = {
             "system": True,  # the load keeps a core busy, and its checks wait for sessions to expire

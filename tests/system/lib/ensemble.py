@@ -14,6 +14,8 @@
         ensemble.heal()
         ensemble.reset(1)                                 # its connections to the others are reset, and it gets no new ones
         ensemble.vanish(1)                                # all its packets are lost, also those of clients
+    with Ensemble([...], network="wan") as ensemble:                        # namespaces, with a router between the servers
+        ensemble.network.shape({1}, round_trip_ms=80)     # the links of 1; router.py has the other settings
 
 All servers get the same ordinary zoo.cfg, except for dataDir and address. This module kills only the processes that it
 started, by pid. The names of its namespaces, bridges and mounts contain the pid of this process.
@@ -38,6 +40,7 @@ from tests.system.lib import servers
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.dns import NameServer
 from tests.system.lib.relay import Relay
+from tests.system.lib.router import Router
 from tests.system.lib.servers import Server, four_letters, free_port, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
@@ -311,7 +314,45 @@ class WildcardPods(Pods):
         return ("[::]", "0.0.0.0")[identity % 2] if identity == reader else self.host_name(identity)
 
 
-NETWORKS = {"loopback": Loopback, "namespaces": Namespaces, "pods": Pods, "wildcards": WildcardPods}
+class Wan(Namespaces):
+    """The packets between servers pass a `Router`. Clients still use the bridge, so they are next to every server."""
+
+    def __init__(self, ids):
+        self.router = None
+        super().__init__(ids)
+        devices = {identity: f"zt{self.tag}{identity}" for identity in ids}
+        self.router = Router(devices)
+        for identity, device in devices.items():
+            self._ip("link", "set", device, "netns", self.name(identity))
+            # CUBIC is Linux's default, but not every machine's.
+            way = f"dev {device} src {self.host(identity)} congctl cubic"
+            routes = [f"ip route add {self.host(other)} {way}" for other in ids if other != identity]
+            self._inside(identity, [f"ip link set {device} txqueuelen 10000 up", *routes])
+        self.router.start()
+
+    def shape(self, some=None, others=None, **settings):
+        """Sets fields of each `Link` between `some` and `others`, in both directions. The default for each is all servers."""
+        pairs = set(itertools.product(some or self.ids, others or self.ids))
+        for way, link in self.router.links.items():
+            if way in pairs or way[::-1] in pairs:
+                for name, value in settings.items():
+                    setattr(link, name, value)
+
+    def unplug(self, identity):
+        self.shape({identity}, loss=1)
+        super().unplug(identity)
+
+    def plug_in(self, identity):
+        super().plug_in(identity)
+        self.shape({identity}, loss=0)
+
+    def close(self):
+        if self.router:
+            self.router.close()
+        super().close()
+
+
+NETWORKS = {"loopback": Loopback, "namespaces": Namespaces, "pods": Pods, "wildcards": WildcardPods, "wan": Wan}
 
 
 def namespaces_permitted():
