@@ -7,7 +7,7 @@
 //! - nothing has arrived on it for two thirds of its timeout, after which a real client gives up;
 //! - another connection may have taken the session with a shorter timeout.
 //!
-//! Without failover, members behave like Apache's, which promise nothing of this.
+//! The opposite is checked too: the session of a dead client ends in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,7 @@ use zoo_core::wire::header::RequestHeader;
 use zoo_core::wire::jute::Reader;
 use zoo_core::wire::op::OpCode;
 
+use crate::ensemble::SYNC_LIMIT;
 use crate::host::Output;
 use crate::network::StreamId;
 use crate::server::WAKE_UP_MAX;
@@ -110,7 +111,7 @@ impl World {
             return;
         }
         let mut suspects = std::mem::take(&mut self.expiries.suspects);
-        suspects.retain(|stream| self.plan.failover_ms > 0 && self.is_held(*stream));
+        suspects.retain(|stream| self.is_held(*stream));
         for stream in &suspects {
             let own @ Connection { server, session, .. } = &self.expiries.connections[stream];
             if !self.has_just_been_frozen(*server) {
@@ -120,6 +121,34 @@ impl World {
             }
         }
         self.expiries.suspects = suspects;
+    }
+
+    /// Lets a client of a healthy ensemble die, and checks that its session ends. Meanwhile, the member `flapping` loses its
+    /// leader whenever it has joined.
+    pub fn must_expire(&mut self, client: usize, flapping: usize) {
+        let (session, elections, tick) = (self.clients[client].session, self.stats.elections, self.plan.tick());
+        if self.violation.is_some() || !self.ledger.model.is_live(session) {
+            return;
+        }
+        self.client_hangs_up(client);
+        self.clients[client].idle_until = u64::MAX;
+        // A member that returns reports the session once more. A hold or a new leader's grace can follow.
+        let longest = self.expiries.by_session[&session].iter().map(|own| self.expiries.connections[own].timeout).max();
+        let end = self.now + 2 * longest.unwrap_or(0) + u64::from(2 * SYNC_LIMIT + 5) * tick;
+        while self.now < end && self.violation.is_none() && self.ledger.model.is_live(session) {
+            if self.servers[flapping].is_serving() {
+                self.reset_uplink(flapping);
+            }
+            self.run_until(tick / 8, |_| false);
+        }
+        // Each new leader restarts all timeouts.
+        if self.stats.elections == elections && self.leader().is_some() {
+            self.stats.dead_clients += 1;
+            if self.ledger.model.is_live(session) {
+                self.check(Err(format!("the session {session} of a dead client does not end")));
+            }
+        }
+        self.clients[client].idle_until = 0;
     }
 
     /// Whether the server has the connection open, and a real client could still count on it.

@@ -44,9 +44,12 @@ impl World {
         }
         let fault = self.plan.faults[self.random.index(self.plan.faults.len())];
         let victim = self.random.index(self.servers.len());
-        // Other faults should often meet a leader change in progress.
+        // Other faults should often meet a leader change or a stall in progress.
         if self.plan.faults.contains(&Fault::LeaderChange) && self.random.one_in(3) {
             self.change_leader(victim);
+        }
+        if self.plan.faults.contains(&Fault::Stall) && self.random.one_in(3) {
+            self.stall(victim);
         }
         self.trace(|| format!("fault: {fault:?}, victim {victim}"));
         self.stats.faults += 1;
@@ -138,6 +141,7 @@ impl World {
                 let (sickness, long) = (Sickness::choose(&mut self.random), self.random.below(6_000_000));
                 self.sicken(victim, sickness, long);
             }
+            Fault::Stall => self.stall(victim),
             Fault::LostLeader => {
                 self.reset_uplink(victim);
                 if self.random.one_in(2) {

@@ -1,15 +1,14 @@
 //! Checks that a connection stops getting responses once its session has ended or moved. A client that gets a response
 //! assumes that it still holds its session and its locks. The rules are:
 //!
-//! - two ticks after a quorum has applied the end of a session, none of its connections gets a successful response any
-//!   more;
+//! - `syncLimit` and a tick after a quorum has applied the end of a session, none of its connections gets a successful
+//!   response any more. On a server that has applied it, that takes two ticks;
 //! - if a session has two open connections, one of them soon stops getting successful responses;
 //! - within half a tick of applying the end of a session, a member closes all current and former connections of that
 //!   session. Otherwise an idle client would keep assuming that it holds its locks.
 //!
 //! The rules apply to the time at which the server sends a response, not the time at which it arrives. They also hold
-//! for a server that was suspended, that lags, or that is cut off together with its leader. Without failover, members
-//! answer until `syncLimit`, like Apache's. The two ticks are then `syncLimit` and one tick.
+//! for a server that was suspended, that lags, or that is cut off together with its leader.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +23,7 @@ use crate::host::Output;
 use crate::network::StreamId;
 use crate::world::World;
 
-/// The number of ticks during which a connection may still get responses after its session has ended or moved.
+/// The number of ticks during which a connection may still get responses after its server has applied the session's end.
 const GRACE_TICKS: u64 = 2;
 
 /// How a session ended.
@@ -173,7 +172,7 @@ impl World {
         if output.is_greeting {
             self.expiries.greeted(output, self.ledger.model.is_live(output.session), now);
         }
-        let grace = tick * if self.plan.failover_ms > 0 { GRACE_TICKS } else { u64::from(SYNC_LIMIT) + 1 };
+        let grace = tick * (u64::from(SYNC_LIMIT) + 1);
         let answered = Answered { server, first: now, last: now };
         let verdict = self.ledger.handles.answered(output.session, output.stream, answered, tick, grace);
         self.check(verdict);

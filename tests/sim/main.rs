@@ -10,7 +10,7 @@
 //!
 //! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
 //! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.
-//! The module [`expiry`] checks that a connection is closed before its session expires.
+//! The module [`expiry`] checks that a connection is closed before its session expires, and that a dead client's does.
 //! The module [`archive`] compares the backups with the ledger.
 //! After every event, the replica also checks its own invariants.
 //!
@@ -116,6 +116,8 @@ fn seeds() {
             total.kept,
             total.expired,
             total.outlasted,
+            total.kept_trees,
+            total.dead_clients,
             total.freed,
             total.reloads,
             total.log_diffs,

@@ -123,10 +123,12 @@ pub enum Fault {
     Sick,
     /// A learner's connection to its leader is reset. Sometimes it cannot get back for a while.
     LostLeader,
+    /// A process, a link or a disk stalls for less than a lease.
+    Stall,
 }
 
 impl Fault {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Stop,
         Self::Kill,
         Self::PowerCut,
@@ -146,6 +148,7 @@ impl Fault {
         Self::LeaderChange,
         Self::Sick,
         Self::LostLeader,
+        Self::Stall,
     ];
 }
 
@@ -262,11 +265,11 @@ impl Wipe {
 /// a growing delay.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog {
-    server: usize,
-    is_inbound: bool,
-    start: u64,
+    pub server: usize,
+    pub is_inbound: bool,
+    pub start: u64,
     /// The maximum additional delay of a packet. It is below `syncLimit`, so the links stay open.
-    delay_max: u64,
+    pub delay_max: u64,
 }
 
 impl Backlog {
@@ -308,7 +311,7 @@ pub struct Plan {
     pub doubles: usize,
     /// Milliseconds.
     pub tick_ms: u32,
-    /// How long a leader's host may be silent. With 0, the members wait for `syncLimit`, like Apache's.
+    /// How long a leader may be silent. With 0, the members wait for `syncLimit`, like Apache's.
     pub failover_ms: u32,
     /// The duration of the fault phase.
     pub faulty_for: u64,
@@ -412,7 +415,7 @@ impl Plan {
             holders: 0,
             doubles: 0,
             tick_ms: 200,
-            failover_ms: 40,
+            failover_ms: 100,
             faulty_for: 0,
             fault_every: 1_000_000,
             faults: Vec::new(),
@@ -604,10 +607,10 @@ impl Plan {
         self.faults.retain(|fault| *fault != Fault::Rot);
     }
 
-    /// The default failover is a fifth of a tick. Late packets exceed that, so such runs have needless elections too.
+    /// The default failover is half a tick. Late packets exceed that, so such runs have needless elections too.
     fn choose_failover(&mut self) {
         let mut random = Random::new(self.seed ^ 0xfa11);
-        self.failover_ms = self.tick_ms * [0, 2, 2, 2, 4, 5, 10][random.index(7)] / 10;
+        self.failover_ms = self.tick_ms * [0, 2, 2, 5, 5, 5, 10][random.index(7)] / 10;
         self.holders = random.index(4);
         self.hangs_block_the_log = random.one_in(2);
         self.reports_peers = random.one_in(2);

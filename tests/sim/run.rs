@@ -186,6 +186,14 @@ fn heal_all(world: &mut World) {
         admit_removed_servers(world);
         must_agree(world);
     }
+    if world.plan.seed % 8 == 1 && world.violation.is_none() {
+        let (client, flapping) = (world.random.index(world.clients.len()), world.random.index(all.len()));
+        world.must_expire(client, flapping);
+        world.clients.iter_mut().for_each(|client| client.is_retired = false);
+        must_progress(world, "after a client's death", PROGRESS_WRITES, |_| true);
+        admit_removed_servers(world);
+        must_agree(world);
+    }
     world.judge_archive();
     world.probe();
     world.judge_clients();

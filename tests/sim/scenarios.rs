@@ -175,7 +175,7 @@ impl World {
 
 /// The default timeouts, on a calm network. They also leave a script time for several steps within one lease.
 fn with_default_timeouts(plan: Plan) -> Plan {
-    Plan { tick_ms: 2_000, failover_ms: 400, finalize_wait_ms: 200, loses_votes: false, ..plan }
+    Plan { tick_ms: 2_000, failover_ms: 1_000, finalize_wait_ms: 200, loses_votes: false, ..plan }
 }
 
 // --- kept connections ---
@@ -220,9 +220,9 @@ fn connections_outlast_transfers_and_the_end_of_a_leader() {
 }
 
 #[test]
-fn a_member_without_a_leader_in_sight_closes_its_connections() {
-    // It waits a second for the votes of a silent machine, and not at all for those of a process that has ended.
-    for (crash, tenths) in [(Crash::PowerCut, 10), (Crash::Kill, 0)] {
+fn a_member_without_a_quorum_closes_its_connections() {
+    // It waits until its lease ends for the votes of a silent machine, and a second for those of a process that has ended.
+    for (crash, tenths) in [(Crash::PowerCut, 90..=100), (Crash::Kill, 10..=10)] {
         play(with_default_timeouts(Plan { reports_peers: true, ..Plan::calm(3, 0) }), |world| {
             let [leader, host, other] = world.cast();
             world.connect_to(host);
@@ -232,7 +232,7 @@ fn a_member_without_a_leader_in_sight_closes_its_connections() {
             world.crash(leader, Crash::Kill);
             let since = world.now;
             world.must("the connection ends", |world| world.host().is_none());
-            assert_eq!((world.now - since) / 100_000, tenths, "{crash:?}");
+            assert!(tenths.contains(&((world.now - since) / 100_000)), "{crash:?}");
         });
     }
 }

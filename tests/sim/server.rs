@@ -22,7 +22,7 @@ use std::time::Duration;
 use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::Replica;
-use zoo_core::replica::event::{Action, DialId, Event, LinkId, Now, Options};
+use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
@@ -178,8 +178,6 @@ pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
     pub is_replica_due: bool,
-    /// How often its disk has hung for about a second or longer.
-    pub disk_hangs: u32,
     next_tick: Instant,
     /// When the replica's timer fires next.
     timer_at: Option<Instant>,
@@ -252,15 +250,6 @@ impl Process {
     /// The replica's trust state, unless a save that may change it is pending.
     pub fn saved_trust(&self) -> Option<Trust> {
         self.saving.is_empty().then(|| self.replica.trust())
-    }
-
-    /// Tells the replica what only the sockets know, and gives it a tick.
-    fn tick(&mut self, now: Now, is_uplink_stalled: bool) {
-        if self.replica.awaits_leader() {
-            self.replica.report_leader_socket(is_uplink_stalled);
-        }
-        self.replica.report_connections(self.shards.iter().map(|host| host.connections.len() as u32).sum());
-        self.replica.handle(now, Event::Tick);
     }
 
     fn core_mut(&mut self) -> &mut LogCore {
@@ -416,7 +405,6 @@ impl World {
                     current: None,
                     addresses: loaded.as_ref().map(Addresses::new),
                     config_store: loaded.and_then(|loaded| loaded.config_store),
-                    disk_hangs: 0,
                     hangs: self.plan.has_hangs.then(|| Hangs::new(self.plan.seed ^ self.now << 16)),
                     install_time: 0,
                     shutdown: None,
@@ -714,16 +702,15 @@ impl World {
             process.replica.handle(now, event);
             process.replica.check_invariants();
         }
-        let is_stalled = self.is_uplink_stalled(server);
         let Some(process) = self.process(server) else { return };
         if process.replica.next_timer().is_some_and(|timer| timer <= now.instant) && now.instant < process.next_tick {
-            process.tick(now, is_stalled);
+            process.replica.handle(now, Event::Tick);
         }
         if now.instant >= process.next_tick {
             let is_after_pause = process.next_tick != Instant(0) && now.instant.since(process.next_tick) > REPLICA_TICK;
             process.next_tick = now.instant + REPLICA_TICK;
             if !is_after_pause {
-                process.tick(now, is_stalled);
+                process.replica.handle(now, Event::Tick);
             }
             if process.commands.is_empty() {
                 process.commands.push_back(LogWork::Core(Command::Tick));
@@ -1056,7 +1043,6 @@ impl World {
                 delay += std::mem::take(&mut process.install_time);
                 delay += process.hangs.as_mut().filter(|_| self.is_faulty).map_or(0, Hangs::choose);
             }
-            process.disk_hangs += u32::from(delay >= 900_000);
             self.at(delay, Due::Disk { server, life });
         }
         if let Some(rest) = rest {
@@ -1134,13 +1120,17 @@ impl World {
                 // These only cause log messages.
                 Report::Purged { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
+                    let is_unloaded = process.core_mut().is_unloaded();
                     let truncated = self.ledger.disk_states[server].truncate(through);
                     self.check(truncated);
-                    if let Err(error) = self.reload(server) {
-                        self.disk_failed(server, &error);
-                        return false;
+                    if is_unloaded {
+                        if let Err(error) = self.reload(server) {
+                            self.disk_failed(server, &error);
+                            return false;
+                        }
+                        continue;
                     }
-                    continue;
+                    self.stats.kept_trees += 1;
                 }
                 Report::TruncateImpossible { .. } => {
                     self.ledger.disk_states[server].truncating = None;

@@ -8,7 +8,7 @@ use zoo_core::replica::message::ServingState;
 
 use crate::ensemble::{INIT_LIMIT, SYNC_LIMIT};
 use crate::ledger::Ledger;
-use crate::network::{End, Machine, StreamId};
+use crate::network::{Machine, StreamId};
 use crate::plan::Sickness;
 use crate::run::{PROGRESS_WITHIN, PROGRESS_WRITES, PROGRESS_WRITES_FULL, must_progress};
 use crate::server::WAKE_UP_MAX;
@@ -33,10 +33,18 @@ impl World {
             Sickness::Mute => (0..servers).for_each(|other| self.block(server, other, long)),
             Sickness::Deaf => (0..servers).for_each(|other| self.block(other, server, long)),
             Sickness::Frozen => self.pause_until(server, self.now + long),
-            Sickness::HungDisk => {
-                self.servers[server].disk_hangs_until = self.now + long;
-                self.process(server).into_iter().for_each(|process| process.disk_hangs += 1);
-            }
+            Sickness::HungDisk => self.servers[server].disk_hangs_until = self.now + long,
+        }
+    }
+
+    /// Stalls the process, the link or the disk for up to half of `syncLimit`: of the leader, of `victim`, or of all.
+    pub fn stall(&mut self, victim: usize) {
+        let sickness = [Sickness::Frozen, Sickness::CutOff, Sickness::HungDisk][self.random.index(3)];
+        let long = self.random.below(u64::from(SYNC_LIMIT) * self.plan.tick() / 2);
+        match self.random.below(4) {
+            0 => (0..self.servers.len()).for_each(|server| self.sicken(server, sickness, long)),
+            1 => self.sicken(victim, sickness, long),
+            _ => self.sicken(self.leader().unwrap_or(victim), sickness, long),
         }
     }
 
@@ -67,17 +75,6 @@ impl World {
         if let Some(stream) = self.uplink(server) {
             self.at(0, Due::Closed { stream, side: 0 });
         }
-    }
-
-    /// Whether a learner has sent bytes that the leader's kernel has not acknowledged.
-    pub fn is_uplink_stalled(&self, server: usize) -> bool {
-        let Some(stream) = self.uplink(server).and_then(|stream| self.network.streams.get(&stream)) else {
-            return false;
-        };
-        let End::Leader { server: leader, .. } = stream.ends[1] else { return false };
-        // What a frozen process has not read stays in the pipe, but its kernel has it.
-        let is_on_its_way = !stream.pipes[0].pieces.is_empty() && self.servers[leader].paused_until <= self.now;
-        is_on_its_way || !self.servers[leader].is_powered || !self.network.can_connect(server, leader)
     }
 
     /// Gives a server of a healthy ensemble the plan's lasting fault, and checks that the others go on.
@@ -116,7 +113,7 @@ impl World {
             };
             self.run_checking(PROGRESS_WITHIN, 0, |world| !is_idle(world));
         }
-        let bound = self.time_to_leave(leader, sickness);
+        let bound = self.time_to_leave(sickness);
         // Without failover, a deaf leader gives up together with its followers. Its votes can then win one election.
         let may_win = sickness == Sickness::Deaf && self.plan.failover_ms == 0;
         let lost = if may_win { u64::from(INIT_LIMIT + 1) * self.plan.tick() } else { 0 };
@@ -155,22 +152,11 @@ impl World {
     }
 
     /// How long a sick leader may keep its followers.
-    fn time_to_leave(&self, leader: usize, sickness: Sickness) -> u64 {
+    fn time_to_leave(&self, sickness: Sickness) -> u64 {
         let (tick, failover) = (self.plan.tick(), 1000 * u64::from(self.plan.failover_ms));
         let at_sync_limit = u64::from(SYNC_LIMIT + 1) * tick;
-        // Each earlier leader may have returned after a failover, which doubles the limit.
-        let silence = failover << self.stats.elections.saturating_sub(1).min(5);
-        // So does each earlier hang of this process's disk.
-        let hangs = self.servers[leader].process.as_ref().map_or(0, |process| process.disk_hangs.saturating_sub(1));
         // An idle follower probes every half tick.
-        let limit = match sickness {
-            Sickness::HungDisk => ((failover * 5 / 2).max(1_000_000) << hangs.min(5)) + tick / 2,
-            _ if failover == 0 => at_sync_limit,
-            Sickness::Frozen => at_sync_limit.min(tick / 2 + silence * 15 / 4),
-            Sickness::Silent | Sickness::CutOff | Sickness::Mute | Sickness::Deaf => {
-                at_sync_limit.min(tick / 2 + silence)
-            }
-        };
+        let limit = if sickness == Sickness::HungDisk || failover == 0 { at_sync_limit } else { tick / 2 + failover };
         limit + limit * self.plan.clock_rate_ppm / 1_000_000 + tick / 4 + 4 * WAKE_UP_MAX
     }
 }

@@ -245,6 +245,10 @@ pub struct Stats {
     pub expired: u64,
     /// The times that the others had to go on beside a server that stayed sick.
     pub outlasted: u64,
+    /// The truncations that needed no reload, because the member had kept its connections.
+    pub kept_trees: u64,
+    /// The sessions that had to end in time because their clients died.
+    pub dead_clients: u64,
     /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
     /// The number of times that a joining server restarted. A joining server is in the proposed configuration but not
@@ -303,6 +307,8 @@ impl Stats {
         self.sessions_lost += other.sessions_lost;
         self.expired += other.expired;
         self.outlasted += other.outlasted;
+        self.kept_trees += other.kept_trees;
+        self.dead_clients += other.dead_clients;
         self.reconfigured += other.reconfigured;
         self.joiners_restarted += other.joiners_restarted;
         self.hangs += other.hangs;

@@ -29,7 +29,7 @@ def changes(name, rounds, median_max=None, longest_max=None, kept_min=100):
 
 
 def silence_the_leader(fault):
-    """Each round has a new ensemble, because a leader that returns makes the others more patient."""
+    """Each round has a new ensemble, because a machine that has vanished cannot return."""
     with ExitStack() as stack:
         ensemble = start(stack)
 
@@ -42,8 +42,8 @@ def silence_the_leader(fault):
 
 def silent_leader(run):
     """The leader falls silent at 1,000 writes/s."""
-    for name, fault, median_max in ("dead machine", "vanish", DEAD_MACHINE_SECONDS), ("SIGSTOP", "pause", 1.8):
-        yield from changes(name, [silence_the_leader(fault) for _ in range(run.size(30))], median_max)
+    for name, fault in ("dead machine", "vanish"), ("SIGSTOP", "pause"):
+        yield from changes(name, [silence_the_leader(fault) for _ in range(run.size(30))], DEAD_MACHINE_SECONDS)
 
 
 def hanging_disk(run):
@@ -61,7 +61,7 @@ def leader_changes(run):
 
 def double_stop(run):
     """The leader of five members and its successor stop together."""
-    ensemble = run.ensemble(SAMPLE_CONFIG, members=5)
+    ensemble = run.ensemble(SAMPLE_CONFIG | transfer.ALLOWED, members=5)
     yield from changes("SIGTERM", [transfer.stop_with_successor(ensemble) for _ in range(run.size(30))], longest_max=0.6)
 
 

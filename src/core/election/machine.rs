@@ -137,6 +137,15 @@ pub enum ElectionAction {
     LeaderLooking,
 }
 
+/// Why a server avoids a candidate. See [`Election::avoid`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Avoidance {
+    /// The server could not join it, or doubts its data. It still joins it if the others have elected it.
+    Unfit,
+    /// It is a silent leader, which a quorum is leaving. Reports that it leads are stale, and its vote will not come.
+    Silent,
+}
+
 /// One server's side of leader election, without I/O.
 #[derive(Debug)]
 pub struct Election {
@@ -148,7 +157,7 @@ pub struct Election {
     /// All servers that are voters in the committed or the proposed configuration (Apache's
     /// `getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
-    /// This server's election state. `None` before the first election starts, and while this server sits out elections.
+    /// This server's election state. `None` before the first election starts, and between a role and the next election.
     state: Option<ServerState>,
     /// The current election round (Apache's logical clock).
     round: i64,
@@ -189,10 +198,8 @@ pub struct Election {
     answered_rounds: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
-    /// The candidates that this server does not vote for, each with the time at which that ends.
-    avoided: BTreeMap<ServerId, Instant>,
-    /// The silent leader that this server has just left, and until when that matters. See [`Election::depose`].
-    deposed: Option<(ServerId, Instant)>,
+    /// The candidates that this server does not vote for, each with the reason and the time at which that ends.
+    avoided: BTreeMap<ServerId, (Avoidance, Instant)>,
     actions: VecDeque<ElectionAction>,
 }
 
@@ -230,7 +237,6 @@ impl Election {
             answered_rounds: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             avoided: BTreeMap::new(),
-            deposed: None,
             actions: VecDeque::new(),
             options,
         };
@@ -260,9 +266,9 @@ impl Election {
         self.decide(vote, &BTreeSet::new());
     }
 
-    /// Sits out the next election: sends no votes and ignores all votes until [`Election::start`] or
+    /// Ends this server's role: it sends no votes and ignores all votes until [`Election::start`] or
     /// [`Election::designate`].
-    pub fn abstain(&mut self) {
+    pub fn withdraw(&mut self) {
         self.state = None;
         (self.final_at, self.is_early) = (None, false);
         self.actions.clear();
@@ -271,26 +277,20 @@ impl Election {
     /// Withholds this server's vote from `candidate` until the given time, so that the others can elect a leader that
     /// this server can join. Any winner is safe, because `zab` checks its history.
     ///
-    /// The time also applies to the candidates that are still avoided. Otherwise two bad ones could take turns forever.
+    /// The time also applies to the candidates that are still avoided for this reason. Otherwise two bad ones could take turns forever.
     ///
-    /// A server that is no voter avoids nobody. It may be one in a proposed configuration that it does not know. Two such
+    /// A server that is no voter avoids no unfit one. It may be one in a proposed configuration that it does not know. Two such
     /// servers would keep ending each other's round, and never support the candidate together (seed 7026052).
-    pub fn avoid(&mut self, candidate: ServerId, until: Instant) {
-        if !self.is_voter() {
+    pub fn avoid(&mut self, candidate: ServerId, why: Avoidance, until: Instant) {
+        if !self.is_voter() && why == Avoidance::Unfit {
             return;
         }
-        self.avoided.entry(candidate).or_insert(until);
-        self.avoided.values_mut().for_each(|end| *end = until.max(*end));
+        self.avoided.entry(candidate).or_insert((why, until)).0 = why;
+        self.avoided.values_mut().filter(|(other, _)| *other == why).for_each(|(_, end)| *end = until.max(*end));
     }
 
-    /// Notes that a quorum is leaving `leader`, which has fallen silent. Until the given time, the election does not wait
-    /// for that server's vote, and ignores reports that it leads.
-    pub const fn depose(&mut self, leader: ServerId, until: Instant) {
-        self.deposed = Some((leader, until));
-    }
-
-    fn is_deposed(&self, now: Instant, server: ServerId) -> bool {
-        self.deposed.is_some_and(|(leader, until)| leader == server && now < until)
+    fn is_silent(&self, server: ServerId) -> bool {
+        matches!(self.avoided.get(&server), Some((Avoidance::Silent, _)))
     }
 
     /// Sends this voter's vote to `peer`, if that is no voter. An observer that suspects its leader would not get it
@@ -424,7 +424,8 @@ impl Election {
     /// The deadline for the next call to [`Self::tick`].
     pub fn timer(&self) -> Option<Instant> {
         let listens_until = self.listening.as_ref().and_then(|listening| listening.vote_at);
-        let resend_at = self.avoided.values().copied().chain(listens_until).fold(self.resend_at, Instant::min);
+        let resend_at =
+            self.avoided.values().map(|(_, until)| *until).chain(listens_until).fold(self.resend_at, Instant::min);
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
@@ -438,7 +439,7 @@ impl Election {
             self.decide(self.proposal, &self.supporters(&self.votes, &self.proposal));
             return;
         }
-        if self.avoided.extract_if(.., |_, until| now >= *until).count() > 0 {
+        if self.avoided.extract_if(.., |_, (_, until)| now >= *until).count() > 0 {
             self.begin_round(now);
         }
         if now >= self.resend_at {
@@ -566,7 +567,7 @@ impl Election {
 
     fn begin_round(&mut self, now: Instant) {
         self.state = Some(ServerState::Looking);
-        self.avoided.retain(|_, until| now < *until);
+        self.avoided.retain(|_, (_, until)| now < *until);
         self.round = self.round.wrapping_add(1);
         self.votes.clear();
         self.established.clear();
@@ -646,7 +647,7 @@ impl Election {
         }
         match notification.state {
             ServerState::Looking => self.count_looking(now, from, vote),
-            ServerState::Following | ServerState::Leading if self.is_deposed(now, vote.leader) => {}
+            ServerState::Following | ServerState::Leading if self.is_silent(vote.leader) => {}
             ServerState::Following | ServerState::Leading => self.count_established(now, from, vote),
             ServerState::Observing => self.count_observing(now, from, vote),
         }
@@ -766,7 +767,7 @@ impl Election {
         }
         let wait = Duration::from_millis(self.options.finalize_wait_ms);
         self.final_at.get_or_insert(now + wait);
-        let is_absent = |voter: &ServerId| self.unreachable.contains(voter) || self.is_deposed(now, *voter);
+        let is_absent = |voter: &ServerId| self.unreachable.contains(voter) || self.is_silent(*voter);
         let is_unanimous = self.voters.iter().all(|voter| supporters.contains(voter) || is_absent(voter));
         self.is_early = self.options.decide_early && is_unanimous && !self.unreachable.contains(&self.proposal.leader);
     }

@@ -14,5 +14,5 @@
 mod machine;
 mod vote;
 
-pub use machine::{Election, ElectionAction, LOST, Options, Outcome};
+pub use machine::{Avoidance, Election, ElectionAction, LOST, Options, Outcome};
 pub use vote::Vote;

@@ -55,8 +55,8 @@ pub enum Event {
     Shard(ShardBatch),
     /// A report from the log core.
     Log(Report),
-    /// The state that the caller has reloaded from disk after the log was truncated. The caller sends this event after
-    /// [`Report::Truncated`].
+    /// The state that the caller has reloaded from disk after the log was truncated. The caller sends this event instead
+    /// of [`Report::Truncated`] if the replica has dropped its tree.
     Reloaded(Box<Reloaded>),
     /// The answer to [`Action::Free`].
     Freed,

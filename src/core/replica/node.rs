@@ -64,7 +64,7 @@ impl Replica {
 
     /// Handles one event. The caller must then poll the actions.
     pub fn handle(&mut self, now: Now, event: Event) {
-        self.begin(now);
+        self.common.set_now(now);
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
             Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
@@ -85,7 +85,7 @@ impl Replica {
     /// batch is still being written. Call this after handling all available events, so that writes that arrived
     /// together are committed together.
     pub fn end_turn(&mut self, now: Now) {
-        self.begin(now);
+        self.common.set_now(now);
         match &mut self.mode {
             Mode::Standalone(standalone) => standalone.end_turn(&mut self.common),
             Mode::Member(member) => member.end_turn(&mut self.common),
@@ -97,7 +97,7 @@ impl Replica {
     /// # Errors
     /// If the transfer cannot succeed. The server then goes on as before.
     pub fn transfer(&mut self, now: Now, transfer: Transfer) -> Result<(), TransferRefused> {
-        self.begin(now);
+        self.common.set_now(now);
         match &mut self.mode {
             Mode::Standalone(_) => Err(TransferRefused::Standalone),
             Mode::Member(member) => member.transfer(&mut self.common, transfer),
@@ -107,26 +107,6 @@ impl Replica {
     /// Whether this server leads, and is passing its leadership on.
     pub fn is_transferring(&self) -> bool {
         self.member().is_some_and(Member::is_transferring)
-    }
-
-    /// Whether an answer of the leader is overdue. The caller then calls [`Self::report_leader_socket`] before each tick.
-    pub fn awaits_leader(&self) -> bool {
-        self.member().is_some_and(Member::awaits_leader)
-    }
-
-    /// Reports whether the leader's kernel leaves this server's bytes unacknowledged. That tells a host that is gone from
-    /// a process that is slow. A caller that cannot know reports false.
-    pub fn report_leader_socket(&mut self, is_stalled: bool) {
-        if let Mode::Member(member) = &mut self.mode {
-            member.report_leader_socket(is_stalled);
-        }
-    }
-
-    /// Reports the number of client connections. A transfer prefers the successor with the fewest.
-    pub fn report_connections(&mut self, count: u32) {
-        if let Mode::Member(member) = &mut self.mode {
-            member.report_connections(count);
-        }
     }
 
     /// The number of elections that this server has begun. Accepting a named successor is none.
@@ -144,17 +124,10 @@ impl Replica {
 
     /// Gives the log the newest state, which it saves only if another program has overwritten one of its files.
     pub(super) fn offer_snapshot(&mut self, now: Now) {
-        self.begin(now);
+        self.common.set_now(now);
         match &mut self.mode {
             Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.common),
             Mode::Member(member) => member.offer_snapshot(&mut self.common),
-        }
-    }
-
-    fn begin(&mut self, now: Now) {
-        self.common.set_now(now);
-        if let Mode::Member(member) = &mut self.mode {
-            member.note_time(now.instant);
         }
     }
 
@@ -210,7 +183,7 @@ impl Replica {
 
     /// Reports the replica's state, and then performs the query's action, if it has one. Call [`Self::end_turn`] next.
     pub fn query(&mut self, now: Now, kind: QueryKind) -> ReplicaReport {
-        self.begin(now);
+        self.common.set_now(now);
         let mut report = self.report(kind);
         match kind {
             QueryKind::Transfer(transfer) => report.transfer_refused = self.transfer(now, transfer).err(),

@@ -20,6 +20,7 @@
 mod expiry;
 mod holds;
 mod journal;
+mod kept;
 mod password;
 
 use std::collections::HashMap;
@@ -30,6 +31,7 @@ use foldhash::fast::FixedState;
 use self::expiry::ExpiryQueue;
 pub use self::holds::Hold;
 use self::journal::Journal;
+use self::kept::ABANDONED_MS;
 use self::password::KeyedIds;
 pub use self::password::{Passwords, check_password, generation_of, password};
 use crate::ids::{ServerId, SessionId, Zxid};
@@ -52,6 +54,9 @@ impl Owner {
     ///
     /// No real connection has this value, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
+
+    /// The owner of a session that no member may use before its client has resumed it. No link has this id.
+    pub const NO_LINK: Self = Self::learner(u32::MAX);
 
     /// The owner of sessions whose clients are connected to the learner on `link`.
     pub const fn learner(link: u32) -> Self {
@@ -86,6 +91,8 @@ struct Session {
     closing: bool,
     /// Whether the client was active since the last report to the leader. Used only on a learner.
     touched: bool,
+    /// When this server last heard from the client. Unlike the deadline, that does not restart with a new leader.
+    active_at: Instant,
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
     /// The expiry bucket that currently holds the session. When the deadline is extended, the session stays in its old
@@ -135,6 +142,8 @@ pub struct Sessions {
     mode: Mode,
     /// On a learner: the sessions touched since the last report.
     touched: Vec<SessionId>,
+    /// On a learner: the sessions to report as [abandoned](Self::report_abandoned).
+    abandoned: Vec<SessionId>,
     /// On a leader: undo information for uncommitted changes.
     journal: Journal,
 }
@@ -182,6 +191,7 @@ impl Sessions {
             next_keyed: KeyedIds::new(first),
             mode: Mode::Standalone,
             touched: Vec::new(),
+            abandoned: Vec::new(),
             journal: Journal::default(),
         }
     }
@@ -221,20 +231,12 @@ impl Sessions {
         self.mode = mode;
         self.queue.clear();
         self.touched.clear();
+        self.abandoned.clear();
         for session in self.by_id.values_mut() {
             let closing = session.timeout_ms == PARTLY_CLOSED_MS;
             let owner = session.owner.filter(|owner| !closing && owner.as_learner().is_none());
             let granted_ms = if owner.is_some() { session.granted_ms } else { session.timeout_ms };
             *session = Session { granted_ms, owner, closing, touched: false, queued_bucket: NO_BUCKET, ..*session };
-        }
-    }
-
-    /// Touches the owned sessions whose connection has a longer timeout than the log. A new leader learns that timeout
-    /// only from a learner's report, and the client's next ping may come too late.
-    pub fn touch_prolonged(&mut self, now: Instant) {
-        let prolonged = self.by_id.iter().filter(|(_, own)| own.owner.is_some() && own.granted_ms > own.timeout_ms);
-        for id in prolonged.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.touch(id, now);
         }
     }
 
@@ -342,7 +344,8 @@ impl Sessions {
             std::mem::take(&mut session.touched).then_some((id, session.granted_ms))
         };
         let reset = self.touched.split_off(self.touched.len().min(TOUCHED_MAX));
-        std::mem::replace(&mut self.touched, reset).into_iter().filter_map(still_there).collect()
+        let touched = std::mem::replace(&mut self.touched, reset).into_iter().filter_map(still_there);
+        touched.chain(self.abandoned.drain(..).map(|id| (id, ABANDONED_MS))).take(TOUCHED_MAX).collect()
     }
 
     /// On a leader: extends a session's deadline, because the learner on `link` reported activity of its client.
@@ -359,6 +362,13 @@ impl Sessions {
         active_at: Instant,
     ) -> Result<(), SessionError> {
         let session = live_session(&mut self.by_id, id, link)?;
+        if timeout_ms == ABANDONED_MS {
+            // An owner shows that the client has been back in this epoch.
+            if session.owner.replace(link).is_none() {
+                self.expire_soon(id, active_at);
+            }
+            return Ok(());
+        }
         session.granted_ms = timeout_ms;
         session.expires = session.expires.max(self.queue.bucket(active_at, timeout_ms));
         Ok(())
@@ -410,7 +420,10 @@ impl Sessions {
         let is_filed = self.mode != Mode::Learner;
         let (granted_ms, closing, touched) = (timeout_ms, timeout_ms == PARTLY_CLOSED_MS, false);
         let queued_bucket = if is_filed { expires } else { NO_BUCKET };
-        self.by_id.insert(id, Session { timeout_ms, granted_ms, owner, closing, touched, expires, queued_bucket });
+        self.by_id.insert(
+            id,
+            Session { timeout_ms, granted_ms, owner, closing, touched, active_at: now, expires, queued_bucket },
+        );
         if is_filed {
             self.queue.file(id, expires);
         }
@@ -431,21 +444,11 @@ impl Sessions {
         // Store the new deadline, but leave the session in its current expiry bucket. The session moves to a later
         // bucket only when the current one is due. This costs one move per timeout instead of one per touch.
         session.expires = session.expires.max(expires);
+        session.active_at = session.active_at.max(active_at);
         if self.mode == Mode::Learner && !std::mem::replace(&mut session.touched, true) {
             self.touched.push(id);
         }
         true
-    }
-
-    /// Extends every deadline by `pause`, a period during which the server served no client. No deadline moves later
-    /// than one session timeout after `now`.
-    pub fn postpone(&mut self, pause: Duration, now: Instant) {
-        // Round down, so that many short pauses never extend a deadline by more than their total length.
-        let buckets = (pause.as_millis() / self.queue.tick().as_millis()) as u64;
-        for session in self.by_id.values_mut() {
-            let latest = self.queue.bucket(now, session.granted_ms);
-            session.expires = session.expires.max(latest.min(session.expires + buckets));
-        }
     }
 
     /// Like [`Self::touch`], but checks `owner`, so that a session's old connection does not keep it alive.
@@ -471,7 +474,7 @@ impl Sessions {
         if session.closing {
             return Err(SessionError::Closing);
         }
-        session.granted_ms = granted_ms;
+        (session.granted_ms, session.active_at) = (granted_ms, now);
         let expires = self.queue.bucket(now, granted_ms);
         self.queue.reschedule(id, &mut session.expires, &mut session.queued_bucket, expires);
         Ok(session.owner.replace(owner).filter(|before| *before != owner))

@@ -4,7 +4,7 @@
 //! Invariants:
 //! - The records have no gaps: each zxid directly follows the previous one, as [`follows`] defines it.
 //! - `base` is the zxid just before the first record, so the ring has everything after `base`.
-//! - `last_processed` is the tree's zxid, which is normally the zxid of the last record. When a new epoch starts,
+//! - `last_processed` is normally the zxid of the last record. When a new epoch starts,
 //!   `last_processed` advances to `(epoch, 0)`.
 //!
 //! A correct history has no gaps. If a new record does not directly follow the last one, the ring is emptied, so that
@@ -80,7 +80,7 @@ impl History {
         history
     }
 
-    /// Appends a committed record that was applied to the tree. It is copied, because a reference would keep the whole
+    /// Appends a record that is committed, or left from a role. It is copied, because a reference would keep the whole
     /// buffer in which it arrived, and the limits would not count that.
     ///
     /// # Panics
@@ -149,7 +149,7 @@ impl History {
         self.options.piece_bytes
     }
 
-    /// The zxid of the last transaction applied to the tree.
+    /// The zxid of the last record, or of a later epoch's start.
     pub const fn last_processed(&self) -> Zxid {
         self.last_processed
     }

@@ -17,7 +17,7 @@ pub struct Settings {
     pub epoch_wait_max_ms: Option<u64>,
     /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
     pub force_snapshot_sync: bool,
-    /// `zoo.failover`, in milliseconds: how long the leader's host may be silent before its followers suspect it. 0 leaves
+    /// `zoo.failover`, in milliseconds: how long the leader may be silent before its followers suspect it. 0 leaves
     /// that to `syncLimit`.
     pub failover_ms: u32,
 }
@@ -30,7 +30,7 @@ impl Default for Settings {
             sync_limit: 5,
             epoch_wait_max_ms: None,
             force_snapshot_sync: false,
-            failover_ms: 400,
+            failover_ms: 1000,
         }
     }
 }
@@ -46,14 +46,16 @@ impl Settings {
         Duration::from_millis(u64::from((self.tick_ms / 2).max(1)))
     }
 
-    /// The length of a lease, one and a half ticks. A member answers clients for this long after its state was last known
-    /// to be current. It renews the lease every half tick, so a renewal can be a whole tick late without causing a gap.
-    ///
-    /// The lease must be short, because a server must stop answering a client within two ticks after the client's
-    /// session ends. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
-    /// of 1.75 ticks is within that limit.
-    pub const fn lease(&self) -> Duration {
-        Duration::from_micros(self.tick_ms as u64 * 1500)
+    /// The length of a lease: `syncLimit`, and at least two ticks. A member answers clients and keeps their connections for
+    /// this long after its state was last known to be current.
+    pub fn lease(&self) -> Duration {
+        self.ticks(self.sync_limit.max(2))
+    }
+
+    /// How long a leader keeps the sessions of a member after that member's last lease began (S12). It allows for the
+    /// drift of the clocks, and leaves the clients a tick to reconnect.
+    pub fn hold(&self) -> Duration {
+        self.lease() * 17 / 16 + self.ticks(1)
     }
 
     /// `zoo.failover` as a duration, or `None` if it is turned off.

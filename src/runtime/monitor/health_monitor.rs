@@ -49,6 +49,8 @@ pub(crate) struct HealthMonitor {
     io: Choice,
     id: Option<ServerId>,
     leader_serves: bool,
+    /// A lease with less time left is overdue: it was not renewed for one and a half ticks.
+    lease_left_min: Duration,
     late_after: Duration,
     stuck_after: Duration,
 }
@@ -62,6 +64,8 @@ pub(crate) struct Setup {
     pub(crate) io: Choice,
     /// The ensemble's `initLimit`, or 0 for a standalone server.
     pub(crate) init_limit: u32,
+    /// The length of a member's lease.
+    pub(crate) lease: Duration,
 }
 
 /// What the replica has published last.
@@ -87,7 +91,7 @@ impl Published {
 impl HealthMonitor {
     pub(crate) fn new(
         options: &shard::Options,
-        Setup { credentials, id, shards, io, init_limit }: Setup,
+        Setup { credentials, id, shards, io, init_limit, lease }: Setup,
         condition: Condition,
         disk: Arc<DiskActivity>,
         now: Instant,
@@ -103,6 +107,7 @@ impl HealthMonitor {
             disk,
             io,
             leader_serves: options.leader_serves,
+            lease_left_min: lease.saturating_sub(tick * 3 / 2),
             late_after: (tick * LATE_TICKS).max(LATE_MIN),
             // Allow more than `initLimit`, because loading the leader's snapshot may keep the replica busy that long.
             stuck_after: tick.saturating_mul(STUCK_TICKS.max(init_limit.saturating_mul(2))).max(STUCK_MIN),
@@ -152,7 +157,7 @@ impl HealthMonitor {
         } else if self.disk.busy_for(now) > self.late_after {
             State::DiskHanging
         } else {
-            self.state_in_role(&published, now <= lease)
+            self.state_in_role(&published, now + self.lease_left_min <= lease)
         };
         let ensemble = condition.ensemble.as_ref();
         let backup = self.backup.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -200,7 +205,7 @@ impl HealthMonitor {
         Warning::ALL.into_iter().filter(applies).collect()
     }
 
-    fn state_in_role(&self, published: &Published, has_lease: bool) -> State {
+    fn state_in_role(&self, published: &Published, is_confirmed: bool) -> State {
         let condition = &published.condition;
         let has_leader = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.leader.is_some());
         let has_diverged = condition.ensemble.as_ref().is_some_and(|it| it.history.trust == Trust::Diverged);
@@ -210,8 +215,8 @@ impl HealthMonitor {
             ServingState::Looking if condition.is_log_hanging => State::DiskHanging,
             ServingState::Looking if has_leader => State::Synchronizing,
             ServingState::Looking => State::Electing,
-            ServingState::Leading | ServingState::Following | ServingState::Observing if !has_lease => {
-                State::LeaseExpired
+            ServingState::Leading | ServingState::Following | ServingState::Observing if !is_confirmed => {
+                State::LeaseOverdue
             }
             _ if condition.is_log_exhausted => State::DiskFull,
             // A learner only forwards writes, so its own memory does not make them fail.

@@ -79,27 +79,6 @@ impl Stream {
         let _ = socket.set_tcp_user_timeout(Some(limit));
     }
 
-    /// Whether the peer's kernel leaves bytes unacknowledged, as a host that is gone does. The kernel of a process that
-    /// is merely suspended acknowledges them, or closes its window. False if this kernel does not tell.
-    pub fn is_stalled(&self) -> bool {
-        // The positions of these fields in Linux's `struct tcp_info`. The C libraries lack the later ones.
-        const SND_MSS: usize = 4;
-        const UNACKED: usize = 6;
-        const LAST_ACK_RECV: usize = 14;
-        const NOTSENT_BYTES: usize = 36;
-        const SND_WND: usize = 57;
-        /// A kernel delays an acknowledgment by about 40 ms.
-        const DELAYED_ACK_MS: u32 = 50;
-        let mut info = [0_u32; SND_WND + 1];
-        let (fd, mut len) = (self.socket.as_fd().as_raw_fd(), size_of_val(&info) as libc::socklen_t);
-        // SAFETY: The kernel writes at most `len` bytes to `info`, which has that size, and any bytes are valid in it.
-        let result =
-            unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, info.as_mut_ptr().cast(), &mut len) };
-        // Bytes stay unsent in spite of an open window if there is no route.
-        let is_waiting = info[UNACKED] > 0 || info[NOTSENT_BYTES] > 0 && info[SND_WND] >= info[SND_MSS];
-        result == 0 && is_waiting && info[LAST_ACK_RECV] >= DELAYED_ACK_MS
-    }
-
     /// Lets the socket fill up sooner.
     #[cfg(test)]
     pub(super) fn set_send_buffer_size(&self, len: usize) {

@@ -211,7 +211,9 @@ impl Reporter<'_> {
         while let Some(report) = core.poll_report() {
             log_report(&report);
             match report {
-                Report::Truncated { through } => return ControlFlow::Break(Interruption::Truncated(through)),
+                Report::Truncated { through } if core.is_unloaded() => {
+                    return ControlFlow::Break(Interruption::Truncated(through));
+                }
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
                 Report::Purged { .. } => continue,

@@ -454,7 +454,7 @@ impl Server {
                 None => (None, None, None),
             };
 
-        let init_limit = member.as_ref().map_or(0, |member| member.zab.init_limit);
+        let (init_limit, lease) = member.as_ref().map(|own| (own.zab.init_limit, own.zab.lease())).unwrap_or_default();
         let (replica, core) = build_replica(&options, member, recovered);
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::default());
@@ -462,7 +462,7 @@ impl Server {
         let (inbox, activity) = (inboxes.log, disk_activity.clone());
         let log_parts = LogParts { folder, core, config_store, inbox, activity, archiver: archiver.clone() };
         let (credentials, shards) = (options.credentials.clone(), options.cores.shards.len());
-        let setup = Setup { credentials, id: options.server_id, shards, io: options.io, init_limit };
+        let setup = Setup { credentials, id: options.server_id, shards, io: options.io, init_limit, lease };
         let health_monitor =
             HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());

@@ -26,7 +26,7 @@ declare! {
     INIT_LIMIT = key("initLimit").file_only();
     SYNC_LIMIT = key("syncLimit").file_only();
     CONNECT_LIMIT = key("connectToLearnerMasterLimit").file_only();
-    FAILOVER = key("zoo.failover").or("400ms");
+    FAILOVER = key("zoo.failover").or("1s");
     EPOCH_WAIT = key("leader.maxTimeToWaitForEpoch").for_ensemble();
     FORCE_SNAPSHOT = key("forceSnapshotSync").or("false").for_ensemble();
     LOCAL_SESSIONS = key("localSessionsEnabled").or("false").file_only().for_ensemble();
@@ -255,7 +255,7 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
     }
 }
 
-/// Below 100 ms, a delayed TCP acknowledgment would look like a host that is gone.
+/// Below 100 ms, the usual delays of a busy machine would cause elections.
 fn failover_ms(settings: &mut Settings) -> Result<u32, ConfigError> {
     let setting = settings.get(FAILOVER);
     match parse_interval(&setting.value, 1).and_then(|ms| u32::try_from(ms).ok()) {

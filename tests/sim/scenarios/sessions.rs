@@ -175,19 +175,22 @@ fn a_member_that_joins_the_same_leader_again_repeats_no_write() {
         let [leader, host, other] = world.cast();
         world.rest_on(host);
         [leader, other].into_iter().for_each(|server| world.sicken(server, Sickness::HungDisk, 2 * A_MOMENT));
+        let (link, done) = (world.clients[0].link, world.clients[0].writes_done);
         world.write_until_logged_by(leader);
         world.reset_uplink(host);
         world.wait(4 * A_MOMENT);
+        world.complete(Order::Create);
+        assert_eq!((world.clients[0].link, world.clients[0].writes_done), (link, done + 2));
     });
 }
 
-/// The member has applied a write that only it and the old leader have logged.
+/// The member has a write that only it and the old leader have logged.
 #[test]
-fn a_member_whose_log_is_truncated_shows_nothing_of_the_lost_write() {
+fn a_member_whose_log_is_truncated_sends_the_lost_write_again() {
     play(alone(5), |world| {
         let [leader, host, one, two, three] = world.cast();
         world.rest_on(host);
-        let link = world.clients[0].link;
+        let (link, done) = (world.clients[0].link, world.clients[0].writes_done);
         [leader, host].into_iter().for_each(|server| world.isolate(server, &[one, two, three]));
         world.write_until_logged_by(host);
         world.down(&[leader]);
@@ -198,6 +201,28 @@ fn a_member_whose_log_is_truncated_shows_nothing_of_the_lost_write() {
         world.must("the member truncates its log", |world| world.stats.truncations > 0);
         world.must_serve(&[host]);
         world.wait(A_MOMENT);
-        assert_ne!(world.clients[0].link, link, "the connection is kept");
+        assert_eq!((world.clients[0].link, world.clients[0].writes_done), (link, done + 1), "it is not answered");
     });
+}
+
+/// The leader has applied the write. The next one has its record, or lacks it.
+#[test]
+fn a_replaced_leader_answers_its_uncommitted_write_once() {
+    for (sickness, truncations) in [(Sickness::Deaf, 0), (Sickness::CutOff, 1)] {
+        play(alone(3), |world| {
+            let [old] = world.cast();
+            world.rest_on(old);
+            let (link, done) = (world.clients[0].link, world.clients[0].writes_done);
+            world.sicken(old, sickness, 10 * A_MOMENT);
+            world.write_until_logged_by(old);
+            // The client must not give up by itself.
+            world.clients[0].idle_until = u64::MAX;
+            world.must("another server leads", |world| world.leader().is_some_and(|new| new != old));
+            world.network.blocked.clear();
+            world.must("the write ends", |world| world.clients[0].is_quiet());
+            assert_eq!((world.clients[0].link, world.clients[0].writes_done), (link, done + 1), "it is not answered");
+            assert_eq!(world.stats.truncations, truncations);
+            world.clients[0].idle_until = 0;
+        });
+    }
 }

@@ -130,12 +130,12 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
         assert (output["voters"], output["reason"]) == (3, "3 of 3 voters are in the quorum"), output
 
     ensemble.pause(leader.identity)
-    expect(followers[0], "lease_expired", role="follower")
-    expect(ensemble[4], "lease_expired", role="observer")
+    expect(followers[0], "lease_overdue", role="follower")
+    expect(ensemble[4], "lease_overdue", role="observer")
     ensemble.resume(leader.identity)
     wait_status("healthy", *admin)
     ensemble.pause(*(member.identity for member in followers))
-    expect(leader, "lease_expired", role="leader")
+    expect(leader, "lease_overdue", role="leader")
     assert status(admin_address(leader))["verdict"] == "unavailable"
     ensemble.resume(*(member.identity for member in followers))
     wait_status("healthy", *admin)

@@ -10,7 +10,7 @@ from tests.system.lib.frames import CLOSED, Op, set_data_body
 from tests.system.lib.wait import holds_for
 
 EPHEMERAL = 1
-# syncLimit outlasts every wait, so only the quick rules can help. Two ticks must suffice for an election on a busy machine.
+# syncLimit outlasts every wait, so only the quick rules can help.
 PATIENT = {"tickTime": 4000, "syncLimit": 100}
 FOLLOWERS = (FOLLOWER, OTHER)
 
@@ -37,12 +37,11 @@ def is_closed(client):
 
 @pytest.mark.socket_kill
 def test_a_follower_with_reset_links_sends_its_clients_away(cleanup):
-    """No new leader is in sight, so it must not keep them for two ticks"""
-    tick_seconds = 10
-    ensemble = start(cleanup, config={"tickTime": tick_seconds * 1000})
+    """It can reach no quorum, so it must not keep them until its lease ends"""
+    ensemble = start(cleanup, config=PATIENT)
     holder, term = hold_lock(ensemble[FOLLOWER]), ensemble.term()
     ensemble.reset(FOLLOWER)
-    ensemble.wait("the connection is closed", lambda: is_closed(holder), tick_seconds)
+    ensemble.wait("the connection is closed", lambda: is_closed(holder))
     check_lock_is_kept(ensemble[OTHER], holder)
     assert ensemble.term() == term
 
@@ -113,16 +112,15 @@ def test_a_leader_whose_disk_hangs_passes_the_leadership_on(cleanup):
     with frozen_disk(ensemble[LEADER]):
         write_mebibytes(writer, SMALL_LOG_MIB)
         ensemble.wait_leader(but=[LEADER, None])
-        ensemble.wait("the old leader closes the connection", lambda: is_closed(holder))
-        check_lock_is_kept(ensemble[OTHER], holder)
-    assert writer.sync() == OK
+        assert holder.exists("/lock")["ephemeralOwner"] == holder.session
+    assert writer.sync() == OK and holder.sync() == OK
     ensemble.wait_settled()
     compare.same_everywhere(ensemble)
 
 
 @pytest.mark.ext4
-def test_a_follower_whose_disk_hangs_sends_its_clients_away(cleanup):
-    ensemble = start(cleanup, config=PATIENT, network="loopback", disks=[FOLLOWER])
+def test_a_follower_whose_disk_hangs_sends_its_clients_away_after_sync_limit(cleanup):
+    ensemble = start(cleanup, config={"syncLimit": 3, "zoo.failover": 0}, network="loopback", disks=[FOLLOWER])
     holder, writer, term = hold_lock(ensemble[FOLLOWER]), Client(ensemble[LEADER]), ensemble.term()
     with frozen_disk(ensemble[FOLLOWER]):
         assert writer.create("/during").err == OK

@@ -16,7 +16,7 @@ from tests.system.lib.frames import CLOSED
 from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 ALLOWED = {"4lw.commands.whitelist": "*,ydld,rqld"}
-# Connections are kept for two ticks, which must suffice on a busy machine. A stall must not move the leader either.
+# A transfer has two ticks, which must suffice on a busy machine. A stall must not move the leader either.
 PATIENT = ALLOWED | {"tickTime": 4000, "zoo.failover": "4s"}
 
 
@@ -205,11 +205,12 @@ def test_full_epochs_close_no_connection(new_ensemble):
 
 
 def stop_with_successor(ensemble):
-    """Needs five members, so that a quorum remains. The successor is the only follower without clients."""
+    """Needs five members, so that a quorum remains. The successor is the follower that asks for the leadership."""
     both = [leader := ensemble.leader(), max(others(ensemble, leader))]
 
     def stop_both():
         ensemble.may_end.update(both)
+        ensemble[both[1]].ask("rqld", WAIT_SECONDS_MAX)
         ensemble[both[0]].send_signal(signal.SIGTERM)
         time.sleep(random.uniform(0, 0.005))  # the second signal meets the transfer at some step
         ensemble[both[1]].send_signal(signal.SIGTERM)

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 ROOT = Path(__file__).resolve().parents[3]
 SEEDS = 2000
 
-FOLLOWING, LEADING = "replica/member/following/state.rs", "replica/member/leading/state.rs"
+LEADING = "replica/member/leading/state.rs"
 FORWARDING, KEPT = "replica/member/forwarding.rs", "replica/member/kept.rs"
 
 # The test that must fail, a part of its complaint, and the edits: a file in src/core, the right code, and the wrong code.
@@ -35,24 +35,20 @@ BUGS = {
         "client",
         [("shard/connection/output.rs", "if !self.tail.is_empty() {", "if false {")],
     ),
-    "a follower without a leader keeps its clients while their sessions expire": (
+    "a leader expires the sessions of a silent follower": (
         "seeds",
         "leaves its client connected",
-        [
-            ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
-            ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
-            ("replica/member/state.rs", "self.election.can_reach_quorum()", "true"),
-            ("replica/member/state.rs", "self.role.has_leader_in_sight()", "true"),
-            ("session/holds.rs", "(self.since + span).max(self.at_least_until)", "Instant(0)"),
-        ],
+        [("session/holds.rs", "now < self.until", "false")],
+    ),
+    "a new leader does not wait for the old leases": (
+        "seeds",
+        "leaves its client connected",
+        [("session/holds.rs", ".max(earliest)", "")],
     ),
     "a member without a lease keeps its clients": (
         "seeds",
         "leaves its client connected",
-        [
-            ("replica/member/state.rs", "self.lease.close_overdue(common, &self.options);", ""),
-            ("replica/member/state.rs", ".chain(self.lease.timer())", ""),
-        ],
+        [("replica/member/lease.rs", "owners.into_iter()", "owners.into_iter().take(0)")],
     ),
     "a leader whose disk hangs never leaves": (
         "seeds",
@@ -96,15 +92,15 @@ BUGS = {
         "is not answered",
         [(KEPT, "self.forwarded.into_writes()", "self.forwarded.into_writes().take(0)")],
     ),
-    "a member keeps its connections within an epoch": (
+    "a member sends its writes again within an epoch, without a sync": (
         "a_member_that_joins_the_same_leader",
         "the same request",
         [(KEPT, "epoch > self.epoch", "true")],
     ),
-    "a member keeps its connections after a truncation": (
-        "a_member_whose_log_is_truncated",
-        "kept",
-        [(FOLLOWING, '"the leader replaces the tree"', "return")],
+    "a replaced leader forgets its unanswered writes": (
+        "a_replaced_leader_answers",
+        "waits in vain until the write ends",
+        [("replica/member/leading/unanswered.rs", "forwarding.push_own(&bodies, write);", "")],
     ),
 }
 

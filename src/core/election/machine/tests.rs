@@ -300,7 +300,7 @@ fn a_lagging_peer_is_answered_again_after_a_new_round_or_reconnect() {
 #[test]
 fn abstaining_cancels_a_pending_decision() {
     let mut election = started(Options { decide_early: true, ..options(1, plain(1, 0)) });
-    election.abstain();
+    election.withdraw();
     assert!(!election.try_decide_early());
     assert_eq!((election.timer(), election.poll()), (None, None));
 }
@@ -1114,7 +1114,7 @@ fn empty_servers_start_no_new_ensemble_beside_a_diverged_one() {
 #[test]
 fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
     let mut election = Election::new(options(1, plain(3, 0)));
-    election.avoid(ServerId(3), at(150));
+    election.avoid(ServerId(3), Avoidance::Unfit, at(150));
     election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
     assert_eq!((candidate(&election).0, election.timer()), (1, Some(at(150))));
@@ -1126,7 +1126,7 @@ fn an_avoided_candidate_gets_no_vote_until_the_time_is_over() {
 #[test]
 fn a_server_that_has_joined_a_leader_avoids_nobody() {
     let mut election = Election::new(options(1, plain(3, 0)));
-    election.avoid(ServerId(3), at(20_000));
+    election.avoid(ServerId(3), Avoidance::Unfit, at(20_000));
     election.established(Epoch(1));
     election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
     election.handle(at(1), ServerId(3), &notification_of(Looking, 3, 9, 1));
@@ -1136,7 +1136,7 @@ fn a_server_that_has_joined_a_leader_avoids_nobody() {
 #[test]
 fn an_observer_avoids_no_candidate() {
     let mut election = Election::new(options(2, plain(1, 1)));
-    election.avoid(ServerId(1), at(1000));
+    election.avoid(ServerId(1), Avoidance::Unfit, at(1000));
     election.start(at(0), Zxid::new(Epoch(1), 1), Epoch(1));
     election.handle(at(1), ServerId(1), &notification_of(Looking, 1, 9, 1));
     election.tick(at(300));
@@ -1147,7 +1147,7 @@ fn an_observer_avoids_no_candidate() {
 fn a_recovering_server_outvotes_an_avoided_candidate_only_with_a_better_history() {
     for (own, votes) in [(10, true), (8, false)] {
         let mut election = Election::new(options(2, plain(3, 0)));
-        election.avoid(ServerId(1), at(1000));
+        election.avoid(ServerId(1), Avoidance::Unfit, at(1000));
         election.listen(at(0), Zxid::new(Epoch(1), own), [Epoch(1); 2], Trust::Recovering);
         for from in [1, 3] {
             election.handle(at(1), ServerId(from), &notification_of(Looking, 1, 9, 1));
@@ -1159,8 +1159,8 @@ fn a_recovering_server_outvotes_an_avoided_candidate_only_with_a_better_history(
 #[test]
 fn a_failure_with_one_candidate_extends_the_time_for_the_others() {
     let mut election = Election::new(options(1, plain(3, 0)));
-    election.avoid(ServerId(3), at(100));
-    election.avoid(ServerId(2), at(300));
+    election.avoid(ServerId(3), Avoidance::Unfit, at(100));
+    election.avoid(ServerId(2), Avoidance::Unfit, at(300));
     election.start(at(150), Zxid::new(Epoch(1), 1), Epoch(1));
     election.handle(at(151), ServerId(3), &notification_of(Looking, 3, 9, 1));
     assert_eq!((candidate(&election).0, election.timer()), (1, Some(at(300))));

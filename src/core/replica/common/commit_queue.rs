@@ -2,6 +2,7 @@
 //! A batch enters the queue when it is submitted to the log.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::meter::Meter;
 use super::open_batch::SealedBatch;
@@ -50,11 +51,13 @@ pub(crate) struct CommitQueue {
     batches: VecDeque<InFlight>,
     /// The newest version of the tree that clients are allowed to see.
     published: Version,
+    /// The number of batches that have entered the queue.
+    submitted: u64,
 }
 
 impl CommitQueue {
     pub(super) const fn new(published: Version) -> Self {
-        Self { batches: VecDeque::new(), published }
+        Self { batches: VecDeque::new(), published, submitted: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -63,6 +66,15 @@ impl CommitQueue {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
+    }
+
+    /// The numbers of the queued batches. The open batch gets the number at the end of this range.
+    pub(crate) fn numbers(&self) -> Range<u64> {
+        self.submitted - self.batches.len() as u64..self.submitted
+    }
+
+    pub(super) fn sub_batches(&self) -> impl Iterator<Item = &SubBatch> {
+        self.batches.iter().flat_map(|batch| &batch.sub_batches)
     }
 
     pub(super) const fn published(&self) -> &Version {
@@ -96,6 +108,7 @@ impl CommitQueue {
     ) {
         let (uncommitted, unconfirmed_syncs) = (batch.last(), batch.unconfirmed_syncs());
         let (sub_batches, created_at) = batch.into_parts();
+        self.submitted += 1;
         self.batches.push_back(InFlight {
             uncommitted,
             sub_batches,

@@ -1,14 +1,19 @@
 //! Decides when sessions may expire, and when container znodes are checked for removal. These timers keep running when
-//! the server changes its role.
+//! the server changes its role. A late tick also shows that this process was paused.
 
 use std::time::Duration;
 
 use crate::replica::event::Options;
 use crate::time::Instant;
 
+/// A running member ticks far more often than this.
+const PAUSE: Duration = Duration::from_millis(200);
+
 /// The timers of periodic maintenance.
 pub(crate) struct Schedule {
     ticked: Instant,
+    /// The end of this process's last pause, as of the last tick.
+    running_since: Instant,
     /// No session expires before this time.
     expires_from: Instant,
     containers_checked: Instant,
@@ -20,6 +25,7 @@ impl Schedule {
     pub(super) const fn new(options: &Options, now: Instant) -> Self {
         Self {
             ticked: now,
+            running_since: now,
             expires_from: now,
             containers_checked: now,
             container_interval_ms: options.container_check_interval_ms,
@@ -29,6 +35,7 @@ impl Schedule {
 
     /// Records a timer event. `tick` is `tickTime`.
     pub(crate) fn note_tick(&mut self, now: Instant, tick: Duration) {
+        self.running_since = self.running_since(now);
         if now.since(std::mem::replace(&mut self.ticked, now)) > tick {
             // The process was paused, so delay session expiry by a tick. This gives the leader time to ping its
             // learners, whose responses report which clients are still active.
@@ -36,8 +43,9 @@ impl Schedule {
         }
     }
 
-    pub(crate) fn forbid_expiry_at(&mut self, now: Instant) {
-        self.expires_from = self.expires_from.max(now + Duration::from_millis(1));
+    /// On a member: the end of this process's last pause. The silence of others before that time proves nothing.
+    pub(super) fn running_since(&self, now: Instant) -> Instant {
+        if now.since(self.ticked) > PAUSE { now } else { self.running_since }
     }
 
     pub(crate) fn allows_expiry(&self, now: Instant) -> bool {

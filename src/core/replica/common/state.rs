@@ -15,7 +15,7 @@ use super::timestamps::Timestamps;
 use crate::ids::Zxid;
 use crate::metrics::Counter;
 use crate::pipeline::{Pipeline, Sink};
-use crate::replica::batch::{Published, ReplyKind, SubBatch};
+use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::event::{Action, Now, Options};
 use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::storage::core::Command;
@@ -140,6 +140,11 @@ impl Common {
 
     pub(crate) const fn schedule_mut(&mut self) -> &mut Schedule {
         &mut self.schedule
+    }
+
+    /// See [`Schedule::running_since`].
+    pub(crate) fn running_since(&self) -> Instant {
+        self.schedule.running_since(self.now.instant)
     }
 
     pub(crate) const fn meter(&self) -> &Meter {
@@ -290,17 +295,6 @@ impl Common {
         self.queue.push(self.now.instant, batch, submit_batch.awaits_configuration, sessions);
     }
 
-    /// If the open batch has records, hands them to the log, and drops the batch's responses.
-    pub(crate) fn append_unanswered(&mut self) {
-        if self.open.last().is_none() {
-            return;
-        }
-        let version = self.freeze_sub_batch_version();
-        if let (batch, Some(log)) = self.open.seal(version) {
-            self.append(log, batch.records());
-        }
-    }
-
     /// Hands records to the log. The caller must first check that the log has space for them.
     pub(crate) fn append(&mut self, batch: Batch, records: u64) {
         self.snapshots.count_logged(records, batch.cost());
@@ -430,6 +424,16 @@ impl Common {
     pub(crate) fn drop_batches(&mut self) {
         self.open.clear();
         self.queue.clear();
+    }
+
+    /// Takes the tree and the sessions of a leader back to the published version, and returns the responses that are now
+    /// void. The open batch must have been submitted. The log keeps its records.
+    pub(crate) fn roll_back(&mut self) -> Vec<Reply> {
+        let void = self.queue.sub_batches().flat_map(|sub_batch| &sub_batch.replies).flatten().cloned().collect();
+        self.snapshots.abandon_unstarted(self.queue.has_snapshot());
+        self.drop_batches();
+        self.pipeline.rewind(self.queue.published());
+        void
     }
 
     /// Ends this server's role as a leader or learner. Prepares the pipeline for the next role.

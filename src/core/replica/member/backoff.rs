@@ -1,9 +1,8 @@
-//! Backoff after failed attempts to lead or to follow, and after false alarms.
+//! Backoff after failed attempts to lead or to follow.
 
 use std::time::Duration;
 
 use super::options::MemberOptions;
-use crate::time::Instant;
 
 /// How many ticks an elected leader initially waits for a quorum to connect. The wait doubles after each failure, up to
 /// `initLimit`.
@@ -68,31 +67,5 @@ impl Backoff {
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
         let doublings = self.failed_joins.checked_sub(IMMEDIATE_RETRIES)?.min(DIAL_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.zab().init_timeout() / 8))
-    }
-}
-
-/// False alarms are forgotten after this time without another.
-const CAUTION: Duration = Duration::from_mins(10);
-const CAUTION_DOUBLINGS_MAX: u32 = 5;
-
-/// Doubles a limit for each recent false alarm. Every change of leader restarts the timeouts of all sessions. So if short
-/// stalls kept causing one, the sessions of dead clients would never expire.
-#[derive(Default)]
-pub(super) struct Caution {
-    doublings: u32,
-    until: Instant,
-}
-
-impl Caution {
-    pub(super) fn note_false_alarm(&mut self, now: Instant) {
-        (self.doublings, self.until) = ((self.doublings_at(now) + 1).min(CAUTION_DOUBLINGS_MAX), now + CAUTION);
-    }
-
-    pub(super) fn apply(&self, now: Instant, limit: Duration) -> Duration {
-        limit * (1 << self.doublings_at(now))
-    }
-
-    fn doublings_at(&self, now: Instant) -> u32 {
-        if now < self.until { self.doublings } else { 0 }
     }
 }

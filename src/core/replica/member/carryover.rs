@@ -1,10 +1,7 @@
 //! The state that a member carries over from one role to the next.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use super::backoff::Caution;
-use super::options::MemberOptions;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 use crate::time::Instant;
@@ -25,9 +22,6 @@ pub(crate) struct Carryover {
     declined: Option<(ServerId, Option<Epoch>)>,
     /// Whether the tree's digest has differed from a leader's. A snapshot ends this, and so does leading.
     has_wrong_tree: bool,
-    /// The last silent leader that this member has left early, and the time at which `syncLimit` would have ended.
-    deposed: Option<(ServerId, Instant)>,
-    caution: Caution,
     /// If this member leads next, the timeouts of the sessions count from this time at the earliest.
     grace_until: Instant,
     /// See `zab::Options::unfinished_diffs`. The set is emptied when this member serves again.
@@ -102,42 +96,12 @@ impl Carryover {
         (self.declined, self.has_wrong_tree) = (None, false);
     }
 
-    /// Notes that this member leaves a silent leader early. That leader's clients notice late, so they get the time that
-    /// they would have had with `syncLimit`.
-    pub(super) const fn note_deposed(&mut self, leader: ServerId, sync_limit_ends: Instant) {
-        (self.deposed, self.grace_until) = (Some((leader, sync_limit_ends)), sync_limit_ends);
-    }
-
-    /// Notes that a leader has been silent for `syncLimit`. All clients now reconnect, and some first wait a whole timeout
-    /// for that leader. Apache's slower election leaves them a moment after that, and so does this.
-    pub(super) fn note_timed_out(&mut self, now: Instant, options: &MemberOptions) {
-        self.grace_until = now + options.ticks(1);
+    pub(super) const fn give_grace(&mut self, until: Instant) {
+        self.grace_until = until;
     }
 
     pub(super) const fn grace_until(&self) -> Instant {
         self.grace_until
-    }
-
-    /// Notes that the election connection to `server` has ended. If that server returns, it may be a new process.
-    pub(super) fn note_lost(&mut self, server: ServerId) {
-        self.deposed.take_if(|(leader, _)| *leader == server);
-    }
-
-    /// Notes a vote of `server`. If it is the deposed leader and is back within `syncLimit`, it was only slow.
-    pub(super) fn note_vote(&mut self, now: Instant, server: ServerId) {
-        if self.deposed.take_if(|(leader, until)| *leader == server && now < *until).is_some() {
-            self.caution.note_false_alarm(now);
-            tracing::warn!(
-                target: "ensemble",
-                server = server.0,
-                "the replaced leader is back, so zoo.failover is doubled for ten minutes; raise it if this recurs"
-            );
-        }
-    }
-
-    /// How long the leader's host may be silent before this member suspects it.
-    pub(super) fn failover_limit(&self, now: Instant, options: &MemberOptions) -> Duration {
-        self.caution.apply(now, options.zab().failover().unwrap_or_default())
     }
 
     /// Allocates the id of the next connection to a leader.

@@ -1,5 +1,6 @@
 //! The state that a role borrows from the member, and the error that a role returns in order to step down.
 
+use super::abstention::{Abstention, Reason};
 use super::backoff::Backoff;
 use super::carryover::Carryover;
 use super::configurations::ConfigurationStore;
@@ -11,7 +12,7 @@ use super::lease::Lease;
 use super::options::MemberOptions;
 use super::stats::Stats;
 use crate::election::Election;
-use crate::ids::Epoch;
+use crate::ids::{Epoch, Zxid};
 use crate::replica::common::{Common, SavedWrite};
 use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::time::Instant;
@@ -58,6 +59,7 @@ pub(crate) struct Context<'a> {
     pub(super) configurations: &'a mut ConfigurationStore,
     pub(super) carryover: &'a mut Carryover,
     pub(super) backoff: &'a mut Backoff,
+    pub(super) abstention: &'a mut Abstention,
     pub(super) full_disk: &'a mut FullDisk,
     pub(super) hanging_disk: &'a HangingDisk,
     pub(super) lease: &'a mut Lease,
@@ -89,13 +91,13 @@ impl Context<'_> {
         self.stats.begin_epoch(epoch);
         *self.backoff = Backoff::default();
         self.carryover.note_serving();
-        self.full_disk.note_serving();
+        *self.abstention = Abstention::default();
         let Some(kept) = self.kept.take() else {
             self.common.publish_head();
             self.common.announce(serving_state);
             return Vec::new();
         };
-        let writes = kept.end(self.common);
+        let writes = kept.end(self.common, self.options);
         self.common.send_to_shards(&ToShard::RoleChanged(serving_state));
         self.publish_ready();
         writes
@@ -109,8 +111,17 @@ impl Context<'_> {
         self.common.announce(ServingState::Looking);
     }
 
+    /// Brings the tree of a member with kept connections to the end of its log. That of any other member without a role
+    /// is there already.
+    pub(super) fn apply_log(&mut self) {
+        if let Some(kept) = self.kept {
+            kept.decide(self.common, Zxid::MAX);
+        }
+    }
+
     /// Closes the connections that the member has kept since it last served, if any.
     pub(super) fn close_kept(&mut self, why: &str) {
+        self.apply_log();
         if self.kept.take().is_some() {
             tracing::info!(target: "ensemble", why, "cannot keep the client connections, closing them");
             self.close_connections();
@@ -120,7 +131,6 @@ impl Context<'_> {
     /// Makes this server sit out the next election. Call it before stepping down if an immediate retry would fail in the
     /// same way, for example after a failure to save an epoch or a configuration.
     pub(super) fn abstain(&mut self) {
-        self.full_disk.abstain(self.now(), self.options);
-        self.election.abstain();
+        self.abstention.begin(Reason::Unfit, self.now(), self.options);
     }
 }

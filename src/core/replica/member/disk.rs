@@ -159,9 +159,8 @@ impl Disk {
         common.emit(Action::Log(Command::SaveEpochs(change)));
     }
 
-    /// Cuts the log after `to`, and reloads the tree. With `Zxid::MAX`, it only reloads.
+    /// Cuts the log after `to`, and reloads the tree if that was dropped. With `Zxid::MAX`, it only reloads.
     pub(super) fn truncate(&mut self, common: &mut Common, to: Zxid) {
-        assert!(self.tree != TreeState::Loaded, "a tree is reloaded beside the old one");
         if to < common.log_end() {
             tracing::warn!(
                 target: "ensemble",

@@ -8,12 +8,12 @@ use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::event::{Action, Event, Reloaded};
 use crate::storage::core::Report;
-use crate::wire::election::{Notification, ServerState, Suspicion};
+use crate::wire::election::{Notification, Suspicion};
 
 pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
     match event {
         Event::Log(report) => return handle_report(role, cx, &report),
-        Event::Reloaded(state) => handle_truncated(role, cx, *state),
+        Event::Reloaded(state) => handle_truncated(role, cx, state.tree.view().zxid(), Some(*state)),
         Event::Freed => cx.disk.note_freed(),
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
@@ -24,7 +24,6 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
             // One loss proves nothing: a peer closes its connection to replace it, most often when a partition heals.
             let has_redial_failed = cx.election.is_unreachable(peer);
             cx.election.disconnected(cx.now(), peer);
-            cx.carryover.note_lost(peer);
             if has_redial_failed && let Role::Following(following) = role {
                 return following.handle_peer_gone(peer);
             }
@@ -43,9 +42,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 
 /// Handles a report from the log core.
 ///
-/// Five reports need no action from a member. After `Truncated`, the caller reloads the state and sends
-/// `Event::Reloaded`, and the member acts on that event instead. `Purged` and `Scrub` are only for the log.
-/// After `Failed` or `Closed`, the caller stops the replica.
+/// `Purged` and `Scrub` are only for the log. After `Failed` or `Closed`, the caller stops the replica.
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
@@ -57,6 +54,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         }
         Report::EpochsSaved => handle_epochs_saved(role, cx),
         Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
+        Report::Truncated { through } => handle_truncated(role, cx, through, None),
         Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
         Report::Files(ref event) => cx.disk.handle_file_event(event),
         Report::Kept { .. } => advice::log_kept_files(cx.options.data_folders()),
@@ -65,7 +63,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded => {}
         // These reports need no action from a member (see this function's doc comment).
-        Report::Truncated { .. } | Report::Purged { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
+        Report::Purged { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
 }
@@ -117,6 +115,7 @@ fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
         Role::Settling => Ok(()),
         Role::Looking(looking) => {
             looking.end_read_only(cx.common);
+            cx.election.withdraw();
             role.enter(Role::Settling);
             Ok(())
         }
@@ -140,8 +139,8 @@ fn handle_epochs_failed(role: &Role, cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, state: Reloaded) {
-    let zxid = state.tree.view().zxid();
+/// The storage has reloaded the `state` only if this member has dropped its tree.
+fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid, state: Option<Reloaded>) {
     let requested_by = cx.disk.complete_truncation(Some(zxid));
     rebuild::apply_truncated(cx, zxid, state);
     if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
@@ -152,6 +151,10 @@ fn handle_truncated(role: &mut Role, cx: &mut Context<'_>, state: Reloaded) {
 fn handle_truncate_impossible(role: &Role, cx: &mut Context<'_>) -> Step {
     let requested_by = cx.disk.complete_truncation(None);
     cx.common.snapshots_mut().cancel();
+    if !cx.disk.is_unloaded() {
+        // The tree lacks the records that the log still has.
+        rebuild::drop_tree(cx);
+    }
     if let (RequestedBy::LatestRole, Role::Following(following)) = (requested_by, role) {
         return Err(following.request_snapshot(cx, "the log cannot be truncated as the leader requires"));
     }
@@ -191,9 +194,6 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
                 leading.fill_wildcards(cx.configurations.newest());
             }
             cx.election.handle(cx.now(), from, &notification);
-            if notification.state == ServerState::Looking {
-                cx.carryover.note_vote(cx.now(), from);
-            }
             let suspicion = Suspicion::decode(bytes);
             if suspicion == Suspicion::Firm {
                 cx.election.answer_observer(from);

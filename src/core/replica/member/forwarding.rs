@@ -320,6 +320,12 @@ impl Forwarding {
 
 /// The methods for the time between two leaders. See [`super::kept`].
 impl Forwarding {
+    /// Adds a request that this member has handled itself, as the old leader.
+    pub(super) fn push_own(&mut self, bodies: &Arc<Vec<u8>>, write: Write) {
+        let shape = Shape::of(write.op, &bodies[write.body.clone()]);
+        self.waiting.push(write.session, PendingRequest::of_write(bodies, write).forwarded(None, shape));
+    }
+
     /// Closes the connections whose session the old leader has yet to create, or to give to this server.
     pub(super) fn abort_handshakes(&mut self, common: &mut Common) {
         for owner in common.pipeline().awaiting_owners() {

@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use super::backoff::Caution;
 use super::options::MemberOptions;
 use crate::ids::Zxid;
 use crate::time::Instant;
 
-/// The shortest wait after which a disk counts as hanging. Healthy disks often need a few hundred milliseconds.
+/// The shortest wait after which a disk that blocks writes counts as hanging. Healthy disks often need a few hundred milliseconds.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
 
 /// How far the log has come: its durable end, and the number of other operations that it has completed.
@@ -31,7 +30,6 @@ pub(crate) struct HangingDisk {
     /// While the log has work: how far it has come, and since when it has been there.
     stuck: Option<(Progress, Instant)>,
     verdict: Verdict,
-    caution: Caution,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,20 +48,14 @@ impl HangingDisk {
             Work::None => None,
             Work::Pending(progress) | Work::Blocking(progress) => Some(progress),
         };
-        if let Some((_, since)) = self.stuck.take_if(|(before, _)| Some(*before) != progress)
-            && self.is_hanging()
-            && now.since(since) < options.zab().init_timeout()
-        {
-            self.caution.note_false_alarm(now);
-        }
+        self.stuck.take_if(|(before, _)| Some(*before) != progress);
         self.stuck = self.stuck.or_else(|| Some((progress?, now)));
         let waited = self.stuck.map_or(Duration::ZERO, |(_, since)| now.since(since.max(running_since)));
-        let base = LIMIT_MIN.max(options.zab().failover().unwrap_or_default() * 5 / 2);
-        let limit = if matches!(work, Work::Blocking(_)) { base } else { self.caution.apply(now, base) };
+        let limit = LIMIT_MIN.max(options.zab().failover().unwrap_or_default());
         self.verdict = match waited {
-            _ if waited >= limit * 2 => Verdict::Lost,
-            _ if waited >= limit => Verdict::Hanging,
-            _ if waited >= base / 2 => Verdict::Slow,
+            _ if waited >= LIMIT_MIN.max(options.zab().sync_timeout()) => Verdict::Lost,
+            _ if waited >= limit && (self.is_hanging() || matches!(work, Work::Blocking(_))) => Verdict::Hanging,
+            _ if waited >= LIMIT_MIN / 2 => Verdict::Slow,
             _ => Verdict::Working,
         };
     }
@@ -73,7 +65,7 @@ impl HangingDisk {
         self.verdict >= Verdict::Hanging
     }
 
-    /// Whether a learner should send its clients to the others, and a candidate should give up.
+    /// Whether the member should leave its role, and send its clients to the others.
     pub(super) fn is_lost(&self) -> bool {
         self.verdict == Verdict::Lost
     }

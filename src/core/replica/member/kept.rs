@@ -1,30 +1,26 @@
 //! The client connections that a member keeps between two leaders. See "Kept connections" in the protocol guide.
 //!
-//! Meanwhile, the member applies records as if it served, but leaves their responses and watch events in the open
-//! batch. Some of these records are uncommitted. The batch is published once a new leader has committed them all, and
-//! dropped with the connections otherwise.
+//! The tree stays at the version that the clients see, until the next leader decides about the rest of the log. The member
+//! then applies records as if it served, but leaves their responses and watch events in the open batch. The batch is
+//! published once that leader has committed them all, and dropped with the connections otherwise.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::forwarding::Forwarding;
 use super::options::MemberOptions;
-use crate::ids::{Epoch, SessionId};
+use crate::ids::{Epoch, SessionId, Zxid};
 use crate::pipeline::{DigestMismatch, FollowError};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SavedWrite, SubmitOptions, clients};
-use crate::time::Instant;
-
-/// How long the clients wait for a new leader that is in sight. After that, another member is more likely to help them.
-const KEEP_TICKS: u32 = 2;
-
-/// How long they wait until one is in sight, as a multiple of `finalizeWait`.
-const SEARCH_ELECTIONS: u32 = 5;
 
 /// The unanswered requests of the kept connections. The shards limit their number and size.
 pub(crate) struct Kept {
     /// The epoch in which the member last served.
     epoch: Epoch,
-    since: Instant,
+    /// The records that the log and the history have, but not the tree.
+    undecided: Vec<(Zxid, Bytes)>,
     /// The requests that the old leader may have received.
     forwarded: Forwarding,
     /// The writes that have arrived since.
@@ -33,18 +29,27 @@ pub(crate) struct Kept {
 
 impl Kept {
     /// Keeps all connections but those whose handshake or upgrade waits for the old leader.
-    pub(super) fn begin(common: &mut Common, epoch: Epoch, mut forwarded: Forwarding) -> Self {
+    pub(super) fn begin(
+        common: &mut Common,
+        epoch: Epoch,
+        undecided: Vec<(Zxid, Bytes)>,
+        mut forwarded: Forwarding,
+    ) -> Self {
         forwarded.abort_handshakes(common);
-        Self { epoch, since: common.now().instant, forwarded, unsent: Vec::new() }
+        Self { epoch, undecided, forwarded, unsent: Vec::new() }
     }
 
-    /// When the connections close. A new leader `is_in_sight` if this member leads, or is connected to a candidate.
-    pub(super) fn until(&self, is_in_sight: bool, options: &MemberOptions) -> Instant {
-        let longest = options.ticks(KEEP_TICKS);
-        self.since + if is_in_sight { longest } else { longest.min(options.finalize_wait() * SEARCH_ELECTIONS) }
+    /// Applies the undecided records up to `through`, and forgets the others.
+    pub(super) fn decide(&mut self, common: &mut Common, through: Zxid) {
+        for (zxid, record) in std::mem::take(&mut self.undecided).into_iter().take_while(|(zxid, _)| *zxid <= through) {
+            // A digest that differs here also differs after the next leader's first record, which handles it.
+            if let Err(error) = self.apply(common, &record) {
+                panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
+            }
+        }
     }
 
-    /// Whether the initial history of `epoch` decides every forwarded write. The old leader may yet commit some.
+    /// Whether the initial history of `epoch` decides every forwarded write. Otherwise a `sync` must do so.
     pub(super) fn is_decided_by(&self, epoch: Epoch) -> bool {
         epoch > self.epoch
     }
@@ -69,10 +74,11 @@ impl Kept {
 
     /// Submits the open batch, once the member has the new leader's history. Returns the writes that this history
     /// lacks, each connection's in order. No leader can commit them any more, so the new role must handle them again.
-    pub(super) fn end(self, common: &mut Common) -> Vec<SavedWrite> {
+    pub(super) fn end(self, common: &mut Common, options: &MemberOptions) -> Vec<SavedWrite> {
+        assert!(self.undecided.is_empty(), "a member serves without the end of its log");
         self.forwarded.moved().for_each(|session| clients::release(common, session));
         let now = common.now().instant;
-        common.pipeline_mut().sessions_mut().touch_prolonged(now);
+        common.pipeline_mut().sessions_mut().report_abandoned(now, options.zab().hold());
         let mut writes: Vec<_> = self.forwarded.into_writes().chain(self.unsent).collect();
         writes.retain(|(_, write)| {
             let pipeline = common.pipeline();

@@ -43,7 +43,7 @@ impl Looking {
         assert_eq!(
             log_end,
             cx.history.last_record(),
-            "a voting member must have applied its whole log and logged every applied record"
+            "a voting member must have its whole log in its history, and no more"
         );
         // The vote's epoch must be at least the epoch of the last record in the log. With a lower epoch, a server with
         // an older history could win the election. That winner would learn only later, from ACKEPOCH, that this server
@@ -78,6 +78,10 @@ impl Looking {
 
     pub(super) fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let waited = cx.now().since(self.since);
+        // A connection that has timed out during a short cut is back within this time.
+        if waited >= cx.options.zab().half_tick() && !cx.election.can_reach_quorum() {
+            cx.close_kept("no quorum can be reached");
+        }
         let delay = cx.options.ticks(1).max(READ_ONLY_DELAY_MIN);
         let trust = trust::current(cx);
         if cx.disk.epochs().has_damaged_files() {

@@ -14,6 +14,7 @@
 //!
 //! Start reading at the modules `state` and `events`.
 
+mod abstention;
 mod advice;
 mod backoff;
 mod buffers;

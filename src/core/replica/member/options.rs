@@ -104,11 +104,6 @@ impl MemberOptions {
         self.options.zab.ticks(count)
     }
 
-    /// The longest span of a session (S12). Three quarters of it outlast `syncLimit` and an election.
-    pub(super) fn span_max(&self) -> Duration {
-        (self.zab().sync_timeout() + self.ticks(1)) * 4 / 3
-    }
-
     pub(super) const fn finalize_wait(&self) -> Duration {
         Duration::from_millis(self.options.finalize_wait_ms)
     }

@@ -10,8 +10,9 @@ use crate::replica::event::Reloaded;
 use crate::storage::image::ImageSource;
 use crate::tree::{Tree, Version};
 
-/// Replaces the tree with an empty one, and has the old one freed. The member must have no clients.
+/// Replaces the tree with an empty one, and has the old one freed.
 pub(super) fn drop_tree(cx: &mut Context<'_>) {
+    cx.close_kept("the tree is replaced");
     let (now, empty) = (cx.now(), Tree::new(*cx.common.pipeline().tree().options()));
     let old = cx.common.pipeline_mut().install(empty, [], Zxid::ZERO, now);
     release_old_versions(cx);
@@ -39,9 +40,21 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     cx.disk.install(cx.common, zxid, source, log_id);
 }
 
-/// Replaces the in-memory state with `state`, which the storage reloaded after truncating the log to `zxid`.
-pub(super) fn apply_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) {
-    replace_state(cx, zxid, state, DataSource::Disk);
+/// Cuts the log after `to`. Kept connections stay, and so does their tree, if it has none of the records that go.
+pub(super) fn truncate(cx: &mut Context<'_>, to: Zxid) {
+    match cx.kept {
+        Some(kept) if cx.common.pipeline().zxid() <= to => kept.decide(cx.common, to),
+        _ => drop_tree(cx),
+    }
+    cx.disk.truncate(cx.common, to);
+}
+
+/// Continues after the log was truncated to `zxid`. A `state` that the storage has reloaded replaces the dropped one.
+pub(super) fn apply_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Option<Reloaded>) {
+    match state {
+        Some(state) => _ = replace_state(cx, zxid, state, DataSource::Disk),
+        None => cx.common.restart_log_at(zxid),
+    }
     cx.common.space_mut().restart();
     cx.history.truncate(zxid);
     if cx.history.last_record() != zxid {

@@ -1,13 +1,9 @@
 //! A member's roles, and the allowed transitions between them.
 
-use std::time::Duration;
-
 use super::following::Following;
 use super::leading::Leading;
 use super::looking::Looking;
 use crate::replica::message::ServingState;
-use crate::time::Instant;
-use crate::zab::{LearnerPhase, Settings};
 
 /// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
@@ -51,34 +47,6 @@ impl Role {
     /// Whether the member leads or follows, even if it serves no clients yet.
     pub(super) const fn has_leader(&self) -> bool {
         matches!(self, Self::Leading(_) | Self::Following(_))
-    }
-
-    /// Whether the member leads, or has reached the server that it is to follow.
-    pub(super) fn has_leader_in_sight(&self) -> bool {
-        match self {
-            Self::Settling | Self::Looking(_) => false,
-            Self::Leading(_) => true,
-            Self::Following(following) => following.zab().phase() != LearnerPhase::Dialling,
-        }
-    }
-
-    /// How long this member serves without a confirmation, if its ensemble would replace a silent leader only after
-    /// `syncLimit`.
-    pub(super) fn longest_silence(&self, settings: &Settings) -> Option<Duration> {
-        let sync_timeout = settings.sync_timeout();
-        match self {
-            Self::Settling | Self::Looking(_) => None,
-            Self::Leading(leading) => {
-                (leading.lease().is_some() && !leading.zab().can_fail_over()).then_some(sync_timeout)
-            }
-            Self::Following(following) => {
-                // An Apache leader that hears nothing expires all sessions, and says so to each client that tries it. It
-                // steps down up to a tick after `syncLimit`, so the clients must not leave sooner.
-                let notice = settings.ticks(following.zab().has_apache_leader().into());
-                (following.lease() > Some(Instant(0)) && !following.zab().can_fail_over())
-                    .then(|| sync_timeout + notice)
-            }
-        }
     }
 
     pub(super) fn waits_for_log_space(&self) -> bool {

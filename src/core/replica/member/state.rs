@@ -6,6 +6,7 @@ mod invariants;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::abstention::Abstention;
 use super::backoff::Backoff;
 use super::carryover::Carryover;
 use super::configurations::ConfigurationStore;
@@ -31,7 +32,6 @@ use crate::replica::message::{ConnectionId, EnsembleReport, HistoryReport, Servi
 use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
-use crate::wire::election::Suspicion;
 use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
@@ -50,6 +50,7 @@ pub(crate) struct Member {
     configurations: ConfigurationStore,
     carryover: Carryover,
     backoff: Backoff,
+    abstention: Abstention,
     full_disk: FullDisk,
     hanging_disk: HangingDisk,
     outbox: Outbox,
@@ -92,10 +93,11 @@ impl Member {
             options: MemberOptions::new(options, seed),
             carryover: Carryover::default(),
             backoff: Backoff::default(),
+            abstention: Abstention::default(),
             full_disk: FullDisk::default(),
             hanging_disk: HangingDisk::default(),
             outbox: Outbox::default(),
-            lease: Lease::new(now),
+            lease: Lease::default(),
             stats: Stats::default(),
             kept: None,
         };
@@ -116,6 +118,7 @@ impl Member {
             configurations: &mut self.configurations,
             carryover: &mut self.carryover,
             backoff: &mut self.backoff,
+            abstention: &mut self.abstention,
             full_disk: &mut self.full_disk,
             hanging_disk: &self.hanging_disk,
             lease: &mut self.lease,
@@ -130,19 +133,6 @@ impl Member {
         let (role, mut cx) = self.split(common);
         if let Err(step_down) = work(role, &mut cx) {
             transitions::step_down(role, &mut cx, step_down);
-        }
-    }
-
-    /// Stores the time of an event, and uses it to detect that the process was suspended. A long gap since the previous
-    /// event indicates a suspension. The current role is then notified, because the messages that arrive next may be
-    /// old.
-    pub(crate) fn note_time(&mut self, now: Instant) {
-        if self.lease.note_event(now, &self.options) {
-            match &mut self.role {
-                Role::Settling | Role::Looking(_) => {}
-                Role::Leading(leading) => leading.handle_wake_up(now),
-                Role::Following(following) => following.handle_wake_up(now),
-            }
         }
     }
 
@@ -198,7 +188,6 @@ impl Member {
 
     pub(crate) fn tick(&mut self, common: &mut Common) {
         let now = common.now().instant;
-        self.watch_lease(common);
         self.watch_disk(common);
         self.run(common, |role, cx| match role {
             Role::Settling => Ok(()),
@@ -211,25 +200,14 @@ impl Member {
         });
         self.election.tick(now);
         match &mut self.role {
-            Role::Settling => self.full_disk.tick(now),
-            Role::Looking(_) => {}
+            Role::Settling | Role::Looking(_) => {}
             Role::Leading(leading) => leading.tick(now, self.options.ticks(1), &self.history),
             Role::Following(following) => following.tick(common),
         }
         self.drive(common);
-        self.watch_kept(common);
+        self.watch_connections(common);
         clients::expire_local_sessions(common);
         self.run_leader(common, Leading::maintain);
-    }
-
-    fn watch_lease(&mut self, common: &mut Common) {
-        let now = common.now().instant;
-        self.lease.note_tick(now);
-        if let Some(longest_silence) = self.role.longest_silence(self.options.zab()) {
-            self.lease.extend(now, longest_silence, &self.options);
-        }
-        self.lease.log_if_expired(now);
-        self.lease.close_overdue(common, &self.options);
     }
 
     fn watch_disk(&mut self, common: &Common) {
@@ -240,42 +218,22 @@ impl Member {
         let progress = (durable, self.disk.completed());
         let work = if !has_work || has_excuse {
             Work::None
-        } else if self.leading().is_some_and(Leading::has_stalled) {
+        } else if self.leading().is_some_and(Leading::waits_for_log_space) {
             Work::Blocking(progress)
         } else {
             Work::Pending(progress)
         };
-        self.hanging_disk.tick(now, self.lease.running_since(now), work, &self.options);
-        if matches!(self.role, Role::Settling) && self.hanging_disk.is_hanging() {
-            // The election would go on telling the others of this member's last role.
-            self.election.abstain();
+        self.hanging_disk.tick(now, common.running_since(), work, &self.options);
+    }
+
+    /// Closes the connections once another member is more likely to help their clients.
+    fn watch_connections(&mut self, common: &mut Common) {
+        self.lease.close_overdue(common);
+        if common.now().instant >= self.lease.until() {
+            self.split(common).1.close_kept("no new leader within syncLimit");
+        } else if self.hanging_disk.is_lost() {
+            self.split(common).1.close_kept("the log makes no progress");
         }
-    }
-
-    /// Closes the kept connections unless a new leader is in sight, or may be in a moment.
-    fn watch_kept(&mut self, common: &mut Common) {
-        let Some(until) = self.kept_until() else { return };
-        let why = match self.role {
-            _ if common.now().instant >= until => "no new leader in time",
-            Role::Settling if self.hanging_disk.is_hanging() => "the log makes no progress",
-            Role::Looking(_) if !self.election.can_reach_quorum() => "no quorum can be reached",
-            _ => return,
-        };
-        self.split(common).1.close_kept(why);
-    }
-
-    fn kept_until(&self) -> Option<Instant> {
-        Some(self.kept.as_ref()?.until(self.role.has_leader_in_sight(), &self.options))
-    }
-
-    pub(crate) fn report_leader_socket(&mut self, is_stalled: bool) {
-        if let Role::Following(following) = &mut self.role {
-            following.note_socket(is_stalled);
-        }
-    }
-
-    pub(crate) const fn report_connections(&mut self, count: u32) {
-        self.stats.set_connections(count);
     }
 
     /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
@@ -307,6 +265,7 @@ impl Member {
             _ => Ok(()),
         });
         if self.disk.tree() == TreeState::Loaded && !self.disk.is_rebuilding() {
+            self.split(common).1.apply_log();
             common.offer_snapshot();
         }
     }
@@ -378,7 +337,7 @@ impl Member {
             Role::Leading(leading) => leading.lease(),
             Role::Following(following) => following.lease(),
         };
-        self.lease.update(confirmed, || common.queue().awaits_configuration());
+        self.lease.update(common, confirmed);
     }
 }
 
@@ -392,28 +351,24 @@ impl Member {
     /// The next deadline of the election or the current role.
     pub(crate) fn timer(&self) -> Option<Instant> {
         let of_role = match &self.role {
-            Role::Settling => self.full_disk.abstains_until(),
+            Role::Settling => self.abstention.until(),
             Role::Looking(_) => None,
             Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
         };
-        of_role.into_iter().chain(self.election.timer()).chain(self.kept_until()).chain(self.lease.timer()).min()
+        of_role.into_iter().chain(self.election.timer()).chain(self.lease.timer()).min()
     }
 
     pub(crate) fn serving_state(&self) -> ServingState {
         self.role.serving_state()
     }
 
-    pub(crate) const fn serves_until(&self) -> Instant {
+    pub(crate) fn serves_until(&self) -> Instant {
         self.lease.until()
     }
 
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.leading().is_none_or(|leading| leading.is_drained(common))
-    }
-
-    pub(crate) fn awaits_leader(&self) -> bool {
-        matches!(&self.role, Role::Following(following) if following.suspicion() != Suspicion::None)
     }
 
     pub(crate) fn is_log_hanging(&self) -> bool {

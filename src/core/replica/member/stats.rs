@@ -11,19 +11,9 @@ pub(crate) struct Stats {
     elections: u64,
     election_ms: Option<u64>,
     commits: u64,
-    /// The number of client connections, as last reported by the host.
-    connections: u32,
 }
 
 impl Stats {
-    pub(super) const fn connections(&self) -> u32 {
-        self.connections
-    }
-
-    pub(super) const fn set_connections(&mut self, count: u32) {
-        self.connections = count;
-    }
-
     pub(super) const fn count_election(&mut self) {
         self.elections += 1;
     }

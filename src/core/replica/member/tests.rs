@@ -55,8 +55,6 @@ struct World {
     paused: BTreeSet<i64>,
     /// The learners whose link to the leader silently drops everything.
     cut: BTreeSet<i64>,
-    /// The paused servers whose hosts acknowledge nothing either.
-    vanished: BTreeSet<i64>,
     /// The servers that never finish saving their epochs.
     hanging_saves: BTreeSet<i64>,
     /// Whether the links drop everything on the way to the leader.
@@ -205,7 +203,6 @@ impl World {
             up: (1..=3).collect(),
             paused: BTreeSet::new(),
             cut: BTreeSet::new(),
-            vanished: BTreeSet::new(),
             hanging_saves: BTreeSet::new(),
             is_leader_deaf: false,
             logs: (1..=3).map(|id| (id, (0, u64::MAX / 2))).collect(),
@@ -244,14 +241,7 @@ impl World {
             self.now += Duration::from_millis(50);
             let now = self.now();
             for id in self.up.difference(&self.paused).copied().collect::<Vec<_>>() {
-                let is_gone = self
-                    .links
-                    .get(&id)
-                    .is_some_and(|(_, leader, _)| !self.up.contains(leader) || self.vanished.contains(leader));
                 let replica = self.servers.get_mut(&id).unwrap();
-                if replica.awaits_leader() {
-                    replica.report_leader_socket(is_gone || self.cut.contains(&id));
-                }
                 replica.handle(now, Event::Tick);
                 self.perform(id);
                 let timer = self.servers[&id].next_timer();
@@ -404,7 +394,11 @@ impl World {
             }
             Command::Tick | Command::Close => panic!("only the shell sends these commands"),
             Command::EmergencySnapshot(_) => panic!("no file is overwritten here"),
-            Command::Truncate { .. } => panic!("there is nothing to truncate"),
+            Command::Truncate { to } => {
+                assert!(self.servers[&id].common().pipeline().zxid() == to, "only a kept tree is truncated here");
+                self.events.push_back((id, Event::Log(Report::Truncated { through: to })));
+                self.events.push_back((id, Event::space(u64::MAX / 2, false)));
+            }
         }
     }
 
@@ -687,7 +681,7 @@ fn a_leader_that_takes_part_in_an_election_breaks_an_invariant() {
     let mut world = World::new();
     world.run(2_000);
     let leader = world.servers.get_mut(&3).unwrap();
-    split(leader).1.election.abstain();
+    split(leader).1.election.withdraw();
     leader.check_invariants();
 }
 

@@ -1,5 +1,6 @@
 //! The changes of role: starting an election, taking a role after it, and stepping down.
 
+use super::abstention::Reason;
 use super::context::{Context, StepDown};
 use super::following::Following;
 use super::leading::Leading;
@@ -23,8 +24,9 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
         tracing::info!(target: "ensemble", "the synchronization has failed, reloading the old data from disk");
         cx.disk.truncate(cx.common, Zxid::MAX);
     }
+    cx.abstention.end_if_due(cx.now(), cx.full_disk.is_full());
     let is_settled = cx.disk.is_idle() && !cx.disk.has_lost_files() && cx.common.log_durable() >= cx.common.log_end();
-    if !is_settled || cx.full_disk.abstains_until().is_some() {
+    if !is_settled || cx.abstention.until().is_some() {
         return false;
     }
     // Like the log, the ensemble configurations must be durable before the election starts.
@@ -93,7 +95,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
         Some(leader) => format!("server {} is the leader without an election", leader.0),
         None if trust::current(cx) == Trust::Diverged => "waiting for the operator".to_owned(),
         None if cx.hanging_disk.is_hanging() => "waiting for the disk".to_owned(),
-        None if cx.full_disk.abstains_until().is_some() => "sitting out the election".to_owned(),
+        None if cx.abstention.until().is_some() => "sitting out the election".to_owned(),
         None => "starting election".to_owned(),
     };
     match role.enter(Role::Settling) {
@@ -101,6 +103,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
         Role::Following(following) => following.stop(cx, &why, &next),
         Role::Settling | Role::Looking(_) => panic!("cannot step down during an election"),
     }
+    cx.election.withdraw();
     cx.common.end_role();
     match (had_clients, cx.kept.is_some()) {
         (true, true) => cx.common.send_to_shards(&ToShard::RoleChanged(ServingState::Looking)),
@@ -112,10 +115,10 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     // election to sit out.
     let would_vote =
         cx.configurations.active().is_participant(cx.options.my_id()) && cx.carryover.designated().is_none();
-    if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
-        cx.election.abstain();
+    if would_vote && cx.full_disk.is_full() && cx.abstention.until().is_none() {
+        cx.abstention.begin(Reason::FullLog, cx.now(), cx.options);
     }
-    if cx.full_disk.abstains_until().is_some() {
+    if cx.abstention.until().is_some() {
         cx.close_kept("this member sits out the election");
     }
     if let Some(connection) = rejected {

@@ -52,6 +52,11 @@ impl CloseQueue {
         })
     }
 
+    /// The local clients that wait for the end of their sessions.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = ConnectionId> {
+        self.requesters.keys().filter_map(|session| self.client(*session))
+    }
+
     /// Whether this connection waits for the response to its `closeSession`.
     pub(crate) fn is_waiting(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.client(session) == Some(connection)

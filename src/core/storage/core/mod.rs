@@ -101,6 +101,7 @@ pub struct LogCore {
     options: Options,
     log_id: u64,
     lifecycle: Lifecycle,
+    is_unloaded: bool,
 
     // The state of the append path.
     frames: Frames,
@@ -203,6 +204,11 @@ impl LogCore {
         self.is_appending() || !self.background.is_free()
     }
 
+    /// Whether the caller has no tree ([`Command::Unload`]), and so needs a reload after [`Report::Truncated`].
+    pub const fn is_unloaded(&self) -> bool {
+        self.is_unloaded
+    }
+
     /// Whether a frame is in flight.
     pub const fn is_appending(&self) -> bool {
         self.frames.is_in_flight()
@@ -225,12 +231,16 @@ impl LogCore {
             }
             Command::Truncate { to } => self.handle_control(Control::Truncate { to }),
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
-            Command::Install { source, log_id } => self.handle_control(Control::Install { source, log_id }),
+            Command::Install { source, log_id } => {
+                self.is_unloaded = false;
+                self.handle_control(Control::Install { source, log_id });
+            }
             Command::Keep(after) => self.purge.keep_after(after),
             Command::Measure(after) => {
                 self.reports.push_back(Report::Measured { after, bytes: self.bytes_after(after) })
             }
             Command::Unload => {
+                self.is_unloaded = true;
                 self.snapshots.release_tree();
                 self.scrub.stop();
             }

@@ -56,6 +56,7 @@ impl LogCore {
             options,
             log_id,
             lifecycle: Lifecycle::Open,
+            is_unloaded: false,
             frames: Frames::after(end),
             segments: Segments::new(current, next, tail.segments),
             space: LogSpace::new(),
@@ -106,6 +107,7 @@ impl LogCore {
         let old = mem::replace(self, fresh);
         let durable = self.frames.durable.zxid;
         self.lifecycle = old.lifecycle;
+        self.is_unloaded = old.is_unloaded;
         self.reports = old.reports;
         self.space.continue_from(&old.space);
         self.controls = old.controls;

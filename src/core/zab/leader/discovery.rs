@@ -21,8 +21,8 @@ pub(super) struct Discovery {
     pub(super) started: Instant,
     /// When the current phase times out. An established leader has no such deadline.
     pub(super) deadline: Instant,
-    /// [`Leader::lacks_quorum_since`] as of the last tick.
-    pub(super) lacks_quorum_since: Option<Instant>,
+    /// The last tick at which the candidate had a quorum of links, or else the start of the term.
+    had_quorum: Instant,
     /// The leader's position when it was elected.
     pub(super) summary: StateSummary,
     /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
@@ -46,7 +46,7 @@ impl Discovery {
         Self {
             started: now,
             deadline: now + options.settings.init_timeout(),
-            lacks_quorum_since: None,
+            had_quorum: now,
             summary,
             own_epoch,
             higher_accepted_epoch: None,
@@ -81,7 +81,6 @@ impl Leader {
         if let Some(old) = old.map(|(old, _)| *old) {
             self.close(old, format!("server {} reconnected", server.0));
         }
-        self.options.supporters.remove(&server);
         let has_vote = self.options.counts_for_epoch(server, observer) && info.trust != Trust::Diverged;
         let own = self.discovery.summary;
         if has_vote && info.trust.after_seeing(own.current, own.last, accepted) == Trust::Recovering {
@@ -202,8 +201,6 @@ impl Leader {
         }
         // The result is ignored: no learner has sent ACKEPOCH yet, so no learner is waiting to be synchronized.
         self.try_finish_election(now);
-        // A learner may have left during the save.
-        self.step_down_if_declined();
     }
 
     fn send_leader_info(&mut self, now: Instant, id: LinkId) {
@@ -257,33 +254,20 @@ impl Leader {
         Ok(())
     }
 
-    /// Gives up if a learner has left without accepting the epoch, and the rest are no quorum. If this candidate waited,
-    /// that learner could meanwhile elect the next one, and the members that agree would never meet in an election (L1).
-    /// The rest include the supporters that are still connecting, because the learner that declines may always be faster.
-    pub(super) fn step_down_if_declined(&mut self) {
-        let left = self.links.values().map(|link| &link.server).chain(&self.options.supporters);
-        let rest = left.chain(&self.discovery.electing).chain(&self.discovery.ahead);
-        if self.phase == LeaderPhase::CollectingAcks && !self.has_quorum(rest) {
-            self.step_down("too few servers accept this candidate".to_owned());
+    /// Call this at each tick. Before the epoch is chosen, the connected servers do not suffice.
+    pub(super) fn note_quorum_of_links(&mut self) {
+        if (LeaderPhase::SavingAccepted..LeaderPhase::Established).contains(&self.phase) {
+            let linked = self.links.values().map(|link| link.server).chain(self.waiting_followers());
+            if self.has_quorum(&linked.chain([self.options.my_id]).collect::<Vec<_>>()) {
+                self.discovery.had_quorum = self.now;
+            }
         }
-    }
-
-    /// Since when too few learners are left for a candidate that has chosen its epoch.
-    pub(super) fn lacks_quorum_since(&self) -> Option<Instant> {
-        if !(LeaderPhase::SavingAccepted..LeaderPhase::Established).contains(&self.phase) {
-            return None;
-        }
-        let linked = self.links.values().map(|link| link.server).chain(self.waiting_followers());
-        let servers: Vec<_> = linked.chain([self.options.my_id]).collect();
-        (!self.has_quorum(&servers)).then(|| self.discovery.lacks_quorum_since.unwrap_or(self.now))
     }
 
     /// When the candidate gives up. It waits only briefly for missing learners, because a server that is in an election
     /// does not join a candidate without a quorum (L1).
     pub(super) fn candidate_deadline(&self) -> Instant {
-        let Discovery { started, deadline, lacks_quorum_since, .. } = self.discovery;
-        let since = if self.phase == LeaderPhase::CollectingEpochs { Some(started) } else { lacks_quorum_since };
-        since.map_or(deadline, |since| deadline.min(since + self.options.epoch_timeout()))
+        self.discovery.deadline.min(self.discovery.had_quorum + self.options.epoch_timeout())
     }
 
     /// Starts to synchronize the learners that have sent ACKEPOCH. Does nothing until a quorum has accepted the epoch.

@@ -1,21 +1,18 @@
 //! The leader's lease: the time until which it may answer reads without asking a quorum.
 //!
 //! The lease limits how stale those reads can be. For example, a new leader may take over and end a client's session
-//! without the old leader's knowledge. The old leader then stops answering that client within two ticks.
+//! without the old leader's knowledge. The old leader then stops answering that client when its lease ends.
 //!
 //! The lease counts from the time when the leader sent the newest ping that a quorum has answered. An answer
 //! proves only that the follower still followed this leader when the ping was sent. Counting from when the leader reads
 //! the answers would be unsafe. The answers may have waited in the socket while the leader's process was suspended.
 //!
 //! Only answers to pings renew the lease, because other packets may have waited in a backlog for an unknown time.
-//!
-//! On a saturated link, the pings can be delayed so much that the lease expires. The ensemble recovers from this by
-//! itself. Without a lease, all members stop taking requests, so the backlog drains and the pings get through again.
 
 use std::collections::VecDeque;
 
-use super::link::{Grant, Handshake};
-use super::{Leader, LeaderPhase, LinkId};
+use super::link::{Handshake, Link};
+use super::{Leader, LinkId};
 use crate::ids::SessionId;
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
@@ -50,18 +47,17 @@ impl Leader {
         self.pings.times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.settings.lease())
     }
 
-    /// Whether the followers would replace this leader quickly if it fell silent. They do not if that is turned off, or if
-    /// they need Apache's servers for a quorum. A silence then lasts `syncLimit`, and all members serve through it.
+    /// Whether the followers would replace this leader before `syncLimit` if it fell silent. They do not if that is turned
+    /// off, or if an Apache server could win. It would expire sessions while this leader's lease still runs (S12).
     pub fn can_fail_over(&self) -> bool {
-        let others = || self.membership().participants().map(|member| member.id).filter(|id| *id != self.options.my_id);
-        let is_ours = |id: &_| self.features.reported.get(id) != Some(&Capabilities::NONE);
-        self.options.settings.failover().is_some()
-            && (others().all(|id| is_ours(&id)) || self.membership().contains_quorum(others().filter(is_ours)))
+        let is_ours = |id| self.features.reported.get(&id) != Some(&Capabilities::NONE);
+        self.options.settings.failover().is_some() && self.membership().participants().all(|voter| is_ours(voter.id))
     }
 
-    /// The learners that have had a lease. Each comes with the time up to which it has reported its clients' activity.
-    pub fn grants(&self) -> impl Iterator<Item = (LinkId, Grant, Instant)> {
-        self.links.iter().filter_map(|(id, link)| Some((*id, link.grant?, link.reported)))
+    /// The learners that have had a lease. Each comes with the latest start of its lease, and the time up to which it has
+    /// reported its clients' activity.
+    pub fn grants(&self) -> impl Iterator<Item = (LinkId, Instant, Instant)> {
+        self.links.iter().filter_map(|(id, link)| Some((*id, link.granted?, link.reported)))
     }
 
     /// The time of the next regular ping. Sessions expire at whole ticks of the clock, and need a report from after that
@@ -71,12 +67,9 @@ impl Leader {
         Instant((now.0 / period + 1) * period)
     }
 
-    /// Call this after the process was suspended. Pings the learners at once to check that a quorum still follows.
-    pub fn on_resume(&mut self, now: Instant) {
-        if self.phase == LeaderPhase::Established {
-            self.now = now;
-            self.ping_all();
-        }
+    /// Whether the next regular confirmation by a quorum is due.
+    pub(super) fn is_confirmation_due(&self) -> bool {
+        self.pings.times.confirmed_at.is_some_and(|at| self.now > at + self.options.settings.half_tick())
     }
 
     /// Answers the learners' requests to renew their leases. An answer tells the learner that it is still up to date.
@@ -86,6 +79,8 @@ impl Leader {
     ///
     /// A ping is recent if it was sent after the request arrived, or at most a quarter tick before. If there is no such
     /// ping yet, the leader sends one.
+    ///
+    /// The learner must have answered a ping too. If it left before that, it would hold every session without an owner.
     pub(super) fn answer_lease_requests(&mut self) {
         if self.links.values().all(|link| link.lease_requests.is_empty()) {
             return;
@@ -96,17 +91,17 @@ impl Leader {
         let confirmed_at = self.pings.times.confirmed_at;
         let can_fail_over = self.can_fail_over();
         for id in self.links_in(Handshake::Serving) {
-            while let Some(link) = self.links.get_mut(&id)
+            while let Some(link) = self.links.get_mut(&id).filter(|link| link.has_reported())
                 && let Some(asked) = link.lease_requests.pop_front_if(|asked| covers(confirmed_at, *asked))
             {
-                let before = link.grant.map_or(Instant(0), |grant| grant.extensible_until);
-                let extensible_until = if can_fail_over { before } else { asked + self.sync_timeout };
-                link.grant = Some(Grant { asked, extensible_until });
+                link.granted = Some(asked);
                 self.revalidated(id, SessionId::NONE, can_fail_over);
             }
         }
         let newest_ping = self.pings.times.open.back().map(|(_, began)| *began);
-        if self.links.values().filter_map(|link| link.lease_requests.back()).any(|asked| !covers(newest_ping, *asked)) {
+        let needs_ping =
+            |link: &Link, asked| if link.has_reported() { !covers(newest_ping, asked) } else { link.pings.is_empty() };
+        if self.links.values().any(|link| link.lease_requests.back().is_some_and(|asked| needs_ping(link, *asked))) {
             self.ping_all();
         }
     }

@@ -13,15 +13,6 @@ use crate::zab::LEASE_REQUESTS_MAX;
 /// learner's other packets then show that it is alive.
 const PINGS_MAX: usize = 1024;
 
-/// How long a learner may keep its client connections after its last lease (S12).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Grant {
-    /// When the request for the lease arrived. The learner counts from the earlier time at which it sent the request.
-    pub asked: Instant,
-    /// Until when the learner may extend its lease itself. See [`super::Leader::can_fail_over`].
-    pub extensible_until: Instant,
-}
-
 /// Handshake progress. The `zab` module documentation lists what each step waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Handshake {
@@ -73,8 +64,8 @@ pub(super) struct Link {
     /// [`crate::wire::capabilities`].
     pub(super) reports_saved: bool,
     pub(super) candidacy: Candidacy,
-    /// The number of its client connections, from its last answer to CANVASS.
-    pub(super) connections: i64,
+    /// When its last answer to CANVASS arrived.
+    pub(super) canvassed: Instant,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, while the leader defers it because the learner does not support the session password
@@ -109,8 +100,9 @@ pub(super) struct Link {
     pub(super) pings: VecDeque<(u64, u64, Instant)>,
     /// When the last answered ping was sent. Each answer lists the sessions that were active until then.
     pub(super) reported: Instant,
-    /// The learner's last lease. Apache's learners ask for none.
-    pub(super) grant: Option<Grant>,
+    /// When the request for the learner's last lease arrived. The learner counts from the earlier time at which it sent
+    /// that request. Apache's learners ask for none.
+    pub(super) granted: Option<Instant>,
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
@@ -137,7 +129,7 @@ impl Link {
             has_acked_up_to_date: false,
             reports_saved: false,
             candidacy: Candidacy::Unsupported,
-            connections: 0,
+            canvassed: Instant(0),
             key: KeyUse::Unable,
             deferred_greeting: None,
             accepted: Epoch(0),
@@ -153,7 +145,7 @@ impl Link {
             lag: Lag { oldest: None, newest: None },
             pings: VecDeque::new(),
             reported: Instant(0),
-            grant: None,
+            granted: None,
             moved: Vec::new(),
             received_bytes: 0,
             confirmed_ping: 0,
@@ -200,12 +192,17 @@ impl Link {
         }
     }
 
-    /// Handles the answer to CANVASS: 0 to decline, or else 1 plus the number of connections.
-    pub(super) fn note_candidacy(&mut self, answer: i64) {
+    /// Handles the answer to CANVASS: 1 to accept, or 0 to decline.
+    pub(super) fn note_candidacy(&mut self, now: Instant, answer: i64) {
         if self.candidacy == Candidacy::Asked {
             self.candidacy = if answer > 0 { Candidacy::Willing } else { Candidacy::Unwilling };
-            self.connections = answer.saturating_sub(1);
+            self.canvassed = now;
         }
+    }
+
+    /// Whether the learner has answered a ping, and so has said which of its clients are active.
+    pub(super) fn has_reported(&self) -> bool {
+        self.reported > Instant(0)
     }
 
     /// Whether the learner is a synchronized follower, not an observer.

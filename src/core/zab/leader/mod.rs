@@ -37,7 +37,6 @@ use self::ending::Ending;
 pub use self::ending::{Outstanding, Parting};
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
-pub use self::link::Grant;
 use self::link::{Handshake, Link};
 use self::throttle::Throttle;
 pub use self::transfer::Goal;
@@ -207,8 +206,8 @@ pub enum LeaderAction {
     Lapsed {
         /// The learner's closed connection.
         link: LinkId,
-        /// Its last lease.
-        grant: Grant,
+        /// Its last lease began no later than this.
+        granted: Instant,
         /// Up to when it has reported the activity of its clients.
         reported: Instant,
     },
@@ -361,20 +360,15 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
-        // At a later stage, the learner may return at once to ask for a snapshot. Giving up would then repeat forever.
-        let has_left = self.links.get(&link).is_some_and(|link| link.stage == Handshake::AwaitAckEpoch);
         self.on_learner_disconnected(link);
         self.forget_link(link);
-        if has_left {
-            self.step_down_if_declined();
-        }
     }
 
     fn forget_link(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
-            self.actions.extend(link.grant.map(|grant| LeaderAction::Lapsed {
+            self.actions.extend(link.granted.map(|granted| LeaderAction::Lapsed {
                 link: id,
-                grant,
+                granted,
                 reported: link.reported,
             }));
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
@@ -403,6 +397,12 @@ impl Leader {
             && self.options.configurations.is_participant(link.server)
         {
             self.discovery.deadline = deadline;
+            // The learners that wait for this voter would leave after `syncLimit` (L1). They do not answer this ping.
+            for id in self.links_in(Handshake::AwaitStart) {
+                if !self.is_apache(self.links[&id].server) {
+                    self.send(id, QuorumPacket::new(PacketType::PING, self.last_proposed));
+                }
+            }
         }
     }
 
@@ -458,6 +458,8 @@ impl Leader {
                 if session == SessionId::NONE {
                     // A REVALIDATE without a session is a lease request; see `learner::lease`.
                     link.queue_lease_request(now);
+                    // Until the answer, the learner may serve on a lease of the previous leader.
+                    link.granted = link.granted.or(self.established);
                     self.acks_changed = true;
                 } else {
                     self.act(LeaderAction::Revalidate { link: id, session, timeout_ms, password });
@@ -470,7 +472,7 @@ impl Leader {
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
             PacketType::SYNC => self.handle_saved_report(id),
-            PacketType::CANVASS => link.note_candidacy(packet.zxid.0),
+            PacketType::CANVASS => link.note_candidacy(now, packet.zxid.0),
             PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
@@ -510,7 +512,7 @@ impl Leader {
         if matches!(self.phase, LeaderPhase::Dead) {
             return;
         }
-        self.discovery.lacks_quorum_since = self.lacks_quorum_since();
+        self.note_quorum_of_links();
         if self.phase < LeaderPhase::Established && now >= self.candidate_deadline() {
             let what = match self.phase {
                 LeaderPhase::CollectingEpochs | LeaderPhase::SavingAccepted => "for an epoch from a quorum",
@@ -543,6 +545,10 @@ impl Leader {
         if self.phase == LeaderPhase::Established && self.next_half_tick.is_some_and(|at| now >= at) {
             self.next_half_tick = Some(self.half_tick_after(now));
             self.half_tick_passed();
+        }
+        if self.phase == LeaderPhase::Established && self.is_confirmation_due() {
+            // The followers may have replaced this leader, and its clients wait until it joins the new one.
+            self.step_down_if_deserted();
         }
     }
 
@@ -578,9 +584,7 @@ impl Leader {
             return self.next_half_tick.into_iter().chain(self.commits_resume_at()).chain(self.ending_timer()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
-        // A link closes without a time, so a tick must note it.
-        let unnoted = (self.lacks_quorum_since() != self.discovery.lacks_quorum_since).then_some(self.now);
-        links.chain([self.candidate_deadline()]).chain(unnoted).chain(self.admits_waiting_at()).min()
+        links.chain([self.candidate_deadline()]).chain(self.admits_waiting_at()).min()
     }
 
     /// Pings the learners every half tick, and checks every tick that a quorum is alive.
@@ -590,29 +594,27 @@ impl Leader {
         self.half = !self.half;
         if !self.half {
             self.tick += 1;
-            if self.is_handing_over() {
+            self.step_down_if_deserted();
+            if self.is_handing_over() || self.phase == LeaderPhase::Dead {
                 return;
-            }
-            let mut alive = vec![self.options.my_id];
-            // An observer acknowledges no proposals, so it normally does not count toward the quorum. But a proposed
-            // configuration may have turned an observer into a voter. That server needs time to reconnect as a
-            // follower. During the first `syncLimit` ticks of the term, it therefore counts even while it is still
-            // connected as an observer.
-            let is_starting = self.tick <= u64::from(self.options.settings.sync_limit);
-            let alive_links = self
-                .links
-                .values()
-                .filter(|link| (is_starting || !link.observer) && self.tick <= link.alive_until_tick);
-            alive.extend(alive_links.map(|link| link.server));
-            if !self.options.configurations.contains_quorum(&alive) {
-                let why = format!(
-                    "not enough followers: only {:?} are alive",
-                    alive.iter().map(|id| id.0).collect::<Vec<_>>()
-                );
-                return self.step_down(why);
             }
         }
         self.ping_all();
+    }
+
+    fn step_down_if_deserted(&mut self) {
+        // An observer acknowledges no proposals, so it normally does not count toward the quorum. But a proposed
+        // configuration may have turned an observer into a voter. That server needs time to reconnect as a follower.
+        // During the first `syncLimit` ticks of the term, it therefore counts even while it is still connected as an
+        // observer.
+        let is_starting = self.tick <= u64::from(self.options.settings.sync_limit);
+        let links =
+            self.links.values().filter(|link| (is_starting || !link.observer) && self.tick <= link.alive_until_tick);
+        let alive: Vec<_> = [self.options.my_id].into_iter().chain(links.map(|link| link.server)).collect();
+        if !self.is_handing_over() && !self.options.configurations.contains_quorum(&alive) {
+            let ids: Vec<_> = alive.iter().map(|id| id.0).collect();
+            self.step_down(format!("not enough followers: only {ids:?} are alive"));
+        }
     }
 
     /// Like `poll`, but does not check whether new ACKs commit a proposal. When several packets arrive together, call

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use super::link::Handshake;
 use super::{Leader, LeaderAction, LinkId};
 use crate::ids::{ServerId, Zxid};
+use crate::lineage::Lineage;
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
@@ -51,7 +52,7 @@ pub enum SyncPlan {
 }
 
 /// Chooses DIFF, TRUNC or SNAP for a learner whose last zxid is `peer`.
-pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
+fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     let last_processed = history.last_processed();
     // As in Apache, an empty `history` counts as beginning and ending at the tree's zxid.
     let max = if history.is_empty() { last_processed } else { history.last_record() };
@@ -78,6 +79,16 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },
             _ => SyncPlan::Snap,
         }
+    }
+}
+
+/// Chooses DIFF, TRUNC or SNAP as Apache does, with one exception. The learner's surplus records may end an epoch of the leader's `lineage`, as
+/// those of a replaced leader do. The rest of its log is then a prefix of the leader's history, so TRUNC is enough.
+pub fn plan_by_lineage(lineage: &Lineage, history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
+    let is_surplus = peer.counter() > 0 && peer > history.base() && lineage.contains(Zxid::new(peer.epoch(), 0));
+    match plan(history, peer, force_snapshot) {
+        SyncPlan::Snap if is_surplus && !force_snapshot => SyncPlan::Trunc { to: history.before(peer) },
+        planned => planned,
     }
 }
 
@@ -112,7 +123,8 @@ impl Leader {
         // Records that this leader has yet to propose come from another history, for example from before a restore.
         // TRUNC would keep the learner's earlier records of that history.
         let force_snapshot = self.options.settings.force_snapshot_sync || peer > self.last_proposed;
-        let planned = match plan(history, peer, force_snapshot) {
+        let lineage = if self.is_apache(self.links[&id].server) { Lineage::default() } else { self.lineage() };
+        let planned = match plan_by_lineage(&lineage, history, peer, force_snapshot) {
             SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from } if history.after(from).any(is_too_long) => {
                 SyncPlan::Snap
             }
@@ -134,7 +146,7 @@ impl Leader {
             && !self.options.unfinished_diffs.contains(&server)
     }
 
-    fn is_apache(&self, server: ServerId) -> bool {
+    pub(super) fn is_apache(&self, server: ServerId) -> bool {
         self.features.reported.get(&server).is_none_or(|reported| *reported == Capabilities::NONE)
     }
 

@@ -346,39 +346,16 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
 }
 
 #[test]
-fn a_candidate_waits_for_a_supporter_that_is_slower_than_the_learner_that_declines() {
-    for (supporter, gives_up) in [(2, true), (3, false)] {
-        let options = Options { supporters: [ServerId(supporter)].into(), ..options() };
-        let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
-        leader.link_opened(NOW, A);
-        feed(&mut leader, A, follower_info(2, 4));
-        leader.epochs_saved(NOW, EPOCH, Epoch(4));
-        leader.link_closed(A);
-        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
-    }
-}
-
-#[test]
-fn a_candidate_gives_up_at_once_if_too_few_learners_are_left_to_accept_it() {
-    let mut leader = decided();
-    leader.link_opened(NOW, B);
-    feed(&mut leader, B, follower_info(3, 4));
-    leader.epochs_saved(NOW, EPOCH, Epoch(4));
-    for (link, gives_up) in [(A, false), (B, true)] {
-        leader.link_closed(link);
-        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
-    }
-}
-
-#[test]
-fn a_candidate_gives_up_if_its_learners_left_while_it_saved_the_epoch() {
+fn a_candidate_gives_up_if_too_few_learners_are_left_to_accept_it() {
     for (leaving, gives_up) in [(&[A][..], false), (&[A, B], true)] {
         let mut leader = decided();
+        leader.options.epoch_timeout_ms = 4000;
         leader.link_opened(NOW, B);
         feed(&mut leader, B, follower_info(3, 4));
         leaving.iter().for_each(|link| leader.link_closed(*link));
         leader.epochs_saved(NOW, EPOCH, Epoch(4));
-        assert_eq!(steps_down(&actions(&mut leader), "too few servers accept"), gives_up);
+        leader.tick(NOW + Duration::from_secs(4));
+        assert_eq!(steps_down(&actions(&mut leader), "to accept the epoch"), gives_up);
     }
 }
 
@@ -390,9 +367,8 @@ fn a_candidate_waits_only_briefly_for_learners_that_leave_during_the_synchroniza
         if is_saved {
             leader.epochs_saved(NOW, EPOCH, EPOCH);
         }
-        leader.link_closed(A);
-        assert_eq!(leader.timer(), Some(NOW));
         leader.tick(at(5));
+        leader.link_closed(A);
         assert_eq!(leader.timer(), Some(at(9)));
         if returns {
             leader.link_opened(at(8), B);
@@ -689,7 +665,6 @@ fn every_wait_for_a_quorum_is_bounded() {
     let mut leader = established();
     leader.link_opened(NOW, B);
     leader.next_half_tick = None;
-    leader.tick(late - Duration::from_secs(5));
     leader.sync_progress(NOW, B);
     leader.tick(late);
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
@@ -1121,7 +1096,7 @@ mod throttle;
 
 #[test]
 fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
-    let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(3));
+    let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(10));
     let mut leader = established();
     assert_eq!(leader.serves_until(), NOW + lease);
     leader.tick(NOW + tick);
@@ -1133,7 +1108,7 @@ fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
     assert_eq!(leader.serves_until(), NOW + tick + lease);
-    leader.on_resume(woken);
+    leader.tick(woken);
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken + tick, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
@@ -1144,7 +1119,7 @@ fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
 /// after the follower has left and elected another leader.
 #[test]
 fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
-    let (step, lease) = (Duration::from_millis(500), Duration::from_secs(3));
+    let (step, lease) = (Duration::from_millis(500), Duration::from_secs(10));
     let mut leader = established();
     for counter in 1..=16 {
         leader.propose(NOW, zxid(5, counter), record((zxid(5, counter), 1)), true);
@@ -1177,7 +1152,6 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     // While the leader's process was suspended, another leader may have been elected. So the leader pings its followers
     // before it answers the lease request.
     let woken = NOW + Duration::from_secs(10);
-    leader.on_resume(woken);
     leader.packet(woken, A, lease_request(), &history());
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());

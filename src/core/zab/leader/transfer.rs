@@ -56,9 +56,8 @@ impl Leader {
         }
     }
 
-    /// Evaluates the answers to [`Self::canvass`]. The best successor has the fewest clients, because a leader that fails
-    /// or stops takes its connections with it. Unless `is_patient`, the leader waits neither for that follower's answer
-    /// nor for its acknowledgments.
+    /// Evaluates the answers to [`Self::canvass`]. The best successor has answered first, so it is near and not busy.
+    /// Unless `is_patient`, the leader does not wait for that follower's acknowledgments.
     pub(super) fn prospect(&self, Goal { wanted, stays }: Goal, is_patient: bool) -> Prospect {
         use Candidacy::{Asked, Unsupported, Willing};
         if self.reconfiguration.is_some() || !self.is_configuration_saved() {
@@ -75,11 +74,10 @@ impl Leader {
         };
         let best = |answers| {
             let candidates = voters(answers).filter(|link| wanted.is_none_or(|wanted| wanted == link.server));
-            let rank = |link: &&Link| (is_patient || link.lag.is_zero(), Reverse(link.connections), link.server);
+            let rank = |link: &&Link| (is_patient || link.lag.is_zero(), Reverse(link.canvassed), link.server);
             candidates.max_by_key(rank).filter(|_| is_quorum(answers, stays))
         };
         match best(&[Willing]) {
-            Some(_) if is_patient && wanted.is_none() && voters(&[Asked]).next().is_some() => Prospect::Undecided,
             Some(link) if link.lag.is_zero() => Prospect::Successor(link.server),
             Some(_) => Prospect::Lagging,
             None if best(&[Willing, Asked]).is_some() => Prospect::Undecided,

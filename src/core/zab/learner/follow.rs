@@ -208,11 +208,10 @@ impl Learner {
         self.leader_has(Capabilities::TRANSFER)
     }
 
-    /// Answers [`LearnerAction::Canvassed`] with the number of client connections, or `None` to decline.
-    pub fn answer_canvass(&mut self, connections: Option<u32>) {
+    /// Answers [`LearnerAction::Canvassed`].
+    pub fn answer_canvass(&mut self, is_willing: bool) {
         if self.can_send() {
-            let answer = connections.map_or(0, |count| i64::from(count) + 1);
-            self.send(QuorumPacket::new(PacketType::CANVASS, Zxid(answer)));
+            self.send(QuorumPacket::new(PacketType::CANVASS, Zxid(is_willing.into())));
         }
     }
 

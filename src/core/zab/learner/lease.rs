@@ -2,7 +2,7 @@
 //! leader.
 //!
 //! A learner may answer reads only while it holds a lease, which the leader renews. This limits how stale a read can
-//! be. For example, if the leader ends a session, the learner stops answering that session's reads within two ticks.
+//! be. For example, if the leader ends a session, the learner stops answering that session's reads within a lease.
 //!
 //! To renew its lease, the learner sends the leader a lease request every half tick. The leader's answer cannot
 //! overtake earlier commits. So when the answer arrives, the learner has received everything that was committed before
@@ -54,12 +54,15 @@ impl Learner {
     /// Returns the time until which this learner may answer reads. If that time is in the past, the leader must first
     /// renew the lease.
     pub fn serves_until(&self) -> Instant {
-        self.lease.start.map_or(Instant(0), |start| start + self.options.settings.lease())
+        // An Apache leader that hears nothing expires all sessions, and says so to each client that tries it. It steps
+        // down up to a tick after `syncLimit`, so the clients must not leave sooner.
+        let settings = &self.options.settings;
+        let length = settings.lease() + settings.ticks(self.has_apache_leader().into());
+        self.lease.start.map_or(Instant(0), |start| start + length)
     }
 
-    /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, and when the
-    /// process resumes after a suspension. Otherwise the request is not sent until the next [`Learner::tick`], and
-    /// clients may have to wait.
+    /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, or its clients wait
+    /// for the next [`Learner::tick`].
     pub fn renew_lease(&mut self, now: Instant) {
         if self.next_lease_request().is_some_and(|due| due <= now) {
             self.lease.lease_requests.push_back(now);

@@ -853,7 +853,7 @@ fn answer() -> QuorumPacket {
 
 #[test]
 fn the_lease_starts_when_the_answered_request_was_sent() {
-    let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(3));
+    let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(12));
     let mut learner = following(true);
     learner.packet(NOW, answer());
     assert!(learner.serves_until() < NOW, "the learner has not requested a lease yet");
@@ -873,7 +873,7 @@ fn the_lease_starts_when_the_answered_request_was_sent() {
 /// in a long backlog, so it does not prove that the leader still leads (seed 125269 of the simulator).
 #[test]
 fn a_lagging_learner_loses_its_lease() {
-    let (step, lease) = (Duration::from_millis(100), Duration::from_secs(3));
+    let (step, lease) = (Duration::from_millis(100), Duration::from_secs(12));
     let mut learner = following(false);
     learner.tick(NOW);
     feed(&mut learner, [answer()]);

@@ -13,7 +13,6 @@ DEFAULTS: dict[str, object] = {
     "maxSessionTimeout": 60_000,
     "initLimit": 100,
     "syncLimit": 50,
-    "zoo.failover": "1s",
     # All clients have the same address.
     "maxClientCnxns": 0,
     "4lw.commands.whitelist": "*",

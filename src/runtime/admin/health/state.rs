@@ -38,9 +38,8 @@ pub enum State {
     Diverged,
     /// The server has no leader, and serves only read-only clients.
     ReadOnly,
-    /// The server still has its role, but its leader or its quorum has stopped responding. It therefore holds back all
-    /// responses to clients.
-    LeaseExpired,
+    /// The member's leader or quorum has not confirmed it for one and a half ticks. It answers reads until its lease ends.
+    LeaseOverdue,
     /// The server is the leader, and accepts no clients because of `leaderServes=no`.
     LeaderOnly,
     /// The server serves clients.
@@ -72,7 +71,7 @@ impl State {
         Self::Synchronizing,
         Self::Diverged,
         Self::ReadOnly,
-        Self::LeaseExpired,
+        Self::LeaseOverdue,
         Self::LeaderOnly,
         Self::Serving,
         Self::QuorumStalled,
@@ -107,7 +106,7 @@ impl State {
             Self::Synchronizing => ("synchronizing", "a leader was elected and the members are synchronizing"),
             Self::Diverged => ("diverged", "the leader lacks committed writes of this server"),
             Self::ReadOnly => ("read_only", "the server has no leader and serves only read-only clients"),
-            Self::LeaseExpired => ("lease_expired", "the leader or the quorum does not respond, so clients wait"),
+            Self::LeaseOverdue => ("lease_overdue", "the leader or the quorum does not respond, so writes wait"),
             Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
             Self::Serving => ("serving", "the server serves clients"),
             Self::QuorumStalled => ("quorum_stalled", "too few followers acknowledge writes, so writes wait"),
@@ -124,7 +123,7 @@ impl State {
     /// What to do about a [fault](Self::is_fault), in whole sentences. `None` in all other states.
     pub const fn remedy(self) -> Option<&'static str> {
         Some(match self {
-            Self::LeaseExpired => "Check whether the other members are paused or overloaded, and the network to them.",
+            Self::LeaseOverdue => "Check whether the other members are paused or overloaded, and the network to them.",
             Self::QuorumStalled => "Check the disks of the followers.",
             Self::DiskFull => FREE_DISK_SPACE,
             Self::MemoryFull => FREE_MEMORY,

@@ -11,7 +11,7 @@ use crate::admin::health::{Level, State};
 impl Ensemble<'_> {
     /// The verdict if no client can write.
     pub(super) fn outage(&self) -> Option<Verdict> {
-        // A member serves only while its leader has a quorum. So one working member means that the ensemble is
+        // A member works only while its leader has a quorum. So one working member means that the ensemble is
         // available, unless the leader itself blocks the writes.
         if self.working().next().is_some() && !self.servers.iter().any(|server| self.blocks_writes(server)) {
             return None;
@@ -33,8 +33,8 @@ impl Ensemble<'_> {
             matches!(other.role(), Some(ServingState::Following | ServingState::Observing))
                 && leader.zip(health.id).is_none_or(|(leader, id)| leader == id)
         };
-        // A leader whose lease has expired has no working follower. So the working members have elected another one.
-        let is_faulty = health.state.is_fault() && health.state != State::LeaseExpired;
+        // A leader whose lease is overdue has no working follower. So the working members have elected another one.
+        let is_faulty = health.state.is_fault() && health.state != State::LeaseOverdue;
         health.role == Some(ServingState::Leading) && is_faulty && self.working().all(follows_it)
     }
 
@@ -66,7 +66,7 @@ impl Ensemble<'_> {
         let detail = if self.servers.iter().filter_map(Server::health).any(|health| health.state == State::ReadOnly) {
             "No client can write. Read-only clients can still read, but the data may be outdated."
         } else {
-            "Clients can neither read nor write here until a leader is elected."
+            "Clients can neither connect nor write here until a leader is elected."
         };
         let is_election = self.servers.iter().all(|server| needing_operator(server).is_none());
         if has_quorum && is_election {

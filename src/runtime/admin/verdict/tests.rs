@@ -124,7 +124,7 @@ fn a_fault_stops_the_ensemble_if_all_writes_pass_through_that_server() {
             Level::Degraded,
         );
 
-        let level = if state == State::LeaseExpired { Level::Degraded } else { Level::Unavailable };
+        let level = if state == State::LeaseOverdue { Level::Degraded } else { Level::Unavailable };
         check(of_members(&[faulty(ServingState::Leading), follower(), follower()]), level);
         check(
             of_members(&[faulty(ServingState::Leading), serving(ServingState::Leading), follower()]),

@@ -57,11 +57,6 @@ impl Channel {
         self.stream.set_peer_timeout(limit);
     }
 
-    /// See [`Stream::is_stalled`].
-    pub(super) fn is_stalled(&self) -> bool {
-        self.stream.is_stalled()
-    }
-
     /// Puts bytes back, so that the next read returns them first.
     pub(super) fn unread(&self, mut bytes: Vec<u8>) {
         bytes.append(&mut self.unread.take());

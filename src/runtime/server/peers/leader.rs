@@ -178,10 +178,6 @@ impl LeaderConnection {
         }
     }
 
-    pub(super) fn is_stalled(&self) -> bool {
-        matches!(&*self.dial.borrow(), Some(Dial { connection: Some((stream, _)), .. }) if stream.is_stalled())
-    }
-
     fn is_current(&self, id: DialId) -> bool {
         self.dial.borrow().as_ref().is_some_and(|dial| dial.id == id)
     }

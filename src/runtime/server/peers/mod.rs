@@ -215,11 +215,6 @@ impl Peers {
         self.leader.send(dial, bytes);
     }
 
-    /// Whether the leader's host leaves this server's bytes unacknowledged.
-    pub(super) fn is_leader_stalled(&self) -> bool {
-        self.leader.is_stalled()
-    }
-
     /// Sets the pause between reads from the leader. The value comes from
     /// [`Replica::read_pause`](zoo_core::replica::Replica::read_pause).
     pub(super) fn pause_between_reads(&self, pause: Duration) {

@@ -8,7 +8,6 @@ use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -305,20 +304,9 @@ impl EventLoop {
         if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
             self.next_tick = now.instant + self.tick;
             if self.shutdown.allows_ticks() && now.instant >= self.quiet_until {
-                self.report_sockets();
                 self.replica.handle(now, Event::Tick);
             }
         }
-    }
-
-    /// Tells a member what only the sockets know.
-    fn report_sockets(&mut self) {
-        let Some(peers) = &self.output.peers else { return };
-        if self.replica.awaits_leader() {
-            self.replica.report_leader_socket(peers.is_leader_stalled());
-        }
-        let connections: u64 = self.output.shared.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum();
-        self.replica.report_connections(u32::try_from(connections).unwrap_or(u32::MAX));
     }
 
     /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.

@@ -375,10 +375,13 @@ fn exposed_quorum_and_election_ports_are_detected() {
 }
 
 #[test]
-fn the_failover_limit_is_off_or_long_enough_for_a_delayed_ack() {
+fn the_failover_limit_is_off_or_long_enough_for_a_busy_machine() {
     let limit =
         |lines| member("1", lines).load().ok().map(|config| config.server.ensemble.unwrap().replica.zab.failover_ms);
-    assert_eq!(["", "zoo.failover=0", "zoo.failover=250", "zoo.failover=2s"].map(limit), [400, 0, 250, 2000].map(Some));
+    assert_eq!(
+        ["", "zoo.failover=0", "zoo.failover=250", "zoo.failover=2s"].map(limit),
+        [1000, 0, 250, 2000].map(Some)
+    );
     assert_eq!(["zoo.failover=20", "zoo.failover=2m", "zoo.failover=on"].map(limit), [None; 3]);
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
         }
         others.into_iter().for_each(|other| all.merge(other));
         // Otherwise this server's copy of the ACLs may be outdated.
-        let is_current = is_serving && health.state != State::LeaseExpired;
+        let is_current = is_serving && health.state != State::LeaseOverdue;
         all.restrict(
             |path| if is_current { top::visible(&version, &identities, &rules.auth, path) } else { "/*".into() },
         );

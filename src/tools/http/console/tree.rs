@@ -59,9 +59,9 @@ async fn read(
     render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
 ) -> Reply {
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.clients.auth.clone());
-    let has_lease = context.inspector()?.health().state != State::LeaseExpired;
+    let has_lease = context.inspector()?.health().state != State::LeaseOverdue;
     let reply = context.inspect(TREE_ONLY, move |mut inspection| {
-        // If this server is not serving or its lease has expired, its copy of the ACLs may be outdated. Refuse the
+        // If this server is not serving or its lease is overdue, its copy of the ACLs may be outdated. Refuse the
         // read.
         if !inspection.is_serving || !has_lease {
             return Err(Failure::not_serving());

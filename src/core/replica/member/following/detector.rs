@@ -1,7 +1,6 @@
 //! Decides when a follower gives up a silent leader before `syncLimit`. See "A silent leader" in the protocol guide.
 //!
-//! A needless election is safe, but it closes the connections of the old leader's clients. So the follower asks three
-//! questions first. Is an answer overdue? Is the leader's host gone, or only its process slow? Do enough others agree?
+//! The follower leaves if an answer is overdue, and enough others agree. A false alarm closes no connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,17 +12,6 @@ use crate::wire::election::Suspicion;
 /// Another voter's suspicion lapses after this time, unless it is repeated.
 const LAPSE: Duration = Duration::from_secs(1);
 const REPEAT: Duration = Duration::from_millis(250);
-
-/// The limit is at least this many usual round trips.
-const ROUND_TRIPS: u32 = 4;
-
-/// What the leader's kernel has done with the bytes that were sent since the leader fell silent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Host {
-    Unknown,
-    Silent,
-    Acknowledges,
-}
 
 /// What the follower must do after [`Detector::judge`].
 #[derive(Clone, Copy)]
@@ -44,18 +32,12 @@ impl Duties {
     }
 }
 
-/// The limit on a link with this usual round trip. `configured` is `zoo.failover`, or more after a false alarm.
-pub(super) fn limit(configured: Duration, round_trip: Duration) -> Duration {
-    configured.max(round_trip * ROUND_TRIPS)
-}
-
 /// One follower's view of its leader.
 pub(super) struct Detector {
     /// The leader's last sign of life.
     heard: Instant,
     /// Since when some forwarded request has been unanswered.
     requested: Option<Instant>,
-    host: Host,
     suspicion: Suspicion,
     notified: Instant,
     /// The other voters that would not miss this leader, each with the time at which that lapses.
@@ -68,7 +50,6 @@ impl Detector {
         Self {
             heard: now,
             requested: None,
-            host: Host::Unknown,
             suspicion: Suspicion::None,
             notified: now,
             agreeing: BTreeMap::new(),
@@ -90,7 +71,7 @@ impl Detector {
     }
 
     pub(super) const fn note_sign_of_life(&mut self, now: Instant) {
-        (self.heard, self.host) = (now, Host::Unknown);
+        self.heard = now;
     }
 
     pub(super) fn note_request(&mut self, now: Instant) {
@@ -100,11 +81,6 @@ impl Detector {
     /// Notes that no forwarded request is unanswered.
     pub(super) const fn forget_requests(&mut self) {
         self.requested = None;
-    }
-
-    /// Notes whether the leader's kernel leaves bytes unacknowledged. One acknowledgment shows that the host is there.
-    pub(super) fn note_socket(&mut self, is_stalled: bool) {
-        self.host = if is_stalled && self.host != Host::Acknowledges { Host::Silent } else { Host::Acknowledges };
     }
 
     /// Notes whether `voter` suspects the leader too, or has left it.
@@ -139,13 +115,13 @@ impl Detector {
         // A request may just wait for a disk. The answer to a probe does not, so the probe gets a moment of its own.
         let overdue = since + limit / 4;
         let doubted = overdue.max(probed.unwrap_or(now) + limit / 16);
-        let suspected = doubted.max(since + if self.host == Host::Silent { limit } else { limit * 15 / 4 });
+        let suspected = doubted.max(since + limit);
         let suspicion = match now {
             _ if now >= suspected => Suspicion::Firm,
             _ if now >= doubted => Suspicion::Overdue,
             _ => Suspicion::None,
         };
-        self.timer = [overdue, doubted, since + limit, suspected].into_iter().filter(|at| *at > now).min();
+        self.timer = [overdue, doubted, suspected].into_iter().filter(|at| *at > now).min();
         Duties { probe: now >= overdue && probed.is_none(), notify: self.change_to(now, suspicion) }
     }
 

@@ -4,6 +4,7 @@
 //! wrong, so it first sits out, and avoids that leader as a candidate. If the leader is the odd one, the other
 //! followers do the same, and then elect one of their own.
 
+use crate::election::Avoidance;
 use crate::metrics::Counter;
 use crate::pipeline::DigestMismatch;
 use crate::replica::member::context::{Context, Step, StepDown};
@@ -48,8 +49,8 @@ impl Digests {
             cx.carryover.request_snapshot_from(zab.leader());
         } else {
             cx.abstain();
-            let returns_at = cx.full_disk.abstains_until().unwrap_or_else(|| cx.now());
-            cx.election.avoid(zab.leader(), returns_at + cx.options.ticks(2));
+            let returns_at = cx.abstention.until().unwrap_or_else(|| cx.now());
+            cx.election.avoid(zab.leader(), Avoidance::Unfit, returns_at + cx.options.ticks(2));
         }
         Err(StepDown::because("the tree differs from the leader's"))
     }

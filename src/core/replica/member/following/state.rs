@@ -16,6 +16,7 @@ use super::divergence;
 use super::masters;
 use super::reconfig::{self, Reconfiguration};
 use super::uplink::Uplink;
+use crate::election::Avoidance;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Relation;
 use crate::metrics::{Counter, Latency};
@@ -77,8 +78,6 @@ pub(crate) struct Following {
     pending: VecDeque<(Zxid, Bytes)>,
     /// The zxid of the tree when the log last asked for a snapshot.
     offered: Option<Zxid>,
-    /// The published zxid at the last tick.
-    shown: Zxid,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
     digests: Digests,
@@ -109,6 +108,7 @@ impl Following {
     /// Starts following after an election.
     pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options, leader: ServerId, is_observer: bool) -> Self {
         let (now, epochs) = (cx.now(), cx.disk.epochs());
+        cx.common.pipeline_mut().sessions_mut().report_active(now);
         let (dial, pause) = (cx.carryover.next_dial_id(), cx.backoff.pause_before_dial(cx.options));
         let masters = if is_observer { masters::choose(cx, leader) } else { Vec::new() };
         Self {
@@ -120,7 +120,6 @@ impl Following {
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             offered: None,
-            shown: Zxid::ZERO,
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
@@ -178,7 +177,7 @@ impl Following {
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
         }
-        if self.is_left_behind(cx.common) && cx.hanging_disk.is_lost() {
+        if self.is_serving() && cx.hanging_disk.is_lost() {
             return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
         }
         if cx.disk.has_lost_files() && cx.disk.is_unloaded() {
@@ -191,16 +190,9 @@ impl Following {
         self.leave_if_silent(cx)
     }
 
-    /// Whether the others commit without this member. If they do not, their disks may be no better. Call this at each tick.
-    fn is_left_behind(&mut self, common: &Common) -> bool {
-        let shown = common.published().zxid();
-        let are_commits_flowing = std::mem::replace(&mut self.shown, shown) != shown || self.pending.is_empty();
-        self.is_serving() && are_commits_flowing && shown.counter() > 0 && shown > common.log_durable()
-    }
-
     /// Call this when the log asks for a snapshot to replace an overwritten file. The log delays its acknowledgments
     /// until it has one, and the tree lacks the pending records. If the quorum needs this member, they never commit. So
-    /// it stops following if nothing has committed since the last request, which applies them.
+    /// it stops following if nothing has committed since the last request. The next offer then applies them.
     pub(crate) fn step_down_if_snapshot_is_blocked(&mut self, common: &Common) -> Step {
         let applied = common.pipeline().view().zxid();
         if self.offered.replace(applied) == Some(applied) && !self.pending.is_empty() {
@@ -234,14 +226,14 @@ impl Following {
 
     /// Closes the kept connections if `action` shows that their requests cannot be decided from this leader's records.
     fn check_kept(&self, cx: &mut Context<'_>, action: &LearnerAction) {
-        let Some(kept) = cx.kept.as_ref().filter(|_| self.zab.relation().is_some()) else { return };
+        if cx.kept.is_none() || self.zab.relation().is_none() {
+            return;
+        }
         let why = match action {
             LearnerAction::Abandon { .. } => return,
-            LearnerAction::Truncate { .. } | LearnerAction::ReceiveSnapshot { .. } => "the leader replaces the tree",
             LearnerAction::ConfigurationActivated { designated: Some(_), .. } => "the ensemble is being reconfigured",
             _ if !self.zab.supports_transfer() => "the leader is an Apache server",
             _ if self.zab.relation() != Some(Relation::Shared) => "the leader's history is unverified",
-            _ if !kept.is_decided_by(self.zab.epoch()) => "this member has only lost its connection to the leader",
             _ => return,
         };
         cx.close_kept(why);
@@ -268,24 +260,29 @@ impl Following {
             tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
         }
         if !self.is_serving() {
-            cx.election.avoid(self.zab.leader(), cx.now() + cx.backoff.count_failed_join(cx.options));
+            cx.election.avoid(self.zab.leader(), Avoidance::Unfit, cx.now() + cx.backoff.count_failed_join(cx.options));
         } else if cx.now().since(self.detector.heard()) >= cx.options.zab().sync_timeout() {
-            cx.carryover.note_timed_out(cx.now(), cx.options);
+            // All clients now reconnect, and some first wait a whole timeout for that leader. Apache's slower election
+            // leaves them a moment after that, and so does this.
+            cx.carryover.give_grace(cx.now() + cx.options.ticks(1));
         }
-        if self.can_keep_connections(cx) {
-            *cx.kept = Some(Kept::begin(cx.common, self.zab.epoch(), self.forwarding));
-        }
+        let keeps_connections = self.can_keep_connections(cx);
         self.uplink.hang_up(cx.common);
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
         // because a quorum can commit without this server.
         self.backlog.append_all(cx.common);
         let log_end = cx.common.log_end();
-        for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
+        let logged: Vec<_> = self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end).collect();
+        logged.iter().for_each(|(zxid, record)| add_to_history(cx, *zxid, record));
+        if keeps_connections {
+            *cx.kept = Some(Kept::begin(cx.common, self.zab.epoch(), logged, self.forwarding));
+            return;
+        }
+        for (zxid, record) in logged {
             // A digest that differs here also differs after the next leader's first record, which handles it.
             if let Err(error) = catch_up(cx, &record) {
                 panic!("transaction {zxid} was logged by this server and cannot be applied: {error}");
             }
-            add_to_history(cx, zxid, &record);
         }
     }
 }
@@ -346,12 +343,6 @@ impl Following {
     pub(crate) fn tick(&mut self, common: &mut Common) {
         self.uplink.tick(common, self.zab.leader());
         self.zab.tick(common.now().instant);
-    }
-
-    /// Called when this process resumes after a suspension. Requests a new lease if one is due, so that clients need
-    /// not wait for the next tick.
-    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
-        self.zab.renew_lease(now);
     }
 
     /// Handles an event of the current connection to the leader. Ignores other events, such as late ones from earlier
@@ -490,19 +481,26 @@ impl Following {
             }
             LearnerAction::Truncate { to } => {
                 self.note_synchronization("TRUNC");
-                rebuild::drop_tree(cx);
-                cx.disk.truncate(cx.common, to);
+                rebuild::truncate(cx, to);
             }
             LearnerAction::ReceiveSnapshot { zxid } => self.receive_snapshot(cx, zxid),
             LearnerAction::InstallSnapshot { zxid } => self.install_received(cx, zxid)?,
+            LearnerAction::Serving { epoch } if cx.kept.as_ref().is_some_and(|kept| !kept.is_decided_by(epoch)) => {
+                // The answer follows the commit of every write that this leader got on the former link.
+                self.forwarding.send_own_sync(&mut self.zab, SessionId::NONE);
+            }
             LearnerAction::Serving { epoch } => self.serve(cx, epoch),
+            LearnerAction::SyncDone if !self.is_serving() => {
+                self.forwarding.answer_sync(cx.common);
+                self.serve(cx, self.zab.epoch());
+            }
             LearnerAction::SyncDone => {
                 if self.forwarding.answer_sync(cx.common) {
                     self.reconfiguration.end_quorum_wait(cx)?;
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
-            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx).then_some(cx.stats.connections())),
+            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx)),
             LearnerAction::Successor(successor) => {
                 cx.carryover.designate(Some(successor).filter(|successor| !cx.election.is_unreachable(*successor)));
                 return Err(StepDown::because("the leadership was transferred"));
@@ -594,6 +592,7 @@ impl Following {
 
     /// Applies the pending proposals, up to and including the one with zxid `through`.
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
+        cx.apply_log();
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             if (zxid.counter() as usize).is_multiple_of(AHEAD_MAX) {
                 cx.common.pipeline().view().prefetch_records(self.pending.iter().map(|(_, record)| &record[..]));

@@ -2,11 +2,13 @@
 //! quorum has acknowledged them.
 
 mod duplicate_ids;
+mod former_links;
 mod keys;
 mod learner_request;
 mod links;
 mod proposals;
 mod stalled;
 mod state;
+mod unanswered;
 
 pub(super) use state::Leading;

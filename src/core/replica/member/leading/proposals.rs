@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::ids::Zxid;
 use crate::replica::member::buffers::take_filled;
 use crate::time::Instant;
-use crate::zab::{History, Leader};
+use crate::zab::Leader;
 
 /// The records that are applied but not committed.
 #[derive(Default)]
@@ -51,12 +51,9 @@ impl Proposals {
         self.proposed.pop_front_if(|(zxid, _)| *zxid <= through)
     }
 
-    /// Adds all uncommitted records to `history` when the leader's term ends. They were already applied, and the
-    /// history must contain every applied record.
-    pub(super) fn move_to_history(mut self, history: &mut History) {
+    /// Takes all uncommitted records when the leader's term ends.
+    pub(super) fn take_all(&mut self) -> Vec<(Zxid, Bytes)> {
         let open = self.take_open();
-        for (zxid, record) in self.proposed.into_iter().chain(open) {
-            history.push(zxid, &record);
-        }
+        self.proposed.drain(..).chain(open).collect()
     }
 }

@@ -16,6 +16,7 @@ use crate::ids::SessionId;
 use crate::replica::common::ClientRequest;
 use crate::replica::event::LinkId;
 use crate::session::Owner;
+use crate::wire::header::Xid;
 
 /// Maximum bytes of forwarded requests that may wait for log space. A learner that exceeds this limit is disconnected,
 /// and its clients retry. Requests of local clients need no limit here, because the shards limit them.
@@ -99,6 +100,16 @@ impl StalledQueues {
         if *count == 0 {
             self.origins.remove(&origin);
         }
+    }
+
+    /// The sessions whose moves to this learner are not logged yet.
+    pub(super) fn moves_to(&self, link: LinkId) -> impl Iterator<Item = SessionId> {
+        self.items.iter().filter_map(move |stalled| match stalled {
+            Stalled::Forwarded(own, learner) if *own == link && learner.as_request().xid == Xid::MOVE => {
+                Some(learner.as_request().session)
+            }
+            _ => None,
+        })
     }
 
     /// Drops the requests of a disconnected learner.

@@ -7,10 +7,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::former_links::FormerLinks;
 use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
 use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
+use super::unanswered::Unanswered;
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::metrics::{Counter, Latency};
@@ -20,7 +22,6 @@ use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
 use crate::replica::event::{Action, Event, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::lease::Gap;
 use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{ConnectionId, EnsembleReport, LearnerReport, ServingState};
 use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
@@ -34,7 +35,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
-use crate::zab::{self, Grant, History, LINKS_MAX, Leader, LeaderAction};
+use crate::zab::{self, History, Leader, LeaderAction};
 
 /// The size of a znode in a snapshot, without its path and data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
@@ -52,9 +53,11 @@ pub(crate) struct Leading {
     stalled: StalledQueues,
     /// The leader begins no transfer of its own before this time.
     next_transfer: Instant,
+    /// Whether the process ends after the transfer.
+    is_stopping: bool,
     close_queue: CloseQueue,
-    /// The holds of the learners that are gone, oldest first.
-    lapsed: VecDeque<Hold>,
+    former_links: FormerLinks,
+    unanswered: Unanswered,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
     /// earlier if the session moves back, or if it ends and that connection awaits no close response.
@@ -77,6 +80,7 @@ enum Phase {
 impl Leading {
     /// Starts leading after this server has won an election.
     pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options) -> Self {
+        cx.apply_log();
         let epochs = cx.disk.epochs();
         let accepted = epochs.accepted.max(cx.carryover.higher_accepted_epoch());
         let zab = Leader::new(options, cx.now(), accepted, epochs.current, cx.common.log_end());
@@ -90,8 +94,10 @@ impl Leading {
             committed_version: cx.common.pipeline_mut().create_version(),
             stalled: StalledQueues::default(),
             next_transfer: cx.now(),
+            is_stopping: false,
             close_queue: CloseQueue::default(),
-            lapsed: VecDeque::new(),
+            former_links: FormerLinks::default(),
+            unanswered: Unanswered::default(),
             moved_sessions: BTreeMap::new(),
             unlogged: VecDeque::new(),
         }
@@ -106,7 +112,8 @@ impl Leading {
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
         // Only now have the sessions that moved away from this member lost their owner.
-        cx.common.pipeline_mut().sessions_mut().hold_unowned(now.max(cx.carryover.grace_until()));
+        let (since, until) = (now.max(cx.carryover.grace_until()), now + cx.options.zab().hold());
+        cx.common.pipeline_mut().sessions_mut().hold_unowned(since, until);
         self.committed_version = cx.common.published().clone();
         cx.history.epoch_started(epoch);
         cx.common.meter_mut().begin_term();
@@ -141,13 +148,15 @@ impl Leading {
         cx.carryover.note_accepted_epoch(self.zab.higher_accepted_epoch().unwrap_or_default());
         cx.carryover.note_unfinished_diffs(self.zab.unfinished_diffs());
         cx.common.emit(Action::Listen(false));
-        self.keep_connections_if_drained(cx);
-        // The leader has already applied its uncommitted records to the tree. Add them to the history and the log,
-        // because both must contain every applied record.
-        self.proposals.move_to_history(cx.history);
+        // The tree has the uncommitted records, so the log and the history need them too.
+        if self.has_clients() {
+            cx.common.submit_batch(SubmitOptions::default());
+        }
+        let uncommitted = self.proposals.take_all();
+        self.keep_connections(cx, &uncommitted);
+        uncommitted.iter().for_each(|(zxid, record)| cx.history.push(*zxid, record));
         // The start of this epoch is no record. The next leader's history may lack it, and continue the epoch before.
         cx.history.truncate(cx.history.last_record());
-        cx.common.append_unanswered();
     }
 }
 
@@ -240,29 +249,18 @@ impl Leading {
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
-        // Session expiry is paused while this server has no lease. The shards answer no pings during that time, so
-        // clients cannot keep their sessions alive.
-        let now = cx.now();
-        match cx.lease.track_gap(now, cx.options) {
-            Gap::None => {}
-            Gap::Open => cx.common.schedule_mut().forbid_expiry_at(now),
-            Gap::Closed(length) => cx.common.pipeline_mut().sessions_mut().postpone(length, now),
-        }
+        let present: Vec<_> =
+            self.zab.grants().map(|(link, granted, reported)| hold_of(cx, link, granted, reported)).collect();
         // Expiry lags behind the clock by up to a quarter tick.
-        self.lapsed.retain(|hold| now < hold.end() + cx.options.ticks(1));
-        let present = self.zab.grants().map(|(link, grant, reported)| hold_of(cx, link, grant, reported));
-        self.close_queue.set_holds(present.chain(self.lapsed.iter().copied()));
-        if self.zab.holds_requests() { Ok(()) } else { primary::maintain(self, cx.common) }
+        let lapsed = self.former_links.holds(cx.now() - cx.options.ticks(1), &present);
+        self.close_queue.set_holds(lapsed.chain(present));
+        // Without a lease, the shards answer no pings, so clients cannot keep their sessions alive.
+        let must_wait = self.zab.holds_requests() || cx.now() >= self.zab.serves_until();
+        if must_wait { Ok(()) } else { primary::maintain(self, cx.common) }
     }
 
     pub(crate) fn process_close_queue(&mut self, cx: &mut Context<'_>) -> Step {
         primary::process_close_queue(self, cx.common)
-    }
-
-    /// Call this when the process resumes after a suspension. An established leader then pings its learners to check
-    /// that a quorum still follows it.
-    pub(crate) fn handle_wake_up(&mut self, now: Instant) {
-        self.zab.on_resume(now);
     }
 
     /// Passes on this server's own host. The only voter of an ensemble learns that host after its election.
@@ -376,19 +374,34 @@ impl Leading {
     fn forget_link(&mut self, common: &mut Common, link: LinkId) {
         if self.links.remove(common, link) {
             self.zab.link_closed(link);
+            // If the learner got these sessions back with its next link, their moves would never be logged (S8).
+            let sessions = common.pipeline_mut().sessions_mut();
+            for session in self.stalled.moves_to(link) {
+                if sessions.owner(session) == Some(Owner::learner(link.0)) {
+                    _ = sessions.set_owner(session, Owner::NO_LINK);
+                }
+            }
             self.stalled.forget_link(link);
         }
     }
 
     fn send(&mut self, cx: &mut Context<'_>, link: LinkId, packet: &QuorumPacket) {
-        // For metrics: a synchronization starts with DIFF, TRUNC or SNAP, and ends with UPTODATE.
+        // A synchronization starts with DIFF, TRUNC or SNAP, and ends with UPTODATE.
         match packet.kind {
             PacketType::DIFF | PacketType::TRUNC => self.count_sync(cx, link, SyncKind::Diff),
             PacketType::SNAP => self.count_sync(cx, link, SyncKind::Snapshot),
-            PacketType::UPTODATE => self.links.note_syncing(cx.common, link, None),
+            PacketType::UPTODATE => self.note_joined(cx, link),
             _ => {}
         }
         self.links.send(link, packet);
+    }
+
+    fn note_joined(&mut self, cx: &mut Context<'_>, link: LinkId) {
+        self.links.note_syncing(cx.common, link, None);
+        self.former_links.limit(|server| cx.configurations.current().is_member(server));
+        if let Some(learner) = self.zab.learners().find(|learner| learner.link == link) {
+            self.former_links.note_joined(learner.server, link, cx.common.pipeline_mut().sessions_mut());
+        }
     }
 
     fn count_sync(&mut self, cx: &mut Context<'_>, link: LinkId, kind: SyncKind) {
@@ -424,6 +437,7 @@ impl Leading {
     /// Sends the buffered packets, with one write per learner.
     pub(crate) fn flush(&mut self, common: &mut Common) {
         self.links.flush(common);
+        self.unanswered.forget_published(common);
     }
 }
 
@@ -508,10 +522,8 @@ impl Leading {
                 self.revalidate(cx, link, session, timeout_ms)?;
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
-            LeaderAction::Lapsed { link, grant, reported } => {
-                // Only a peer that does not follow the protocol reconnects often enough to reach this limit.
-                self.lapsed.truncate(LINKS_MAX - 1);
-                self.lapsed.push_back(hold_of(cx, link, grant, reported));
+            LeaderAction::Lapsed { link, granted, reported } => {
+                self.former_links.add_hold(hold_of(cx, link, granted, reported))
             }
             LeaderAction::Claimed { by } => self.handle_claim(cx, by),
             LeaderAction::SyncDone => {
@@ -536,10 +548,12 @@ impl Leading {
             self.committed_version = version.clone();
         }
         let now = cx.now();
-        cx.common.pipeline_mut().committed(through);
         cx.common
             .commit(through, |meter, created_at, submitted_at| meter.record_committed(now, created_at, submitted_at));
         cx.publish_ready();
+        // The sessions must be able to go back to what the clients have seen.
+        let published = cx.common.published().zxid();
+        cx.common.pipeline_mut().committed(published);
     }
 
     /// Handles a learner's request to revalidate a session, after the session's client has connected to that learner.
@@ -600,7 +614,7 @@ impl Leading {
     ) -> Step {
         let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
         if !self.zab.holds_requests() && !self.stalled.has_origin(Origin::Shards) && is_ready() {
-            return self.process_local(cx, bodies, &request);
+            return self.process_local(cx, bodies, request);
         }
         self.stalled.push(Stalled::Local(bodies.clone(), request));
         Ok(())
@@ -649,14 +663,14 @@ impl Leading {
             Stalled::Forwarded(_, learner) => primary::has_space_for_write(cx.common, &learner.as_request()),
         }) {
             match stalled {
-                Stalled::Local(bodies, request) => self.process_local(cx, &bodies, &request)?,
+                Stalled::Local(bodies, request) => self.process_local(cx, &bodies, request)?,
                 Stalled::Forwarded(link, learner) => self.process_forwarded(cx, link, &learner)?,
             }
         }
         Ok(())
     }
 
-    fn process_local(&mut self, cx: &mut Context<'_>, bodies: &[u8], request: &ClientRequest) -> Step {
+    fn process_local(&mut self, cx: &mut Context<'_>, bodies: &Arc<Vec<u8>>, request: ClientRequest) -> Step {
         let rejected = Some(request.connection());
         if !self.prepare_to_append(cx.common).map_err(|step_down| step_down.rejecting(rejected))? {
             cx.common.disconnect(request.connection());
@@ -667,8 +681,8 @@ impl Leading {
                 cx.common.reply(connect.connection, ReplyKind::Close);
             }
             ClientRequest::Connect(connect) => {
-                if !clients::close_if_ahead(cx.common, connect, self.epoch_start()) {
-                    primary::handle_connect(self, cx.common, connect);
+                if !clients::close_if_ahead(cx.common, &connect, self.epoch_start()) {
+                    primary::handle_connect(self, cx.common, &connect);
                 }
             }
             // This server has closed the connection, and the session may have been resumed elsewhere since.
@@ -680,7 +694,9 @@ impl Leading {
             }
             ClientRequest::Write(write) => {
                 self.prepare_reconfiguration(cx, write.op);
-                primary::handle_write(self, cx.common, bodies, write)?;
+                let before = cx.common.pipeline().zxid();
+                primary::handle_write(self, cx.common, bodies, &write)?;
+                self.unanswered.push(cx.common, bodies, write, before);
                 if cx.common.space().is_exhausted() {
                     cx.full_disk.note_log(cx.now(), true);
                 }
@@ -775,10 +791,8 @@ impl Leading {
     }
 }
 
-/// The hold of the learner on `link`. It includes some time for the clients to reconnect to another member.
-fn hold_of(cx: &Context<'_>, link: LinkId, grant: Grant, reported: Instant) -> Hold {
-    let (since, at_least_until) = (grant.asked + cx.options.ticks(1) / 2, grant.extensible_until + cx.options.ticks(1));
-    Hold { owner: Owner::learner(link.0), reported, since, at_least_until, span_max: cx.options.span_max() }
+fn hold_of(cx: &Context<'_>, link: LinkId, granted: Instant, reported: Instant) -> Hold {
+    Hold { owner: Owner::learner(link.0), reported, until: granted + cx.options.zab().hold() }
 }
 
 /// Whether a session with this owner may have a connection on another member.

@@ -25,7 +25,6 @@ impl Member {
         if self.kept.is_some() {
             assert!(self.serving_state() == ServingState::Looking, "a serving member holds its requests back");
             assert!(common.queue().is_empty(), "a member without a leader is about to publish a batch");
-            assert!(!self.disk.is_rebuilding(), "connections are kept although the tree is replaced");
         }
         if self.disk.tree() != TreeState::Loaded {
             assert!(self.kept.is_none() && self.serving_state() == ServingState::Looking, "clients see a dropped tree");

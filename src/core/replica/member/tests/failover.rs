@@ -65,7 +65,7 @@ impl World {
 #[test]
 fn followers_replace_a_silent_leader_and_keep_their_connections() {
     // The leader's host is gone, or only its process is frozen.
-    for (is_gone, expected) in [(true, 400..800), (false, 1_500..1_900)] {
+    for is_gone in [true, false] {
         let mut world = World::started();
         let session = world.open_session_for(1, 4_000);
         if is_gone {
@@ -75,7 +75,7 @@ fn followers_replace_a_silent_leader_and_keep_their_connections() {
         }
         world.send_create(1, session, "/a");
         let took = world.time_until(Some((1, session)), World::has_other_leader);
-        assert!(expected.contains(&took), "{took} ms");
+        assert!((1_000..1_500).contains(&took), "{took} ms");
         world.run(200);
         assert!(!world.has_sent_away(1));
         assert!(matches!(world.answers(1)[..], [(ReplyKind::Answer(_), _)]));
@@ -98,7 +98,7 @@ fn an_idle_ensemble_replaces_a_frozen_leader_before_a_short_session_is_closed() 
 fn a_short_pause_or_one_bad_link_deposes_nobody() {
     let mut world = World::started();
     let (session, before) = (world.open_session(1), world.elections());
-    for (paused, ms) in [(&[3][..], 1_200), (&[1, 2], 5_000), (&[1, 2, 3], 5_000)] {
+    for (paused, ms) in [(&[3][..], 900), (&[1, 2], 5_000), (&[1, 2, 3], 5_000)] {
         world.send_create(1, session, "/a");
         world.paused = paused.iter().copied().collect();
         world.run(ms);
@@ -120,23 +120,25 @@ fn a_leader_that_only_pings_is_replaced() {
 }
 
 #[test]
-fn a_deposed_leader_that_returns_doubles_the_limits_unless_it_may_have_restarted() {
-    for (was_lost, expected) in [(false, 3_000..3_400), (true, 1_500..1_900)] {
-        let mut world = World::started();
-        world.paused.insert(3);
-        world.time_until(None, World::has_other_leader);
-        if was_lost {
-            world.events.extend([(1, Event::PeerLost(ServerId(3))), (1, Event::PeerConnected(ServerId(3)))]);
-        }
-        world.paused.clear();
-        world.run(5_000);
-        assert_eq!(world.serving_states(), [Following, Leading, Following]);
-        let (session, before) = (world.open_session(1), world.elections());
-        world.paused.insert(2);
-        world.send_create(1, session, "/a");
+fn a_replaced_leader_keeps_its_connections_and_the_limit_stays() {
+    let mut world = World::started();
+    let sessions = [1, 2, 3].map(|id| world.open_session_for(id, 40_000));
+    for _ in 0..4 {
+        let (leader, before) = (world.leader(), world.elections());
+        let follower = leader % 3 + 1;
+        world.paused.insert(leader);
+        // A `sync` leaves nothing to truncate.
+        let bodies = b"\0\0\0\x01/".to_vec();
+        let sync = Write::single(CONNECTION, sessions[follower as usize - 1], 1, OpCode::SYNC, &bodies);
+        world.events.push_back((follower, Event::Shard(ShardBatch { bodies, items: vec![ShardItem::Write(sync)] })));
         let took = world.time_until(None, |world| world.elections() > before);
-        assert!(expected.contains(&took), "{took} ms");
+        assert!((1_000..1_500).contains(&took), "{took} ms");
+        world.run(500);
+        world.paused.clear();
+        world.run(2_000);
+        assert_eq!(world.serving_states()[leader as usize - 1], Following);
     }
+    assert!((1..=3).all(|id| !world.has_sent_away(id)));
 }
 
 #[test]
@@ -218,8 +220,9 @@ fn a_silent_member_does_not_delay_the_expiry_of_other_sessions() {
 }
 
 #[test]
-fn connections_are_kept_only_while_a_leader_is_in_sight() {
-    for (knows_peers_are_lost, expected) in [(true, 0..200), (false, 900..1_200)] {
+fn connections_are_not_kept_if_no_quorum_can_be_reached() {
+    // Read-only mode closes them too.
+    for (knows_peers_are_lost, expected) in [(true, 1_000..1_200), (false, 2_000..2_200)] {
         let mut world = World::started();
         world.open_session(1);
         world.up = BTreeSet::from([1]);
@@ -233,13 +236,13 @@ fn connections_are_kept_only_while_a_leader_is_in_sight() {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_passes_the_leadership_on() {
+fn a_leader_whose_disk_hangs_passes_the_leadership_on_after_sync_limit() {
     let mut world = World::started();
     let (session, before) = (world.open_session(1), world.elections());
     world.hang_disk(3);
     world.create(1, session, 1, "/a");
     let took = world.time_until(None, World::has_other_leader);
-    assert!((700..1_200).contains(&took), "{took} ms");
+    assert!((9_700..10_200).contains(&took), "{took} ms");
     assert!(world.has_sent_away(3) && !world.has_sent_away(1) && !world.has_sent_away(2));
     assert_eq!((world.serving_states()[2], world.elections()), (Looking, before));
     world.create(1, session, 2, "/b");
@@ -251,10 +254,12 @@ fn a_leader_whose_disk_hangs_passes_the_leadership_on() {
 fn a_leader_whose_next_segment_never_comes_passes_the_leadership_on() {
     let mut world = World::started();
     let session = world.open_session(1);
+    world.open_session(3);
     world.space(3, world.logs[&3].0, false);
     world.send_create(1, session, "/a");
-    world.time_until(None, World::has_other_leader);
+    assert!(world.time_until(None, World::has_other_leader) < 1_500);
     world.run(200);
+    assert!(!world.has_sent_away(3));
     assert!(matches!(world.answers(1)[..], [(ReplyKind::Answer(_), _)]));
 }
 
@@ -282,17 +287,19 @@ fn a_follower_whose_disk_hangs_sends_its_clients_away() {
     world.hang_disk(1);
     world.create(1, session, 1, "/a");
     let took = world.time_until(Some((1, session)), |world| world.has_sent_away(1));
-    assert!((1_700..2_200).contains(&took), "{took} ms");
+    assert!((9_700..10_200).contains(&took), "{took} ms");
     assert_eq!(world.serving_states(), [Looking, Following, Leading]);
 }
 
 #[test]
-fn a_transfer_prefers_the_follower_with_the_fewest_connections_and_is_no_election() {
-    for (counts, expected) in [([3, 9], [Leading, Following]), ([9, 3], [Following, Leading])] {
+fn a_transfer_prefers_the_follower_that_answers_first_and_is_no_election() {
+    for (far, expected) in [(2, [Leading, Following]), (1, [Following, Leading])] {
         let mut world = World::started();
         let (now, before) = (world.now(), world.elections());
-        world.servers.values_mut().zip(counts).for_each(|(server, count)| server.report_connections(count));
-        world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+        world.paused.insert(far);
+        world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Leave).unwrap();
+        world.run(100);
+        world.paused.clear();
         world.run(500);
         assert_eq!(world.serving_states()[..2], expected);
         assert_eq!(world.elections(), before);
@@ -303,7 +310,7 @@ fn a_transfer_prefers_the_follower_with_the_fewest_connections_and_is_no_electio
 fn a_successor_that_has_stopped_is_given_up_at_once() {
     let mut world = World::started();
     let now = world.now();
-    world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+    world.servers.get_mut(&2).unwrap().transfer(now, Transfer::Claim).unwrap();
     world.time_until(None, |world| world.serving_states()[0] == Looking);
     world.up.remove(&2);
     // The connections close, and the redials are refused.
@@ -316,7 +323,7 @@ fn a_successor_that_has_stopped_is_given_up_at_once() {
 fn a_successor_that_replaces_its_election_connection_is_not_given_up() {
     let mut world = World::started();
     let (now, before) = (world.now(), world.elections());
-    world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+    world.servers.get_mut(&2).unwrap().transfer(now, Transfer::Claim).unwrap();
     world.time_until(None, |world| world.serving_states()[0] == Looking);
     world.events.push_front((1, Event::PeerConnected(ServerId(2))));
     world.events.push_front((1, Event::PeerLost(ServerId(2))));
@@ -347,39 +354,6 @@ fn sessions_get_one_more_tick_after_sync_limit() {
 }
 
 #[test]
-fn short_stalls_soon_stop_changing_the_leader() {
-    for is_network in [false, true] {
-        let mut world = World::started();
-        let mut changes = Vec::new();
-        for round in 0..10 {
-            let before = world.leader();
-            // The sessions of earlier rounds may expire meanwhile.
-            let connect = ShardItem::Connect(Connect::new_session(CONNECTION, 30_000));
-            let opened = |(reply, _)| if let ReplyKind::Opened { session, .. } = reply { Some(session) } else { None };
-            let session = world.ask(before % 3 + 1, connect, Vec::new()).into_iter().find_map(opened).unwrap();
-            if is_network {
-                world.vanished.insert(before);
-                world.paused.insert(before);
-            } else {
-                world.hang_disk(before);
-            }
-            // A `sync` leaves nothing to truncate.
-            let body = b"\0\0\0\x01/".to_vec();
-            let sync = ShardItem::Write(Write::single(CONNECTION, session, 1, OpCode::SYNC, &body));
-            let (bodies, item) =
-                if is_network { (body, sync) } else { creation(session, 1, &format!("/{round}"), b"") };
-            world.events.push_back((before % 3 + 1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
-            world.run(1_300);
-            (world.vanished, world.paused) = Default::default();
-            world.thaw_disk(before);
-            world.run(5_000);
-            changes.push(world.leader() != before);
-        }
-        assert!(changes[0] && !changes[4..].contains(&true), "{changes:?}");
-    }
-}
-
-#[test]
 fn a_lost_follower_does_not_extend_a_session_whose_client_has_long_been_silent() {
     let mut world = World::started();
     let session = world.open_session_for(1, 20_000);
@@ -394,10 +368,10 @@ fn a_successor_that_cannot_save_its_epoch_gives_up() {
     let mut world = World::started();
     let now = world.now();
     world.hanging_saves.insert(2);
-    world.servers.get_mut(&3).unwrap().transfer(now, Transfer::Yield).unwrap();
+    world.servers.get_mut(&2).unwrap().transfer(now, Transfer::Claim).unwrap();
     world.run(500);
     assert_eq!(world.serving_states(), [Looking; 3]);
-    assert!(world.time_until(None, |world| world.serving_states() == [Following, Looking, Leading]) < 3_000);
+    assert!(world.time_until(None, |world| world.serving_states() == [Following, Looking, Leading]) < 11_000);
 }
 
 #[test]

@@ -78,10 +78,8 @@ fn a_member_without_space_for_a_snapshot_abstains_even_if_its_log_reports_space(
     let (role, mut cx) = split(world.servers.get_mut(&1).unwrap());
     cx.abstain();
     transitions::step_down(role, &mut cx, StepDown::because("no disk space for the leader's snapshot"));
-    cx.full_disk.note_log(cx.now(), false);
-    let until = cx.full_disk.abstains_until().expect("the member still abstains");
-    cx.full_disk.note_log(cx.now(), true);
-    assert_eq!(cx.full_disk.abstains_until(), Some(until));
+    cx.abstention.end_if_due(cx.now(), false);
+    assert!(cx.abstention.until().is_some());
 }
 
 #[test]

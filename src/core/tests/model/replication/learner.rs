@@ -5,7 +5,7 @@ use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::lineage::Relation;
 use zoo_core::wire::quorum::StateSummary;
 use zoo_core::wire::trust::Trust;
-use zoo_core::zab::{History, HistoryOptions, SyncPlan, plan};
+use zoo_core::zab::{History, HistoryOptions, SyncPlan, plan_by_lineage};
 
 use super::bound::{Flaw, Stage};
 use super::ledger::Violation;
@@ -108,6 +108,7 @@ impl Rules {
     }
 
     fn transfer(state: &State, learner: usize, leader: usize, relation: Relation) -> Transfer {
+        let lineage = Self::lineage_of(state, leader);
         let (data, leader) = (&state.members[learner].data, state.leader(leader));
         let (committed, base) = (&leader.history[..leader.committed], leader.base);
         let zxids = committed.iter().map(|record| record.zxid()).filter(|zxid| *zxid > base);
@@ -117,7 +118,7 @@ impl Rules {
         }
         let after = |zxid| committed.iter().copied().filter(|record| record.zxid() > zxid).collect();
         let is_forced = relation == Relation::Unverified || data.last > leader.zxid_of(leader.history.len());
-        match plan(&history, data.last, is_forced) {
+        match plan_by_lineage(&lineage, &history, data.last, is_forced) {
             SyncPlan::Diff { from, .. } => {
                 Transfer { log: data.log.clone(), last: data.last, is_snapshot: false, records: after(from) }
             }

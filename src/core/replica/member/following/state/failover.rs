@@ -1,25 +1,23 @@
 //! Connects the [`Detector`](super::Detector) to the learner and the election.
 
 use super::Following;
-use crate::election::LOST;
+use crate::election::{Avoidance, LOST};
 use crate::ids::ServerId;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::following::detector;
 use crate::wire::election::{Notification, ServerState, Suspicion};
 use crate::zab::LearnerPhase;
 
 /// After it has left a silent leader, a member ignores the votes for that leader for this many times `finalizeWait`. They
 /// are from before the others left it too.
-const DEPOSED_ELECTIONS: u32 = 3;
+const AVOIDED_ELECTIONS: u32 = 3;
+
+/// That time and the limit for a silence are at least this many usual round trips.
+const ROUND_TRIPS: u32 = 4;
 
 impl Following {
     /// What this member tells the other voters about its leader.
     pub(crate) const fn suspicion(&self) -> Suspicion {
         self.detector.suspicion()
-    }
-
-    pub(crate) fn note_socket(&mut self, is_stalled: bool) {
-        self.detector.note_socket(is_stalled);
     }
 
     /// Handles another server's vote, and the `suspicion` that came with it.
@@ -57,9 +55,10 @@ impl Following {
         if !watches || !self.forwarding.is_waiting() {
             self.detector.forget_requests();
         }
-        let limit = detector::limit(cx.carryover.failover_limit(now, cx.options), self.zab.round_trip());
+        let floor = self.zab.round_trip() * ROUND_TRIPS;
+        let limit = floor.max(cx.options.zab().failover().unwrap_or_default());
         let probed = self.zab.probed().filter(|_| watches);
-        let duties = self.detector.judge(now, cx.lease.running_since(now), probed, limit);
+        let duties = self.detector.judge(now, cx.common.running_since(), probed, limit);
         if duties.must_probe() {
             self.zab.probe(now);
         }
@@ -75,8 +74,9 @@ impl Following {
             return Ok(());
         }
         let (leader, heard) = (self.zab.leader(), self.detector.heard());
-        cx.election.depose(leader, now + cx.options.finalize_wait() * DEPOSED_ELECTIONS);
-        cx.carryover.note_deposed(leader, heard + cx.options.zab().sync_timeout());
+        cx.election.avoid(leader, Avoidance::Silent, now + floor.max(cx.options.finalize_wait() * AVOIDED_ELECTIONS));
+        // That leader's clients notice late, so they get the time that they would have had with `syncLimit`.
+        cx.carryover.give_grace(heard + cx.options.zab().sync_timeout());
         let silent_ms = now.since(heard).as_millis();
         Err(StepDown::because(format!("the leader has not answered for {silent_ms} ms, and a quorum suspects it")))
     }

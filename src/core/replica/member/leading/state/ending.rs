@@ -1,10 +1,13 @@
 //! When a leader passes its leadership on, and what the rest of the member does meanwhile. The steps themselves are in
 //! `zab::leader::ending`.
 
+use bytes::Bytes;
+
 use super::Leading;
-use crate::ids::ServerId;
+use crate::ids::{ServerId, Zxid};
+use crate::replica::batch::{Reply, ReplyKind};
+use crate::replica::common::clients;
 use crate::replica::member::context::{Context, Step, StepDown};
-use crate::replica::member::forwarding::Forwarding;
 use crate::replica::member::kept::Kept;
 use crate::replica::member::leading::stalled::Stalled;
 use crate::replica::transfer::{Transfer, TransferRefused};
@@ -12,6 +15,7 @@ use crate::zab::{Goal, Outstanding, Parting};
 
 impl Leading {
     pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
+        self.is_stopping |= transfer == Transfer::Leave;
         match transfer {
             Transfer::Leave if self.zab.is_ending() => self.zab.leave_after_transfer(),
             Transfer::Claim if !self.zab.is_ending() => {}
@@ -27,14 +31,13 @@ impl Leading {
         }
     }
 
-    /// Gives up if this server cannot even save its epoch. Its learners would wait for `initLimit`. It stays if they
+    /// A candidate whose disk is lost has no leadership to pass on, and just gives up. It stays if its learners
     /// are no quorum, because they could only elect it again.
     pub(super) fn end_term_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let others = || self.zab.learners().map(|learner| learner.server);
         if self.has_clients() {
             self.transfer_if_due(cx);
         } else if cx.hanging_disk.is_lost() && cx.configurations.active().contains_quorum(others()) {
-            cx.election.abstain();
             return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
         }
         Ok(())
@@ -113,9 +116,9 @@ impl Leading {
                 tracing::info!(target: "ensemble", new_leader = next.0, "transferring the leadership");
                 match stays {
                     true => cx.carryover.designate(Some(next)),
+                    false if self.is_stopping => cx.abstain(),
                     // The member looks for its successor as soon as its log is durable.
-                    false if cx.hanging_disk.is_hanging() => cx.election.abstain(),
-                    false => cx.abstain(),
+                    false => {}
                 }
             }
             Some(Parting::Election) => cx.abstain(),
@@ -124,14 +127,32 @@ impl Leading {
         StepDown::because(why)
     }
 
-    /// Keeps the connections after a transfer. Every request is then either answered, or was never processed.
-    pub(super) fn keep_connections_if_drained(&mut self, cx: &mut Context<'_>) {
-        let is_drained = cx.common.queue().is_empty() && cx.common.open().last().is_none();
-        if !is_drained || !matches!(self.zab.parting(), Some(Parting::Transfer { stays: true, .. })) {
+    /// Whether the member can go back to its published version. A configuration cannot go back, and a full epoch has
+    /// dropped requests. The history must still have the records that are committed, but not published.
+    fn can_keep_connections(&self, cx: &Context<'_>) -> bool {
+        let is_reconfiguring = cx.configurations.last_seen().is_some() || cx.common.queue().awaits_configuration();
+        let has_records = cx.history.base() <= cx.common.published().zxid();
+        self.is_established() && !is_reconfiguring && !cx.common.pipeline().is_epoch_full() && has_records
+    }
+
+    /// Turns the leader into a member that has forwarded its unanswered requests, and has logged the `uncommitted` records.
+    pub(super) fn keep_connections(mut self, cx: &mut Context<'_>, uncommitted: &[(Zxid, Bytes)]) {
+        if !self.can_keep_connections(cx) {
             return;
         }
+        let forwarded = self.unanswered.into_forwarding(cx.common);
+        for Reply { connection, kind, .. } in cx.common.roll_back() {
+            if let ReplyKind::Opened { session, .. } = kind {
+                clients::release(cx.common, session);
+            }
+            if !matches!(kind, ReplyKind::Answer(_)) {
+                cx.common.disconnect(connection);
+            }
+        }
         self.moved_sessions.values().for_each(|(_, connection)| cx.common.disconnect(*connection));
-        let kept = cx.kept.insert(Kept::begin(cx.common, self.zab.epoch(), Forwarding::default()));
+        self.close_queue.clients().for_each(|connection| cx.common.cut_off(connection));
+        let undecided = cx.history.after(cx.common.published().zxid()).chain(uncommitted).cloned().collect();
+        let kept = cx.kept.insert(Kept::begin(cx.common, self.zab.epoch(), undecided, forwarded));
         while let Some(stalled) = self.stalled.pop_if(|_| true) {
             if let Stalled::Local(bodies, request) = stalled {
                 kept.handle_request(cx.common, &bodies, request);
