@@ -244,7 +244,7 @@ pub(super) enum Log {
 /// # Errors
 /// As for [`read`].
 pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<Found, StorageError> {
-    let saved = Copies::read(disk)?;
+    let saved = Copies::read(disk, None)?;
     let of_history = last.epoch();
     let (accepted, current) = match &saved.newest {
         Some(epochs) => (Some(epochs.accepted), Some(epochs.current)),
@@ -313,7 +313,17 @@ fn check(found: &Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Re
 /// # Errors
 /// If a disk operation fails. The files then hold either the old or the new epochs.
 pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), StorageError> {
-    let saved = Copies::read(disk)?;
+    save_over(disk, None, change).map(drop)
+}
+
+/// Like [`save`], and returns the bytes that it has written to both files, if any. `first` is the known content of the first
+/// copy, which spares an election a read. The second must be read, because only it is left if the first write is torn.
+pub(super) fn save_over(
+    disk: &mut dyn Disk,
+    first: Option<&[u8]>,
+    change: EpochChange,
+) -> Result<Option<BlockBuf>, StorageError> {
+    let saved = Copies::read(disk, first)?;
     let before = match &saved.newest {
         Some(epochs) => epochs.clone(),
         None => Epochs {
@@ -324,20 +334,21 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     };
     let epochs = before.clone().changed(change);
     if saved.are_both_sound && epochs == before {
-        return Ok(());
+        return Ok(None);
     }
-    saved.write_both(disk, &epochs, [0, 1])
+    saved.write_both(disk, &epochs, [0, 1])?;
+    Ok(Some(encode(&epochs)))
 }
 
 /// Like [`save`], but replaces all fields, and even files that cannot be read.
 pub(super) fn overwrite(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
-    Copies::read_any(disk)?.0.write_both(disk, epochs, [0, 1])
+    Copies::read_any(disk, None)?.0.write_both(disk, epochs, [0, 1])
 }
 
 /// Like [`overwrite`], for epochs that keep `accepted` and take marks back. It writes the first copy last. Otherwise a
 /// crash could leave the new epochs with the old marks (see [`merged`]).
 pub(super) fn overwrite_marked(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
-    Copies::read_any(disk)?.0.write_both(disk, epochs, [1, 0])
+    Copies::read_any(disk, None)?.0.write_both(disk, epochs, [1, 0])
 }
 
 /// Whether this is the intact epoch file of a later release.
@@ -372,8 +383,8 @@ struct Copies {
 }
 
 impl Copies {
-    fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
-        match Self::read_any(disk)? {
+    fn read(disk: &mut dyn Disk, first: Option<&[u8]>) -> Result<Self, StorageError> {
+        match Self::read_any(disk, first)? {
             (saved, Some(name)) if saved.newest.is_none() => {
                 Err(StorageError::damaged(name, 0, "neither copy of the epoch file is readable".to_owned()))
             }
@@ -382,7 +393,7 @@ impl Copies {
     }
 
     /// Also returns the name of a copy that is damaged.
-    fn read_any(disk: &mut dyn Disk) -> Result<(Self, Option<&'static str>), StorageError> {
+    fn read_any(disk: &mut dyn Disk, first: Option<&[u8]>) -> Result<(Self, Option<&'static str>), StorageError> {
         let entries = disk.list()?;
         let mut saved = Self { newest: None, are_both_sound: true, whole: [false; 2], valid: [false; 2] };
         let mut damaged = None;
@@ -392,7 +403,11 @@ impl Copies {
                 continue;
             };
             saved.whole[index] = entry.len == BLOCK_LEN as u64;
-            match decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?) {
+            let decoded = match first.filter(|_| index == 0) {
+                Some(known) => decode(known),
+                None => decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?),
+            };
+            match decoded {
                 Some(epochs) => {
                     // A crash between the writes of the two copies leaves them different. The next save must rewrite
                     // both, because an epoch counts as saved only when it is in both copies.

@@ -102,12 +102,18 @@ impl LogCore {
         let current = change.current.unwrap_or_default();
         let is_too_early = epochs::is_log_lost(disk, &Epochs { current, ..Epochs::default() })?;
         let full = || StorageError::Disk(DiskError::Full { file: "the first log segment".to_owned() });
-        let report = match if is_too_early { Err(full()) } else { epochs::save(disk, change) } {
-            Ok(()) => Report::EpochsSaved,
-            Err(error @ StorageError::Disk(DiskError::Full { .. })) => Report::EpochsFailed { error },
+        let first = self
+            .guard
+            .small_files
+            .iter()
+            .find(|small| small.name == epochs::COPY_NAMES[0])
+            .map(|small| &small.bytes[..]);
+        let (report, written) = match if is_too_early { Err(full()) } else { epochs::save_over(disk, first, change) } {
+            Ok(written) => (Report::EpochsSaved, written),
+            Err(error @ StorageError::Disk(DiskError::Full { .. })) => (Report::EpochsFailed { error }, None),
             Err(error) => return Err(error),
         };
-        self.guard.read_small_files(disk)?;
+        self.guard.read_small_files(disk, written.as_ref().map(|block| block.bytes()))?;
         Ok(report)
     }
 }

@@ -172,11 +172,12 @@ impl Guard {
         self.files.drain(..).for_each(|guarded| disk.close(guarded.file));
     }
 
-    /// Reads the small files, at startup and after the log core has changed them.
+    /// Reads the small files, at startup and after the log core has changed them. `epochs` is what it has just written to the
+    /// epoch files, which then need no read.
     ///
     /// # Errors
     /// [`DiskError::NotFound`] if one has disappeared. The earlier contents then stay in memory.
-    pub(super) fn read_small_files(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+    pub(super) fn read_small_files(&mut self, disk: &mut dyn Disk, epochs: Option<&[u8]>) -> Result<(), StorageError> {
         let mut found = Vec::new();
         for name in SMALL_NAMES {
             let Some(stat) = disk.stat(name) else {
@@ -185,7 +186,10 @@ impl Guard {
                 }
                 continue;
             };
-            let bytes = read_range(disk, name, 0, BLOCK_LEN)?;
+            let bytes = match epochs.filter(|_| COPY_NAMES.contains(&name)) {
+                Some(written) => written.to_vec(),
+                None => read_range(disk, name, 0, BLOCK_LEN)?,
+            };
             found.extend((bytes.len() == BLOCK_LEN).then_some(SmallFile { name, bytes, stat }));
         }
         self.small_files = found;

@@ -49,7 +49,7 @@ impl LogCore {
         let current = open_needed_segments(disk, &mut guard, &tail, end, snapshots.last().copied())?;
         snapshots.last().map(|&zxid| guard.open(disk, FileKind::Snapshot(zxid))).transpose()?;
         let marker = has_marker.then(|| guard.open(disk, FileKind::Marker)).transpose()?;
-        guard.read_small_files(disk)?;
+        guard.read_small_files(disk, None)?;
         guard.request_check();
         disk.sync_directory()?;
         let mut core = Self {

@@ -587,6 +587,28 @@ fn a_truncation_removes_newer_snapshots_and_is_refused_if_the_state_cannot_be_re
     rig.check(25);
 }
 
+/// The damage shows whether the snapshot is read. That can take longer than kept connections last.
+#[test]
+fn a_truncation_reads_the_snapshot_only_before_a_reload() {
+    for reloads in [false, true] {
+        let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
+        for _ in 0..3 {
+            for _ in 0..20 {
+                rig.append(5);
+                rig.settle();
+            }
+            rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(rig.next - 1), given: 0 })));
+            rig.append(10);
+            rig.settle();
+        }
+        rig.disk.rot(&crate::storage::snapshot::format::snapshot_name(Zxid(320)), 20, 1);
+        if reloads {
+            rig.core.handle(Command::Unload);
+        }
+        assert_eq!(matches!(rig.truncate(325), Report::TruncateImpossible { .. }), reloads);
+    }
+}
+
 /// Directory changes can become durable in any order. Even so, a power failure during a truncation must leave the log
 /// either intact or fully truncated.
 #[test]

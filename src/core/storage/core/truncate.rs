@@ -16,7 +16,7 @@ use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, segment_name, segment_sequence};
 use crate::storage::log::scan::{Frame, FrameCheck, check_frame};
-use crate::storage::log::{BatchBuilder, LogIndex, LogTail};
+use crate::storage::log::{BatchBuilder, LogIndex};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::snapshot_zxid;
 use crate::storage::unrepaired::UnrepairedLog;
@@ -25,7 +25,8 @@ impl LogCore {
     /// Truncates the log, reopens it and reports the result.
     pub(super) fn do_truncate(&mut self, disk: &mut dyn Disk, to: Zxid) -> Result<(), StorageError> {
         self.give_up_snapshot(disk)?;
-        match plan(disk, to)? {
+        let known_end = (!self.is_unloaded && self.segments.current.is_some()).then_some(self.frames.durable);
+        match plan(disk, to, known_end)? {
             Plan::Truncate(truncation) => {
                 self.close_for_rewrite(disk)?;
                 match truncation.perform(disk, &self.options)? {
@@ -80,20 +81,25 @@ struct Truncation {
 
 /// Plans to truncate the log after the last record whose zxid is at most `to`. Does not modify the disk.
 ///
+/// With a `known_end` of the log, the caller keeps its tree, and its clients wait. So no file is read only to check it.
+///
 /// # Errors
 /// If a disk operation fails or the log is corrupted.
-fn plan(disk: &mut dyn Disk, to: Zxid) -> Result<Plan, StorageError> {
+fn plan(disk: &mut dyn Disk, to: Zxid, known_end: Option<Position>) -> Result<Plan, StorageError> {
     let index = LogIndex::read(disk)?;
     let Some(last) = index.segments.last() else { return Ok(Plan::Nothing) };
     let log_id = last.header.log_id;
-    let (LogTail { end, .. }, _) = index.replay(last.header.previous.zxid)?.skip_to_end(disk)?;
+    let end = match known_end {
+        Some(end) => end,
+        None => index.replay(last.header.previous.zxid)?.skip_to_end(disk)?.0.end,
+    };
     if to >= end.zxid {
         return Ok(Plan::Nothing);
     }
-    if let Some(problem) = missing_before(disk, &index, to)? {
+    if let Some(problem) = missing_before(disk, &index, to, known_end.is_none())? {
         return Ok(Plan::Impossible(problem));
     }
-    let surviving = find_surviving(disk, &index, log_id, to)?;
+    let surviving = find_surviving(disk, &index, log_id, to, end)?;
     Ok(Plan::Truncate(Truncation { to, log_id, sequence: end.sequence + 1, surviving }))
 }
 
@@ -129,10 +135,19 @@ impl Truncation {
 }
 
 /// Returns the reason why the state at `to` cannot be rebuilt from this directory, or `None` if it can.
-fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Option<StorageError>, StorageError> {
+fn missing_before(
+    disk: &mut dyn Disk,
+    index: &LogIndex,
+    to: Zxid,
+    reloads: bool,
+) -> Result<Option<StorageError>, StorageError> {
     let reach = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut problem = None;
     let mut older: Vec<Zxid> = disk.list()?.iter().filter_map(|entry| snapshot_zxid(&entry.name)).collect();
+    if !reloads && older.iter().max().is_some_and(|newest| (reach..=to).contains(newest)) {
+        // No snapshot goes, so a later recovery depends on no other file than before.
+        return Ok(None);
+    }
     older.retain(|zxid| (reach..=to).contains(zxid));
     older.sort_unstable();
     // Try the newest snapshot first, as recovery does.
@@ -163,7 +178,13 @@ struct Surviving {
     records: Option<BatchBuilder>,
 }
 
-fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) -> Result<Surviving, StorageError> {
+fn find_surviving(
+    disk: &mut dyn Disk,
+    index: &LogIndex,
+    log_id: u64,
+    to: Zxid,
+    end: Position,
+) -> Result<Surviving, StorageError> {
     let at = index.segments.iter().rposition(|segment| segment.header.previous.zxid <= to);
     let Some(at) = at else { unreachable_before(index, to) };
     let header = &index.segments[at].header;
@@ -171,7 +192,8 @@ fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) 
         return Ok(Surviving { link: header.previous, records: None });
     }
     let name = segment_name(header.sequence);
-    let bytes = read_range(disk, &name, 0, SEGMENT_LEN_MAX as usize)?;
+    let len = if header.sequence == end.sequence { end.offset } else { SEGMENT_LEN_MAX };
+    let bytes = read_range(disk, &name, 0, len as usize)?;
     let mut link = Position { sequence: header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..header.previous };
     loop {
         let frame = match check_frame(&bytes, link.offset as usize, log_id, link) {
