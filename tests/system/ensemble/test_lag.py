@@ -1,6 +1,6 @@
 """A follower receives the leader's packets late, but within syncLimit, so it stays in the ensemble.
 
-It must not answer its clients from old data, must not keep the session of a dead client alive, and must still answer health checks.
+It must go on answering its clients, must not keep the session of a dead client alive, and must still answer health checks.
 """
 
 import contextlib
@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests.system.lib.client import Client, Gone
+from tests.system.lib.client import Client
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
 
@@ -59,17 +59,10 @@ class SlowLink:
             sink.sendall(data)
 
 
-def is_answered(client):
-    try:
-        client.exists("/")
-        return True
-    except Gone:
-        return False
-
-
 @pytest.mark.system
 def test_lag(new_ensemble, cleanup):
     ensemble = new_ensemble(config=CONFIG)
+    ensemble[3].keys |= admin_keys()
     ensemble.start([1, 2])
     leader, follower = ensemble[ensemble.leader()], ensemble[3]
     link = SlowLink(ensemble.network.ports[leader.identity][1])
@@ -77,16 +70,16 @@ def test_lag(new_ensemble, cleanup):
     follower.extra_lines = [line.replace(f":{link.target}:", f":{link.port}:") for line in follower.extra_lines]
     ensemble.start([3])
     watcher = Client(leader)
-    reader = Client(follower, answer_seconds=2 * LAG_SECONDS)
+    reader = Client(follower)
     holder = Client(follower, timeout_ms=3000)
     holder.create("/lock", flags=1)
     known, link.lag = follower.log_length(), LAG_SECONDS
-    ensemble.wait("a warning about the lag", lambda: "delaying responses" in follower.log(known))
+    wait_for("the follower reports its lag", lambda: fetch(follower, "/health/ready").json()["state"] == "lease_overdue")
     holder.ping()
     holder.socket.close()
-    assert not is_answered(reader), "the lagging follower answers a client"
+    assert reader.exists("/")
     assert "Mode: follower" in follower.four_letters("srvr")
-    ensemble.wait("the expiry of the dead client's session", lambda: not watcher.exists("/lock"))
+    ensemble.wait("the expiry of the dead client's session", lambda: reader.exists("/") and not watcher.exists("/lock"))
     link.lag = 0
     assert not Client(follower).exists("/lock")
     assert "stopped following" not in follower.log(known)

@@ -1,7 +1,8 @@
 //! Replaces the in-memory state with the leader's snapshot, or with the state reloaded from a truncated log.
 //!
 //! The old tree goes first ([`drop_tree`]), because two may not fit into memory. Its files stay until the new state is
-//! durable. If no new state arrives, the member reloads those files before it votes.
+//! durable. If no new state arrives, the member reloads those files before it votes. Only a tree with kept
+//! connections can outlast a truncation ([`truncate`]).
 
 use super::context::Context;
 use super::reconfig_common::{self, DataSource};

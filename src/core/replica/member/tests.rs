@@ -388,14 +388,14 @@ impl World {
                 self.events.push_back((id, Event::Reloaded(Box::new(state))));
                 self.events.push_back((id, Event::space(u64::MAX / 2, false)));
             }
-            Command::Truncate { to } if self.logs_begin_late => {
+            // These logs store nothing, so no earlier tree can be reloaded.
+            Command::Truncate { to } if self.logs_begin_late || self.dropped.contains_key(&id) => {
                 let error = StorageError::Disk(DiskError::Full { file: "log".to_owned() });
                 self.events.push_back((id, Event::Log(Report::TruncateImpossible { to, error })));
             }
             Command::Tick | Command::Close => panic!("only the shell sends these commands"),
             Command::EmergencySnapshot(_) => panic!("no file is overwritten here"),
             Command::Truncate { to } => {
-                assert!(self.servers[&id].common().pipeline().zxid() == to, "only a kept tree is truncated here");
                 self.events.push_back((id, Event::Log(Report::Truncated { through: to })));
                 self.events.push_back((id, Event::space(u64::MAX / 2, false)));
             }

@@ -362,6 +362,7 @@ impl Leader {
     pub fn link_closed(&mut self, link: LinkId) {
         self.on_learner_disconnected(link);
         self.forget_link(link);
+        self.step_down_if_replaced();
     }
 
     fn forget_link(&mut self, id: LinkId) {
@@ -546,8 +547,12 @@ impl Leader {
             self.next_half_tick = Some(self.half_tick_after(now));
             self.half_tick_passed();
         }
+        self.step_down_if_replaced();
+    }
+
+    /// Does not wait for the regular check if the followers may have elected another leader, because the clients wait too.
+    fn step_down_if_replaced(&mut self) {
         if self.phase == LeaderPhase::Established && self.is_confirmation_due() {
-            // The followers may have replaced this leader, and its clients wait until it joins the new one.
             self.step_down_if_deserted();
         }
     }

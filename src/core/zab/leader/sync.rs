@@ -313,6 +313,22 @@ mod tests {
     }
 
     #[test]
+    fn surplus_records_of_a_known_epoch_are_truncated() {
+        use crate::ids::Epoch;
+        use crate::wire::quorum::StateSummary;
+        // Epoch 2 has no records, and epoch 3 is no part of the history.
+        let mut lineage = Lineage::default();
+        for (current, last, next) in [(0, Zxid::ZERO, 1), (1, zxid(1, 2), 2), (2, zxid(1, 2), 4)] {
+            lineage = lineage.continued(StateSummary { current: Epoch(current), last }, Epoch(next), 7);
+        }
+        let records = [zxid(1, 1), zxid(1, 2), zxid(4, 1)].map(|zxid| (zxid, Bytes::new()));
+        let history = History::recovered(HistoryOptions::default(), Zxid::ZERO, records);
+        let plans = [zxid(1, 3), zxid(2, 1), zxid(3, 1)].map(|peer| plan_by_lineage(&lineage, &history, peer, false));
+        assert_eq!(plans, [trunc(zxid(1, 2)), trunc(zxid(1, 2)), SyncPlan::Snap]);
+        assert_eq!(plan_by_lineage(&Lineage::default(), &history, zxid(1, 3), false), SyncPlan::Snap);
+    }
+
+    #[test]
     fn zk4925_a_diff_never_spans_a_zxid_gap() {
         let mut history = ring();
         history.push(zxid(4, 3), &[]);
