@@ -201,8 +201,8 @@ impl Link {
     }
 
     /// Whether the learner has answered a ping, and so has said which of its clients are active.
-    pub(super) fn has_reported(&self) -> bool {
-        self.reported > Instant(0)
+    pub(super) const fn has_reported(&self) -> bool {
+        self.confirmed_ping > 0
     }
 
     /// Whether the learner is a synchronized follower, not an observer.
