@@ -40,11 +40,7 @@ BUGS = {
         "leaves its client connected",
         [("session/holds.rs", "now < self.until", "false")],
     ),
-    "a new leader does not wait for the old leases": (
-        "seeds",
-        "leaves its client connected",
-        [("session/holds.rs", ".max(earliest)", "")],
-    ),
+    "a new leader does not wait for the old leases": ("seeds", "leaves its client connected", [("session/holds.rs", ".max(earliest)", "")]),
     "a member without a lease keeps its clients": (
         "seeds",
         "leaves its client connected",

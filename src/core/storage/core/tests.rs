@@ -601,7 +601,7 @@ fn a_truncation_reads_the_snapshot_only_before_a_reload() {
             rig.append(10);
             rig.settle();
         }
-        rig.disk.rot(&crate::storage::snapshot::format::snapshot_name(Zxid(320)), 20, 1);
+        rig.disk.rot(&snapshot_name(Zxid(320)), 20, 1);
         if reloads {
             rig.core.handle(Command::Unload);
         }
