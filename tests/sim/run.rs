@@ -277,7 +277,11 @@ fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
     }
-    if !run_with_fast_links(world, |world| world.servers.iter().all(Server::is_serving)) {
+    // Late packets exceed the failover limit, and each election ends the installation.
+    let usual = std::mem::take(&mut world.plan.slow_per_mille);
+    let have_joined = run_with_fast_links(world, |world| world.servers.iter().all(Server::is_serving));
+    world.plan.slow_per_mille = usual;
+    if !have_joined {
         let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();
         world.check(Err(format!("a server does not join while clients write: {serving_states:?}")));
     }

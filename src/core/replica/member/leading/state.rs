@@ -248,12 +248,16 @@ impl Leading {
         self.zab.resume_catch_ups(history);
     }
 
-    pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
+    fn update_holds(&mut self, cx: &Context<'_>) {
         let present: Vec<_> =
             self.zab.grants().map(|(link, granted, reported)| hold_of(cx, link, granted, reported)).collect();
         // Expiry lags behind the clock by up to a quarter tick.
         let lapsed = self.former_links.holds(cx.now() - cx.options.ticks(1), &present);
         self.close_queue.set_holds(lapsed.chain(present));
+    }
+
+    pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
+        self.update_holds(cx);
         // Without a lease, the shards answer no pings, so clients cannot keep their sessions alive.
         let must_wait = self.zab.holds_requests() || cx.now() >= self.zab.serves_until();
         if must_wait { Ok(()) } else { primary::maintain(self, cx.common) }
@@ -399,8 +403,11 @@ impl Leading {
     fn note_joined(&mut self, cx: &mut Context<'_>, link: LinkId) {
         self.links.note_syncing(cx.common, link, None);
         self.former_links.limit(|server| cx.configurations.current().is_member(server));
-        if let Some(learner) = self.zab.learners().find(|learner| learner.link == link) {
+        let joined = self.zab.learners().find(|learner| learner.link == link);
+        if let Some(learner) = joined {
             self.former_links.note_joined(learner.server, link, cx.common.pipeline_mut().sessions_mut());
+            // Sessions also expire between ticks, and the former holds do not cover the new owner.
+            self.update_holds(cx);
         }
     }
 
