@@ -44,7 +44,10 @@ BUGS = {
     "a member without a lease keeps its clients": (
         "seeds",
         "leaves its client connected",
-        [("replica/member/lease.rs", "owners.into_iter()", "owners.into_iter().take(0)")],
+        [
+            ("replica/member/lease.rs", "owners.into_iter()", "owners.into_iter().take(0)"),
+            ("replica/member/state.rs", "common.now().instant >= self.lease.until()", "false"),
+        ],
     ),
     "a leader whose disk hangs never leaves": (
         "seeds",
@@ -95,7 +98,7 @@ BUGS = {
     ),
     "a replaced leader forgets its unanswered writes": (
         "a_replaced_leader_answers",
-        "waits in vain until the write ends",
+        "is not answered",
         [("replica/member/leading/unanswered.rs", "forwarding.push_own(&bodies, write);", "")],
     ),
 }
