@@ -1,7 +1,7 @@
 //! Runs the real [`Shard`] on simulated sockets, as `src/runtime/server/shard` runs it on real ones.
 //!
 //! Half of the seeds shrink the shard's limits, so that a few small requests reach the code for large ones: bursts,
-//! postponed watches, full queues and deferred work. Their sockets also take output in pieces, and are often full.
+//! bursts of watch events, full queues and deferred work. Their sockets also take output in pieces, and are often full.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -148,7 +148,7 @@ fn limits(plan: &Plan) -> (Options, usize) {
     let mut random = Random::new(plan.seed ^ 0x5a4d);
     let (mut options, mut socket_bytes) = (Options { tick_ms: plan.tick_ms, ..Options::default() }, usize::MAX);
     if plan.seed % 2 == 1 {
-        options.watch_visits_max = [1, 2, 4, 16][random.index(4)];
+        options.watch_visits_max = [0, 0, 1, 2][random.index(4)];
         let mut sometimes = |small: usize, usual: usize| if random.one_in(3) { small } else { usual };
         options.queued_bytes_max = sometimes(1_000, options.queued_bytes_max);
         options.multi_bytes_max = sometimes(100, options.multi_bytes_max);

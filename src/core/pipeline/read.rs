@@ -22,7 +22,6 @@ use thiserror::Error;
 
 use self::keeper::KEEPER_PREFIX;
 pub use self::keeper::{Dialect, KeeperOffer};
-use self::list::Read;
 pub use self::unfinished::Unfinished;
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};
@@ -33,7 +32,6 @@ use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
-use crate::wire::multi::operations;
 use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
 use crate::wire::watch_event::{EventType, put_event_frame};
@@ -73,51 +71,6 @@ impl Requester<'_> {
 #[inline]
 pub const fn is_read(op: OpCode) -> bool {
     op.class().is_read()
-}
-
-/// The watches that a request may set.
-#[derive(Debug, PartialEq, Eq)]
-pub enum NewWatches<'a> {
-    /// The request sets no watch.
-    None,
-    /// The request sets at most one watch.
-    One {
-        /// The watched path.
-        path: Cow<'a, str>,
-        /// Whether the watch also covers the path's descendants.
-        is_recursive: bool,
-    },
-    /// The request may set watches on any number of paths.
-    Many,
-}
-
-/// [`new_watches`] assumes that a longer `multiRead` sets watches. Searching it would take too long.
-const SEARCHED_BYTES_MAX: usize = 256 << 10;
-
-/// Finds out which watches [`answer`] may set for this request, without executing it.
-pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
-    let body = &mut Reader::new(body);
-    match op {
-        OpCode::EXISTS
-        | OpCode::GET_DATA
-        | OpCode::GET_CHILDREN
-        | OpCode::GET_CHILDREN2
-        | OpCode::FILTERED_LIST
-        | OpCode::LIST_WITH_STAT_AND_DATA => {
-            let request = PathWatchRequest::decode(body).ok().filter(|request| request.watch);
-            request.map_or(NewWatches::None, |request| NewWatches::One { path: request.path, is_recursive: false })
-        }
-        OpCode::ADD_WATCH => decode_path_kind(body).map_or(NewWatches::None, |request| NewWatches::One {
-            is_recursive: WatchKind::from_add_watch_mode(request.kind) == Some(WatchKind::PersistentRecursive),
-            path: request.path,
-        }),
-        OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => NewWatches::Many,
-        OpCode::MULTI_READ if body.rest().len() > SEARCHED_BYTES_MAX => NewWatches::Many,
-        OpCode::MULTI_READ if operations(body.rest()).filter_map(Read::of).any(|read| read.watch().is_some()) => {
-            NewWatches::Many
-        }
-        _ => NewWatches::None,
-    }
 }
 
 /// Answers a request for which [`is_read`] is true, and returns the reply's error code.
@@ -356,7 +309,7 @@ impl<'a> Answer<'a> {
             OpCode::ADD_WATCH => {
                 let request = decode_path_kind(body)?;
                 let kind = WatchKind::from_add_watch_mode(request.kind).ok_or(ReadError::Undecodable)?;
-                self.watch(&request.path, kind)?;
+                self.watch(&request.path, kind);
                 out.put_i32(ErrorCode::OK.0);
             }
             OpCode::CHECK_WATCHES | OpCode::REMOVE_WATCHES => {
@@ -412,7 +365,7 @@ impl<'a> Answer<'a> {
             None => {}
         }
         // Set the watch even if the znode does not exist: it fires on creation.
-        self.add_watch_if_requested(request, WatchKind::Data)?;
+        self.add_watch_if_requested(request, WatchKind::Data);
         znode.ok_or(ErrorCode::NO_NODE)?.stat().encode(out);
         Ok(())
     }
@@ -420,7 +373,7 @@ impl<'a> Answer<'a> {
     fn get_data(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(znode, Perms::READ)?;
-        self.add_watch_if_requested(request, WatchKind::Data)?;
+        self.add_watch_if_requested(request, WatchKind::Data);
         out.put_buffer(znode.data());
         znode.stat().encode(out);
         Ok(())
@@ -428,13 +381,6 @@ impl<'a> Answer<'a> {
 
     /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not
     /// restored but fires immediately.
-    ///
-    /// [`Answer::watch`] may reject a watch, and the client must then learn of the error. A rejected one-shot watch
-    /// fires immediately, as if the client had missed its event. The client then repeats its read to set the watch
-    /// again, and that read returns the error.
-    ///
-    /// Firing would not help for a persistent watch, because clients do not set it again after an event. So if a
-    /// persistent watch is rejected, the setWatches reply itself reports the error.
     #[inline(never)]
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
         let request = SetWatchesRequest::decode(op, body)?;
@@ -449,15 +395,15 @@ impl<'a> Answer<'a> {
         }
         let persistent = request.persistent.iter().map(|path| (path, WatchKind::Persistent));
         let recursive = request.persistent_recursive.iter().map(|path| (path, WatchKind::PersistentRecursive));
-        // If one watch is rejected, still set all the others, and then return the first error.
-        let left = persistent.chain(recursive).map(|(path, kind)| self.watch(path, kind));
-        Ok(left.fold(Ok(()), Result::and)?)
+        persistent.chain(recursive).for_each(|(path, kind)| self.watch(path, kind));
+        Ok(())
     }
 
     /// Sets a one-shot watch again, or returns the event that the client has missed since the transaction `seen`.
     ///
     /// If the client may not read the znode, nothing that it can observe depends on the znode's state (CVE-2026-59739).
-    /// The watch is set, and the comparison waits for [`send_missed_events`].
+    /// The watch is set, and the comparison waits for [`send_missed_events`]. If too many wait, the watch fires instead,
+    /// changed or not, so that no change is lost.
     fn restore(&mut self, path: &str, list: OneShot, seen: Zxid) -> Option<EventType> {
         let (kind, event) = match list {
             OneShot::Data => (WatchKind::Data, EventType::NodeDataChanged),
@@ -465,19 +411,17 @@ impl<'a> Answer<'a> {
             OneShot::Child => (WatchKind::Child, EventType::NodeChildrenChanged),
         };
         let znode = self.find(path);
-        if self.is_hidden(znode) {
-            // A rejected watch must not fire here. It fires after the login, if it is rejected again.
-            let _ = self.watch(path, kind);
-            self.watches.unchecked().add(self.requester.watcher, path, list, seen);
-            return None;
-        }
         let is_missed = match (list, znode) {
+            _ if self.is_hidden(znode) => !self.watches.unchecked().add(self.requester.watcher, path, list, seen),
             (OneShot::Exist, _) => znode.is_some(),
             (_, None) => return Some(EventType::NodeDeleted),
             (OneShot::Data, Some(znode)) => znode.persisted().mzxid > seen,
             (OneShot::Child, Some(znode)) => znode.persisted().pzxid > seen,
         };
-        (is_missed || self.watch(path, kind).is_err()).then_some(event)
+        if !is_missed {
+            self.watch(path, kind);
+        }
+        is_missed.then_some(event)
     }
 
     /// Whether the znode exists and the client may not read it.
@@ -505,14 +449,14 @@ impl<'a> Answer<'a> {
         self.check_cache.check(self.acl_of(znode), wanted, self.requester.identities, self.options)
     }
 
-    fn add_watch_if_requested(&mut self, request: &PathWatchRequest<'_>, kind: WatchKind) -> Result<(), ErrorCode> {
-        if request.watch { self.watch(&request.path, kind) } else { Ok(()) }
+    fn add_watch_if_requested(&mut self, request: &PathWatchRequest<'_>, kind: WatchKind) {
+        if request.watch {
+            self.watch(&request.path, kind);
+        }
     }
 
-    /// Sets a watch. The watch table limits watches on long paths and may reject this one. The whole request then fails
-    /// with BAD_ARGUMENTS, so that the client does not rely on a watch that was never set.
-    fn watch(&mut self, path: &str, kind: WatchKind) -> Result<(), ErrorCode> {
-        if self.watches.add(path, kind, self.requester.watcher) { Ok(()) } else { Err(ErrorCode::BAD_ARGUMENTS) }
+    fn watch(&mut self, path: &str, kind: WatchKind) {
+        self.watches.add(path, kind, self.requester.watcher);
     }
 }
 

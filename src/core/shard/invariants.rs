@@ -18,10 +18,6 @@ impl Shard {
         let is_idle = self.connections.values().all(|connection| connection.backlog() == 0);
         assert!(!is_idle || self.memory.buffered.get() == 0, "freed buffers no longer count");
         assert!(
-            self.postponed.is_none() || self.schedule.has_job(|job| matches!(job, Job::Fire)),
-            "postponed watches will fire"
-        );
-        assert!(
             self.long_reads.is_empty() || self.schedule.has_job(|job| matches!(job, Job::LongRead)),
             "long reads will go on"
         );
@@ -49,7 +45,7 @@ impl Shard {
             let lacks_share = || connection.is_closing() || !self.is_available(Resource::Share, id.slot);
             assert!(wait != Wait::For(Resource::Share) || lacks_share(), "{id:?} waits for a share that is free");
             assert!(will_run || connection.is_closing(), "the requests of {id:?} are stuck in {wait:?}");
-            assert!(self.postponed.is_some() || !connection.queue.is_ready_next(), "a read waits only for a write");
+            assert!(!connection.queue.is_ready_next(), "a read waits only for a write");
         }
     }
 }

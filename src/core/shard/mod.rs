@@ -52,7 +52,6 @@ use crate::watch::WatchTable;
 
 use clients::Clients;
 pub use clients::{ClientName, InvalidName, LIMITS_MAX, Limit, Limits, TooManyLimits, WRITE_BYTES_MIN};
-use commits::PostponedChanges;
 pub use connection::{Connection, Slots};
 pub use host::{Clock, Interest, Login, Sent, Socket};
 use lease::LeaseCopy;
@@ -84,8 +83,6 @@ pub struct Shard {
     lease: LeaseCopy,
     version: Version,
     watches: WatchTable,
-    /// Changes that `version` contains, but whose watches have not all fired.
-    postponed: Option<Box<PostponedChanges>>,
     /// The reads whose responses are being built in slices.
     long_reads: LongReads,
     connections: Slots<Connection>,
@@ -121,7 +118,6 @@ impl Shard {
             lease: LeaseCopy::new(serving_state),
             version,
             watches: WatchTable::new(options.hash_seed),
-            postponed: None,
             long_reads: LongReads::default(),
             connections: Slots::default(),
             clients: Clients::default(),
@@ -148,7 +144,7 @@ impl Shard {
             ToShard::ServingState(serving_state, version) => self.change_role(serving_state, version),
             ToShard::RoleChanged(serving_state) => self.continue_as(serving_state),
             ToShard::KeeperWrites(are_known) => self.offer_keeper_writes(are_known),
-            ToShard::Stop => self.fire_all_postponed(),
+            ToShard::Stop => {}
         }
     }
 
@@ -171,7 +167,6 @@ impl Shard {
         );
         (self.serving_state, self.since, self.version) = (serving_state, self.clock.now(), version);
         self.lease = LeaseCopy::new(serving_state);
-        self.postponed = None;
         self.abort_all(Connection::has_asked_for_session);
     }
 

@@ -23,8 +23,8 @@ pub struct Options {
     /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
     /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
     pub buffered_bytes_max: usize,
-    /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
-    /// the rest in slices. Must be at least 1.
+    /// Once a turn has visited this many watches, the remaining changes fire in bursts. A visit takes time even if it
+    /// produces no event.
     pub watch_visits_max: usize,
     /// How much of a list or a `multiRead` a shard builds without serving its other clients. It builds the rest in
     /// slices. The unit is the work of listing one byte.
@@ -88,18 +88,12 @@ impl Options {
     /// Until a turn's output has this size, each watcher gets its own copy of an event. After that, the watchers share
     /// one. By default, the copies take about 3 ms.
     pub(crate) const fn copied_bytes_max(&self) -> usize {
-        self.watch_visits_max.saturating_mul(4)
+        self.watch_visits_max.saturating_mul(32)
     }
 
     /// The work of one step of a long read. By default, that takes at most half a time slice.
     pub(crate) const fn read_step_bytes(&self) -> usize {
         self.read_bytes_at_once / 4
-    }
-
-    /// Once a turn has visited this many watches, the remaining changes fire in bursts. A visit takes time even if it
-    /// produces no event.
-    pub(crate) const fn single_visits_max(&self) -> usize {
-        self.watch_visits_max / 8
     }
 }
 
@@ -109,8 +103,7 @@ impl Default for Options {
             frame_bytes_max: FRAME_BYTES_MAX,
             queued_bytes_max: 256 << 20,
             buffered_bytes_max: 256 << 20,
-            // Visiting this many watches takes about 2 ms.
-            watch_visits_max: 128 << 10,
+            watch_visits_max: 16 << 10,
             // This takes at most 2 ms.
             read_bytes_at_once: 256 << 10,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,

@@ -19,9 +19,6 @@ use crate::replica::message::ConnectionId;
 /// The budget, in time slices. A write needs several polls to complete, and may wait for the budget after each.
 const BUDGET_SLICES: u32 = 2;
 
-/// Work that has taken this many time slices is followed by a [rest](Shard::rest).
-const OVERRUN_SLICES: u32 = 8;
-
 /// No request joins the batch for the replica while that batch holds more than this many bytes.
 const OUTGOING_BYTES_MAX: usize = 16 << 20;
 
@@ -36,8 +33,6 @@ pub(crate) enum Job {
     Send(ConnectionId),
     /// Remove the watches of the closed connection in this slot.
     Release(u32),
-    /// Fire the watches of the postponed changes.
-    Fire,
     /// Build the responses of the long reads.
     LongRead,
     /// Work of the host. It returns whether it has another step.
@@ -45,16 +40,15 @@ pub(crate) enum Job {
 }
 
 impl Job {
-    const KINDS: usize = 6;
+    const KINDS: usize = 5;
 
     const fn kind(&self) -> usize {
         match self {
             Self::Requests(_) => 0,
             Self::Send(_) => 1,
             Self::Release(_) => 2,
-            Self::Fire => 3,
-            Self::LongRead => 4,
-            Self::Host(_) => 5,
+            Self::LongRead => 3,
+            Self::Host(_) => 4,
         }
     }
 }
@@ -75,8 +69,8 @@ pub(crate) struct Schedule {
 impl Schedule {
     pub(crate) fn push(&mut self, job: Job) {
         let jobs = &mut self.jobs[job.kind()];
-        // One job fires all postponed changes, and one builds all long reads.
-        if jobs.is_empty() || !matches!(job, Job::Fire | Job::LongRead) {
+        // One job builds all long reads.
+        if jobs.is_empty() || !matches!(job, Job::LongRead) {
             jobs.push_back(job);
         }
     }
@@ -148,7 +142,6 @@ impl Shard {
                 own >= self.connections[slot].required || own >= self.shared.newest()
             }
             Resource::LongRead => self.long_reads.has_space(),
-            Resource::Watches => self.postponed.is_none(),
             Resource::Multi => self.memory.multi_bytes.get() < self.options.multi_bytes_max,
             Resource::Space => {
                 self.memory.queued.get() <= self.options.queued_bytes_max
@@ -228,15 +221,6 @@ impl Shard {
         self.schedule.jobs.iter().any(|jobs| !jobs.is_empty()) || self.is_budget_spent()
     }
 
-    /// How long the host must poll for I/O before [`Self::run_deferred`], if one poll is not enough.
-    ///
-    /// A single request cannot be interrupted, and may take far more than the budget. The writes that it has delayed then
-    /// get time to complete. Otherwise they would wait for another such request after each of their steps.
-    pub fn rest(&self) -> Option<Duration> {
-        let overrun = self.options.time_slice * OVERRUN_SLICES;
-        (self.schedule.spent > overrun).then(|| (self.schedule.spent / 4).min(overrun))
-    }
-
     /// Queues long work of the host, so that it shares the budget. The shard calls `step` until that returns false, and
     /// then calls `finish`. Both get the work's `state`.
     pub fn defer<S: 'static>(
@@ -283,7 +267,6 @@ impl Shard {
             }
             Job::Send(id) => self.send_deferred(*id),
             Job::Release(slot) => !self.release_some(*slot),
-            Job::Fire => self.fire_some_postponed(),
             Job::LongRead => self.continue_long_reads(),
             Job::Host(step) => step(self),
         }

@@ -163,10 +163,6 @@ fn long_work_shares_one_budget_in_arrival_order_and_short_reads_overtake_it() {
         assert_eq!(rig.answered(), expected);
     }
     assert!(!rig.shard.has_deferred(), "an idle shard needs no wake-up");
-    assert_eq!(rig.shard.rest(), None);
-    rig.time.per_write.set(Duration::from_millis(20));
-    rig.request(0, OpCode::GET_EPHEMERALS, 0);
-    assert!(rig.shard.rest().is_some(), "other clients get time after a very long request");
 }
 
 #[test]

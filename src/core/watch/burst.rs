@@ -220,7 +220,7 @@ impl Burst {
     /// search reaches an ancestor that an earlier event has visited, it follows these links instead of using `table`.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
-        for slot in table.paths.above(path) {
+        for slot in table.recursive_above(path) {
             let at = self.touch(slot);
             if let Some(previous) = previous.replace(at) {
                 self.touched[previous].above = Some(at);

@@ -7,15 +7,7 @@
 //! path has a sorted list of its watchers. In a path's list, one 32-bit word holds a watcher and its watch modes. Up to
 //! four such words are stored inline in the path's slot.
 //!
-//! **Long paths.** The table limits the memory for long paths. A path can be as long as a request, so 300 watches on 1
-//! MB paths would otherwise hold 300 MB. As in Apache, the number of watches is not limited.
-//!
-//! A path's *long bytes* are those after its first [`SHORT_PATH_BYTES`]. Their total is limited per watcher
-//! ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once for each of its watchers, because
-//! each watcher gets its own copy of an event.
-//!
-//! These limits never reject a watch on a short path. The shard has a separate limit on the memory of all watches
-//! ([`WatchTable::bytes`]).
+//! The table rejects no watch. The shard limits the memory of all watches ([`WatchTable::bytes`]).
 //!
 //! Invariants:
 //! - A path has a slot if and only if it is watched.
@@ -28,20 +20,17 @@ mod census;
 mod paths;
 mod prefixes;
 mod slot;
-mod small_vec;
 mod unchecked;
 mod watchers;
 
-use std::collections::BTreeMap;
 use std::iter;
 
 pub use self::burst::{Burst, Events, Fired, positions};
 pub use self::census::WatchCounts;
 use self::paths::{IndexEntry, Paths};
 use self::slot::PathSlot;
-use self::small_vec::SmallVec32;
 pub use self::unchecked::{OneShot, UncheckedWatch, UncheckedWatches};
-use self::watchers::Watchers;
+use self::watchers::{Watchers, Words, shrink};
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -52,7 +41,7 @@ pub struct Watcher(pub u32);
 
 impl Watcher {
     /// The maximum number of watchers per table. The table packs a watcher's number and its watch modes into one 32-bit
-    /// word, which limits the number. One value of the word is reserved to mark unused positions.
+    /// word, which limits the number.
     pub const MAX: u32 = (1 << (32 - MODE_BITS)) - 1;
 }
 
@@ -171,23 +160,6 @@ pub struct WatchSummary {
     pub watches: usize,
 }
 
-/// The length up to which a path counts as short. Only a path's bytes beyond this length count towards `LONG_BYTES_MAX`
-/// and `ALL_LONG_BYTES_MAX`. These limits therefore do not affect ordinary paths, which have a few hundred bytes at
-/// most.
-pub const SHORT_PATH_BYTES: usize = 1024;
-
-/// Limits the memory that one watcher may use for very long paths, in bytes. The first [`SHORT_PATH_BYTES`] of each
-/// path do not count towards the limit. The limit allows eight paths that are each as long as the largest request.
-pub const LONG_BYTES_MAX: usize = 8 << 20;
-
-/// Like `LONG_BYTES_MAX`, but limits the total over all watchers of a table.
-pub const ALL_LONG_BYTES_MAX: usize = 64 << 20;
-
-/// The number of bytes of `path` that count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`.
-const fn long_bytes(path: &str) -> usize {
-    path.len().saturating_sub(SHORT_PATH_BYTES)
-}
-
 /// All watches of one shard.
 #[derive(Clone, Debug)]
 pub struct WatchTable {
@@ -197,11 +169,6 @@ pub struct WatchTable {
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
-    /// The number of path bytes that count towards the limits, summed over all watchers. The first `SHORT_PATH_BYTES`
-    /// bytes of each path do not count.
-    long_bytes: usize,
-    /// Each watcher's share of `long_bytes`. Only the few watchers with long paths have an entry.
-    long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
     to_notify: Vec<u32>,
     unchecked: UncheckedWatches,
@@ -212,7 +179,7 @@ pub struct WatchTable {
 struct WatcherPaths {
     /// The slot of every path that the watcher watches. The list may also contain duplicates and stale slots. A slot is
     /// stale if the watcher no longer watches its path.
-    slots: SmallVec32,
+    slots: Words,
     /// The number of paths that the watcher watches now. Duplicates and stale entries in `slots` do not count.
     live: u32,
     /// The sum of [`path_units`] over the watched paths. The sum overflows and wraps if the paths total 128 GiB.
@@ -231,11 +198,10 @@ const fn path_units(path: &str) -> u32 {
 struct Weight {
     paths: u32,
     path_units: u32,
-    long_bytes: usize,
 }
 
 /// The approximate memory of a watched path, without its text: the slot, the index entry and the allocator's overhead.
-const PATH_OVERHEAD_BYTES: usize = 80;
+const PATH_OVERHEAD_BYTES: usize = 88;
 
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
@@ -258,8 +224,6 @@ impl WatchTable {
             data_watches: 0,
             child_watches: 0,
             recursive_watches: 0,
-            long_bytes: 0,
-            long_bytes_of: BTreeMap::new(),
             to_notify: Vec::new(),
             unchecked: UncheckedWatches::default(),
         }
@@ -270,16 +234,12 @@ impl WatchTable {
         &mut self.unchecked
     }
 
-    /// Sets a watch. Setting it again has no effect. Returns false and sets nothing if the watch would exceed a memory
-    /// limit for long paths (see the module documentation).
+    /// Sets a watch. Setting it again has no effect.
     ///
     /// # Panics
     /// If the watcher is [`Watcher::MAX`] or above. The server's connection limit is far lower.
-    pub fn add(&mut self, path: &str, kind: WatchKind, watcher: Watcher) -> bool {
+    pub fn add(&mut self, path: &str, kind: WatchKind, watcher: Watcher) {
         assert!(watcher.0 < Watcher::MAX, "watcher {} is beyond the {} slots of a table", watcher.0, Watcher::MAX);
-        if path.len() > SHORT_PATH_BYTES && !self.has_space_for(path, watcher) {
-            return false;
-        }
         let slot = self.paths.get_or_insert(path);
         let before = self.paths.watchers_mut(slot).add(watcher, kind.modes());
         self.count(1, before, before | kind.modes());
@@ -292,22 +252,8 @@ impl WatchTable {
             watched.live += 1;
             watched.path_units = watched.path_units.wrapping_add(path_units(path));
             watched.slots.push(slot.0);
-            if path.len() > SHORT_PATH_BYTES {
-                *self.long_bytes_of.entry(watcher).or_default() += long_bytes(path);
-                self.long_bytes += long_bytes(path);
-            }
             self.sweep_if_stale(watcher);
         }
-        true
-    }
-
-    /// Whether `watcher` may add a watch on `path`, which is longer than `SHORT_PATH_BYTES`. True if the path fits
-    /// within the memory limits for long paths, or if `watcher` already watches it.
-    fn has_space_for(&self, path: &str, watcher: Watcher) -> bool {
-        let bytes_used = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
-        let has_space =
-            bytes_used + long_bytes(path) <= LONG_BYTES_MAX && self.long_bytes + long_bytes(path) <= ALL_LONG_BYTES_MAX;
-        has_space || self.contains(path, WatcherType::Any, watcher)
     }
 
     /// Calls `notify` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns
@@ -338,7 +284,7 @@ impl WatchTable {
         };
         let mut to_notify = std::mem::take(&mut self.to_notify);
         let mut steps = 0;
-        if let Some(place) = self.paths.find(path) {
+        if let Some(place) = self.paths.find(path).filter(|place| self.paths.watchers(place.slot).may_have(concerned)) {
             let mut modes = 0;
             let words = self.paths.watchers(place.slot).words();
             steps += words.len();
@@ -357,7 +303,7 @@ impl WatchTable {
         }
         if self.recursive_watches > 0 && tables != Tables::Child {
             let own = to_notify.len();
-            for slot in self.paths.above(path) {
+            for slot in self.recursive_above(path) {
                 let words = self.paths.watchers(slot).words();
                 steps += words.len();
                 for word in words {
@@ -376,13 +322,18 @@ impl WatchTable {
         steps
     }
 
+    /// The ancestors of `path` that may have a recursive watch, nearest first.
+    fn recursive_above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
+        self.paths.above(path).filter(|slot| self.paths.watchers(*slot).may_have(DATA_RECURSIVE))
+    }
+
     /// Whether the ancestors of `path` may have more than `max` recursive watches in total. An event at `path` would
     /// trigger these watches. They can far outnumber the watchers, because one watcher can have a watch on every
     /// ancestor.
     #[inline]
     pub fn has_more_above(&self, path: &str, max: usize) -> bool {
         self.recursive_watches > max
-            && self.paths.above(path).map(|slot| self.paths.watchers(slot).words().len()).sum::<usize>() > max
+            && self.recursive_above(path).map(|slot| self.paths.watchers(slot).words().len()).sum::<usize>() > max
     }
 
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
@@ -420,21 +371,15 @@ impl WatchTable {
     pub fn drop_some(&mut self, watcher: Watcher, max: usize) -> bool {
         self.unchecked.take(watcher);
         let Some(watched) = self.watcher_paths.get_mut(watcher.0 as usize) else { return true };
-        let kept = watched.slots.as_slice().len().saturating_sub(max);
-        for slot in watched.slots.take_behind(kept).as_slice().iter().copied().map(PathSlot) {
+        let kept = watched.slots.len().saturating_sub(max);
+        let dropped: Words = watched.slots.drain(kept..).collect();
+        for slot in dropped.into_iter().map(PathSlot) {
             let modes = self.paths.watchers(slot).modes(watcher);
             if modes != 0 {
                 self.remove_modes(slot, watcher, modes);
             }
         }
-        if self.watcher_paths[watcher.0 as usize].live > 0 {
-            return false;
-        }
-        // Drop unused trailing entries, so that the list shrinks again after a connection peak.
-        while self.watcher_paths.last().is_some_and(|watched| watched.live == 0) {
-            self.watcher_paths.pop();
-        }
-        true
+        self.watcher_paths[watcher.0 as usize].live == 0
     }
 
     /// The number of watches as `mntr` reports it: data watches plus child watches. A persistent watch is both, so it
@@ -457,6 +402,7 @@ impl WatchTable {
         let watched = self.watcher_paths.get(watcher.0 as usize);
         watched
             .map_or(0, |watched| watched.path_units as usize * PATH_UNIT_BYTES + watched.live as usize * WATCHED_BYTES)
+            + self.unchecked.bytes_of(watcher)
     }
 
     /// Whether there are no watches.
@@ -519,7 +465,6 @@ impl WatchTable {
             let watcher = Watcher(index);
             let mut slots: Vec<PathSlot> = watched
                 .slots
-                .as_slice()
                 .iter()
                 .copied()
                 .map(PathSlot)
@@ -571,36 +516,22 @@ impl WatchTable {
         slots.iter().map(|slot| self.paths.path(*slot)).fold(Weight::default(), |sum, path| Weight {
             paths: sum.paths + 1,
             path_units: sum.path_units.wrapping_add(path_units(path)),
-            long_bytes: sum.long_bytes + long_bytes(path),
         })
     }
 
     /// Subtracts `weight` from the usage counters of each watcher. All `watchers` have stopped watching the same paths,
     /// and `weight` is the combined weight of those paths.
     #[inline]
-    fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher> + Clone) {
-        if weight.long_bytes > 0 {
-            watchers.clone().for_each(|watcher| self.release_long_bytes(weight.long_bytes, watcher));
-        }
+    fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher>) {
         let all = self.watcher_paths.as_mut_slice();
         for watcher in watchers {
             let watched = &mut all[watcher.0 as usize];
             watched.live -= weight.paths;
             watched.path_units = watched.path_units.wrapping_sub(weight.path_units);
             if watched.live == 0 {
-                watched.slots = SmallVec32::NONE;
+                watched.slots = Words::new();
             }
         }
-    }
-
-    #[cold]
-    fn release_long_bytes(&mut self, bytes: usize, watcher: Watcher) {
-        let bytes_used = self.long_bytes_of.get_mut(&watcher).expect("the watcher has a watch on a long path");
-        *bytes_used -= bytes;
-        if *bytes_used == 0 {
-            self.long_bytes_of.remove(&watcher);
-        }
-        self.long_bytes -= bytes;
     }
 
     /// Removes stale entries from a watcher's list of watched paths, once there are too many. An entry becomes stale
@@ -608,14 +539,15 @@ impl WatchTable {
     /// to the number of live watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
         let watched = &mut self.watcher_paths[watcher.0 as usize];
-        if watched.slots.as_slice().len() > 2 * watched.live as usize + STALE_SLACK {
-            watched.slots.as_mut_slice().sort_unstable();
+        if watched.slots.len() > 2 * watched.live as usize + STALE_SLACK {
+            watched.slots.sort_unstable();
             let mut last = None;
-            watched.slots.retain(|slot| {
+            watched.slots.retain(|&mut slot| {
                 let is_new = last.replace(slot) != Some(slot);
                 is_new && self.paths.watchers(PathSlot(slot)).modes(watcher) != 0
             });
-            let kept = watched.slots.as_slice().len();
+            shrink(&mut watched.slots);
+            let kept = watched.slots.len();
             assert_eq!(kept, watched.live as usize, "watcher {} lost a watch from its own list", watcher.0);
         }
     }

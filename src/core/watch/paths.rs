@@ -1,15 +1,12 @@
 //! A hash table of watched paths. Each path is stored once, in a slot with its watchers.
 //!
-//! The slots are stored in one vector and are reused. A separate index maps a path's hash to its slot, using open
-//! addressing with linear probing and backward shift deletion. Each index entry also stores the hash, so a lookup can
-//! skip other paths without reading their slots. This matters because most lookups are for unwatched paths: such a
-//! lookup costs one cache miss instead of one per probed slot.
-//!
-//! The index contains exactly the slots that are in use, and it is at most three quarters full. A deletion leaves no
-//! tombstone, so an emptied table is as fast as a new one.
+//! The slots are stored in one vector and are reused. A separate index maps a path's hash to its slot. Each index entry
+//! also stores the hash, so the index can grow without reading the paths.
+
+use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
-use std::hash::BuildHasher;
+use hashbrown::HashTable;
 
 use super::prefixes::Prefixes;
 use super::slot::PathSlot;
@@ -29,14 +26,9 @@ pub(super) struct IndexEntry {
     hash: u32,
 }
 
-/// Marks a free index entry.
-const NO_SLOT: PathSlot = PathSlot(u32::MAX);
-const FREE: IndexEntry = IndexEntry { slot: NO_SLOT, hash: 0 };
 /// Long paths are hashed in blocks of this many bytes. A path starts with the same blocks as its ancestors, so hashing
 /// an ancestor can reuse the work for those blocks.
 const BLOCK: usize = 256;
-/// The index does not shrink below this length.
-const INDEX_MIN: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(super) struct Paths {
@@ -46,8 +38,8 @@ pub(super) struct Paths {
     reusable: Vec<PathSlot>,
     /// The total length of the paths.
     text_bytes: usize,
-    /// The hash table for finding a path in `entries`. The table's length is a power of two or zero.
-    index: Vec<IndexEntry>,
+    /// The hash table for finding a path in `entries`.
+    index: HashTable<IndexEntry>,
     /// A cache that avoids comparing the same long paths repeatedly. It covers only paths that are longer than a
     /// [`BLOCK`]. For each such path, the cache remembers one watched prefix: the one that was found most recently.
     prefixes: Prefixes,
@@ -61,7 +53,7 @@ impl Paths {
             entries: Vec::new(),
             reusable: Vec::new(),
             text_bytes: 0,
-            index: Vec::new(),
+            index: HashTable::new(),
             prefixes: Prefixes::new(hash_seed),
         }
     }
@@ -163,30 +155,14 @@ impl Paths {
     /// Returns the first index entry that has this hash and for which `is_match(slot)` is true.
     #[inline]
     fn probe(&self, hash: u32, is_match: impl Fn(PathSlot) -> bool) -> Option<IndexEntry> {
-        let mask = self.index.len() - 1;
-        let mut at = hash as usize & mask;
-        loop {
-            let place = self.index[at];
-            if place.slot == NO_SLOT {
-                return None;
-            }
-            if place.hash == hash && is_match(place.slot) {
-                return Some(place);
-            }
-            at = (at + 1) & mask;
-        }
+        self.index.find(widen(hash), |place| place.hash == hash && is_match(place.slot)).copied()
     }
 
     /// Returns the slot of `path`, creating it if needed. The caller must then add a watcher.
     pub(super) fn get_or_insert(&mut self, path: &str) -> PathSlot {
         let hash = self.hash(path);
-        if !self.index.is_empty()
-            && let Some(place) = self.find_hashed(path, hash)
-        {
+        if let Some(place) = self.find_hashed(path, hash) {
             return place.slot;
-        }
-        if (self.len() + 1) * 4 > self.index.len() * 3 {
-            self.rebuild((self.index.len() * 2).max(INDEX_MIN));
         }
         self.text_bytes += path.len();
         let entry = Entry { path: path.into(), watchers: Watchers::NONE };
@@ -196,12 +172,12 @@ impl Paths {
                 slot
             }
             None => {
-                let slot = u32::try_from(self.entries.len()).ok().map(PathSlot).filter(|slot| *slot != NO_SLOT);
+                let slot = u32::try_from(self.entries.len()).map(PathSlot);
                 self.entries.push(entry);
                 slot.expect("a shard runs out of memory long before it has 2^32 watched paths")
             }
         };
-        self.link(IndexEntry { slot, hash });
+        self.index.insert_unique(widen(hash), IndexEntry { slot, hash }, |place| widen(place.hash));
         if path.len() > BLOCK {
             self.prefixes.add(slot);
         }
@@ -249,7 +225,7 @@ impl Paths {
 
     /// Removes a path that has no watchers.
     pub(super) fn release(&mut self, place: IndexEntry) {
-        self.unlink(place);
+        self.index.find_entry(widen(place.hash), |own| *own == place).expect("a watched path is in the index").remove();
         let slot = place.slot;
         let bytes = std::mem::take(&mut self.entries[slot.0 as usize].path).len();
         self.text_bytes -= bytes;
@@ -260,55 +236,20 @@ impl Paths {
         if self.is_empty() {
             // The last watch is gone, so release all memory.
             *self = Self::new(self.hash_seed);
-        } else if self.index.len() > INDEX_MIN && self.len() * 8 < self.index.len() {
-            self.rebuild(self.index.len() / 2);
+        } else if self.len() * 8 < self.index.capacity() {
+            self.index.shrink_to(self.len() * 2, |place| widen(place.hash));
         }
-    }
-
-    fn link(&mut self, place: IndexEntry) {
-        let mask = self.index.len() - 1;
-        let mut at = place.hash as usize & mask;
-        while self.index[at].slot != NO_SLOT {
-            at = (at + 1) & mask;
-        }
-        self.index[at] = place;
-    }
-
-    fn unlink(&mut self, place: IndexEntry) {
-        let mask = self.index.len() - 1;
-        let mut at = place.hash as usize & mask;
-        while self.index[at].slot != place.slot {
-            assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
-            at = (at + 1) & mask;
-        }
-        // A lookup starts at the position that the hash selects (`home`), and stops at the first gap. The removed entry
-        // leaves a gap at `at`, which would hide later entries. So move them back to close it (backward-shift
-        // deletion). Never move an entry before its `home`, where a lookup would not find it.
-        let mut behind = at;
-        loop {
-            behind = (behind + 1) & mask;
-            let next = self.index[behind];
-            if next.slot == NO_SLOT {
-                break;
-            }
-            let home = next.hash as usize & mask;
-            if (behind.wrapping_sub(home) & mask) >= (behind.wrapping_sub(at) & mask) {
-                self.index[at] = next;
-                at = behind;
-            }
-        }
-        self.index[at] = FREE;
-    }
-
-    fn rebuild(&mut self, len: usize) {
-        let before = std::mem::replace(&mut self.index, vec![FREE; len]);
-        before.into_iter().filter(|place| place.slot != NO_SLOT).for_each(|place| self.link(place));
     }
 }
 
 /// The upper 32 bits of a hash, which are better mixed than the lower ones.
 const fn upper_half(hash: u64) -> u32 {
     (hash >> 32) as u32
+}
+
+/// The index uses both the lowest and the highest bits of a hash.
+const fn widen(hash: u32) -> u64 {
+    (hash as u64) << 32 | hash as u64
 }
 
 /// The parent path. `None` for the root.

@@ -370,30 +370,22 @@ fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
 }
 
 #[test]
-fn long_paths_are_bounded_for_each_watcher_and_for_all() {
+fn long_paths_count_towards_the_memory() {
     let mut table = table();
-    let long = |number: usize| format!("/{number:09}{}", "x".repeat((1 << 20) + SHORT_PATH_BYTES - 10));
-    let watched = (0..300).filter(|number| table.add(&long(*number), WatchKind::Data, A)).count();
-    assert_eq!(watched, LONG_BYTES_MAX >> 20);
-    assert!(table.add(&long(0), WatchKind::Child, A), "the path is already watched");
-    for number in 0..1000 {
-        let path = format!("/{number:0len$}", len = SHORT_PATH_BYTES - 1);
-        assert!(table.add(&path, WatchKind::PersistentRecursive, A), "short paths are not limited");
-    }
-    let watchers =
-        (8..).map(Watcher).take_while(|watcher| table.add(&long(0), WatchKind::Persistent, *watcher)).count();
-    assert_eq!(watchers + watched, ALL_LONG_BYTES_MAX >> 20, "a long path counts once per watcher");
-
-    // Every way of removing a watch frees its share of the limit.
-    assert!(!table.add(&long(8), WatchKind::Data, A));
-    assert_eq!(received(&mut table, EventType::NodeDeleted, &long(0)).len(), watchers + 1);
-    assert!(table.add(&long(8), WatchKind::Data, A));
-    assert!(!table.add(&long(9), WatchKind::Data, A));
-    assert!(table.remove(&long(8), WatcherType::Any, A));
-    assert!(table.add(&long(9), WatchKind::Data, A));
+    (0..20).for_each(|number| table.add(&format!("/{number}{}", "x".repeat(1 << 20)), WatchKind::Data, A));
+    assert_eq!((table.len(), table.bytes() >> 20, table.bytes_of(A) >> 20), (20, 20, 20));
     table.drop_watcher(A);
-    (8..8 + watchers as u32).for_each(|watcher| table.drop_watcher(Watcher(watcher)));
-    assert_eq!((table.long_bytes, table.len()), (0, 0));
+    assert_eq!(table.bytes(), 0);
+}
+
+#[test]
+fn an_event_visits_no_list_of_watches_of_another_kind() {
+    let mut table = table();
+    (0..1000).for_each(|watcher| table.add("/parent", WatchKind::Child, Watcher(watcher)));
+    table.add("/", WatchKind::PersistentRecursive, A);
+    for path in ["/parent", "/parent/child"] {
+        assert_eq!(table.fire(EventType::NodeDataChanged, path, Tables::Data, drop), 1);
+    }
 }
 
 #[test]
@@ -452,7 +444,7 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
 fn a_burst_agrees_with_single_events() {
     let mut random = Random::xorshift(0x9E37_79B9_7F4A_7C15).without_low_bits(8);
     let mut next = |bound| random.index(bound);
-    let long = format!("/q/{}", "w".repeat(SHORT_PATH_BYTES + 100));
+    let long = format!("/q/{}", "w".repeat(1100));
     let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e", &long];
     let kinds = [WatchKind::Data, WatchKind::Child, WatchKind::Persistent, WatchKind::PersistentRecursive];
     let events = [
@@ -500,7 +492,6 @@ fn a_burst_agrees_with_single_events() {
         assert_eq!((table.len(), table.bytes()), (single.len(), single.bytes()));
         assert!(table.by_watcher().eq(single.by_watcher()));
         assert!((0..12).map(Watcher).all(|watcher| table.bytes_of(watcher) == single.bytes_of(watcher)));
-        assert_eq!((table.long_bytes, &table.long_bytes_of), (single.long_bytes, &single.long_bytes_of));
         event_count += counts.iter().sum::<u64>();
     }
     assert!(event_count > 10_000, "the test must let watches fire: {event_count}");

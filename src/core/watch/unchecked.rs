@@ -10,7 +10,7 @@ use super::{Watcher, WatcherType};
 use crate::ids::Zxid;
 
 /// Maximum memory of one watcher's unchecked watches. Each login checks them all again, so this also bounds its time.
-const WATCHER_BYTES_MAX: usize = 128 << 10;
+const WATCHER_BYTES_MAX: usize = 4 << 20;
 
 /// The list of a `setWatches` request that names a one-shot watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,15 +53,17 @@ pub struct UncheckedWatches {
 }
 
 impl UncheckedWatches {
-    /// Remembers a watch, unless `watcher` has too many.
-    pub fn add(&mut self, watcher: Watcher, path: &str, list: OneShot, seen: Zxid) {
+    /// Remembers a watch. Returns false instead if `watcher` has too many.
+    pub fn add(&mut self, watcher: Watcher, path: &str, list: OneShot, seen: Zxid) -> bool {
         let (watches, bytes_used) = self.by_watcher.entry(watcher).or_default();
         let bytes = size_of::<UncheckedWatch>() + path.len();
-        if *bytes_used + bytes <= WATCHER_BYTES_MAX {
+        let fits = *bytes_used + bytes <= WATCHER_BYTES_MAX;
+        if fits {
             watches.push(UncheckedWatch { path: path.into(), list, seen });
             *bytes_used += bytes;
             self.bytes += bytes;
         }
+        fits
     }
 
     /// Forgets the watches of type `kind` at `path`. Their memory stays counted until the next [`Self::take`].
@@ -76,6 +78,10 @@ impl UncheckedWatches {
         let (watches, bytes_used) = self.by_watcher.remove(&watcher).unwrap_or_default();
         self.bytes -= bytes_used;
         watches
+    }
+
+    pub(super) fn bytes_of(&self, watcher: Watcher) -> usize {
+        self.by_watcher.get(&watcher).map_or(0, |(_, bytes)| *bytes)
     }
 
     pub(super) const fn bytes(&self) -> usize {

@@ -3,31 +3,50 @@
 //!
 //! Invariants: the words are sorted, each watcher appears only once, and every word has at least one mode.
 
-use super::small_vec::{FREE, SmallVec32};
+use smallvec::SmallVec;
+
 use super::{ALL, MODE_BITS, Modes, Watcher};
 
-#[derive(Clone, Debug)]
-pub(super) struct Watchers(SmallVec32);
+/// A list that stores up to four words inline, and is as large as a `Vec`.
+pub(super) type Words = SmallVec<[u32; 4]>;
 
-const _: () = assert!(Watcher::MAX << MODE_BITS | ALL == FREE, "the free marker must be the first invalid watcher");
+/// Frees most of the unused capacity of a list that is less than a quarter full.
+pub(super) fn shrink(words: &mut Words) {
+    if words.len() < words.capacity() / 4 {
+        words.grow(words.len() * 2);
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Watchers {
+    words: Words,
+    /// The modes of all words, and perhaps some that were removed. An event skips a list that it cannot concern.
+    modes: Modes,
+}
 
 impl PartialEq for Watchers {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_slice() == other.0.as_slice()
+        self.words == other.words
     }
 }
 
 impl Watchers {
-    pub(super) const NONE: Self = Self(SmallVec32::NONE);
+    pub(super) const NONE: Self = Self { words: Words::new_const(), modes: 0 };
+
+    /// False if no watcher has any of these `modes`.
+    #[inline]
+    pub(super) const fn may_have(&self, modes: Modes) -> bool {
+        self.modes & modes != 0
+    }
 
     #[inline]
     pub(super) fn words(&self) -> impl ExactSizeIterator<Item = u32> + Clone {
-        self.0.as_slice().iter().copied()
+        self.words.iter().copied()
     }
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.0.as_slice().is_empty()
+        self.words.is_empty()
     }
 
     /// If all watchers in this set have the same watch modes, returns those modes. Returns `None` if the modes differ
@@ -38,25 +57,26 @@ impl Watchers {
     }
 
     fn find(&self, watcher: Watcher) -> Result<usize, usize> {
-        self.0.as_slice().binary_search_by_key(&watcher.0, |word| word >> MODE_BITS)
+        self.words.binary_search_by_key(&watcher.0, |word| word >> MODE_BITS)
     }
 
     /// Returns the watch modes of `watcher`, or 0 if it is not in this set.
     pub(super) fn modes(&self, watcher: Watcher) -> Modes {
-        self.find(watcher).map_or(0, |at| self.0.as_slice()[at] & ALL)
+        self.find(watcher).map_or(0, |at| self.words[at] & ALL)
     }
 
     /// Adds the given watch modes to `watcher`, and returns the modes that it had before.
     pub(super) fn add(&mut self, watcher: Watcher, modes: Modes) -> Modes {
+        self.modes |= modes;
         match self.find(watcher) {
             Ok(at) => {
-                let word = &mut self.0.as_mut_slice()[at];
+                let word = &mut self.words[at];
                 let before = *word & ALL;
                 *word |= modes;
                 before
             }
             Err(at) => {
-                self.0.insert(at, watcher.0 << MODE_BITS | modes);
+                self.words.insert(at, watcher.0 << MODE_BITS | modes);
                 0
             }
         }
@@ -65,11 +85,12 @@ impl Watchers {
     /// Removes the given watch modes from `watcher`, and returns the modes that it still has.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         let at = self.find(watcher).expect("a watcher whose modes are removed is in the list");
-        let word = &mut self.0.as_mut_slice()[at];
+        let word = &mut self.words[at];
         *word &= !modes;
         let left = *word & ALL;
         if left == 0 {
-            self.sweep();
+            self.words.remove(at);
+            shrink(&mut self.words);
         }
         left
     }
@@ -77,23 +98,17 @@ impl Watchers {
     /// Removes the given `modes` from all watchers in one pass. Calls `lost` with each affected watcher and the modes
     /// that it had before.
     pub(super) fn remove_from_all(&mut self, modes: Modes, mut lost: impl FnMut(Watcher, Modes)) {
-        for word in self.0.as_mut_slice().iter_mut().filter(|word| **word & modes != 0) {
+        for word in self.words.iter_mut().filter(|word| **word & modes != 0) {
             lost(Watcher(*word >> MODE_BITS), *word & ALL);
             *word &= !modes;
         }
-        self.sweep();
-    }
-
-    /// Removes the watchers that have no watch mode left.
-    fn sweep(&mut self) {
-        self.0.retain(|word| word & ALL != 0);
+        self.modes &= !modes;
+        self.words.retain(|word| *word & ALL != 0);
+        shrink(&mut self.words);
     }
 
     #[cfg(test)]
     pub(super) fn capacity(&self) -> usize {
-        match &self.0 {
-            SmallVec32::Few(words) => words.len(),
-            SmallVec32::Many(words) => words.capacity(),
-        }
+        self.words.capacity()
     }
 }

@@ -25,11 +25,6 @@ BUGS = {
         "client",
         [("shard/commits/mod.rs", "self.send_pending(fan_out, Watcher(reply.connection.slot));", "")],
     ),
-    "a watcher is served before its postponed events": (
-        "seeds",
-        "client",
-        [("shard/commits/postponed.rs", "self.affects_watches(id, watches)", "false")],
-    ),
     "shared events overtake earlier responses": (
         "seeds",
         "client",

@@ -9,7 +9,7 @@
 //! each such change to [`MultiRead::set_watches_for`] first, which sets the watches on that path ahead of their turn.
 //! The client then gets the same events, in the same order, as if the read had taken no time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
@@ -45,8 +45,8 @@ pub(super) struct MultiRead {
     watch_bytes: usize,
     /// The positions of the operations that have failed, and therefore do not get their watch.
     unwatched: VecDeque<usize>,
-    /// The data watches and the child watches that were set for a change, and whether the table has accepted them.
-    early: [BTreeMap<Box<str>, bool>; 2],
+    /// The data watches and the child watches that were set for a change.
+    early: [BTreeSet<Box<str>>; 2],
 }
 
 enum Pass {
@@ -124,7 +124,7 @@ impl MultiRead {
                     (self.pass, self.at) = (Pass::Watch, 0);
                     continue;
                 }
-                (Pass::Watch, Some(op)) => self.watch(answer, &answer.read_of(op)?, draft)?,
+                (Pass::Watch, Some(op)) => self.watch(answer, &answer.read_of(op)?, draft),
                 (Pass::Read | Pass::Watch, None) => break,
             }
             self.at += len;
@@ -196,14 +196,13 @@ impl MultiRead {
         true
     }
 
-    fn watch(&mut self, answer: &mut Answer<'_>, read: &Read<'_>, draft: &mut Draft<'_>) -> Result<(), ErrorCode> {
+    fn watch(&mut self, answer: &mut Answer<'_>, read: &Read<'_>, draft: &mut Draft<'_>) {
         draft.spend_on_lookup(read.path());
         let has_failed = self.unwatched.pop_front_if(|at| *at == self.at).is_some();
-        let Some(kind) = read.watch().filter(|_| !has_failed) else { return Ok(()) };
-        match self.early[usize::from(kind == WatchKind::Child)].get(read.path()) {
-            None => answer.watch(read.path(), kind),
-            Some(true) => Ok(()),
-            Some(false) => Err(ErrorCode::BAD_ARGUMENTS),
+        if let Some(kind) = read.watch().filter(|_| !has_failed)
+            && !self.early[usize::from(kind == WatchKind::Child)].contains(read.path())
+        {
+            answer.watch(read.path(), kind);
         }
     }
 
@@ -220,8 +219,8 @@ impl MultiRead {
             (WatchKind::Child, children && tables != Tables::Data),
         ];
         for ((kind, is_fired), early) in kinds.into_iter().zip(&mut self.early) {
-            if is_fired && !early.contains_key(&*change.path) {
-                early.insert(Box::from(&*change.path), answer.watch(&change.path, kind).is_ok());
+            if is_fired && early.insert(Box::from(&*change.path)) {
+                answer.watch(&change.path, kind);
             }
         }
     }

@@ -126,7 +126,7 @@ impl Answer<'_> {
             if !is_complete && !self.watches.contains(read.path(), WatcherType::Children, self.requester.watcher) {
                 *new_watch = Some(read.path().into());
             }
-            self.watch(read.path(), kind)?;
+            self.watch(read.path(), kind);
         }
         Ok(is_complete)
     }

@@ -32,43 +32,14 @@ const BURST_BYTES_MAX: usize = 256 << 10;
 /// Callers must flush those events in two cases, to keep the order correct. Before adding a response to a connection,
 /// call [`Shard::send_pending`], so that the response does not overtake the events. Before setting or removing any
 /// watch, call [`Shard::fire_pending`], so that the events still reach the right watchers.
+#[derive(Default)]
 pub(super) struct FanOut<'c> {
-    pub(super) budget: WorkBudget,
     acl_cache: AclCache,
     /// The watchers of the current change. The list is reused to avoid allocations.
     triggered: Vec<Watcher>,
     /// The changes that will fire together in the next burst. This is `None` while changes still fire one by one. The
-    /// shard switches to bursts when the turn reaches its work limit, or when `use_bursts` is called.
+    /// shard switches to bursts when the turn reaches its work limit.
     pending: Option<Box<Pending<'c>>>,
-}
-
-/// How much more work may be done before the remaining changes are [postponed](super::postponed).
-#[derive(Clone, Copy)]
-pub(super) struct WorkBudget {
-    /// How many more watches the shard may visit while it fires events.
-    pub(super) visits: usize,
-    /// How many more tree changes the shard may fire watches for.
-    pub(super) changes: usize,
-}
-
-impl WorkBudget {
-    pub(super) const UNLIMITED: Self = Self { visits: usize::MAX, changes: usize::MAX };
-
-    pub(super) const fn is_exhausted(self) -> bool {
-        self.visits == 0 || self.changes == 0
-    }
-}
-
-impl FanOut<'_> {
-    pub(super) fn new(budget: WorkBudget) -> Self {
-        Self { budget, acl_cache: AclCache::default(), triggered: Vec::new(), pending: None }
-    }
-
-    /// Switches to firing watches in bursts right away. Without this call, the switch happens only when the turn
-    /// reaches its work limit.
-    pub(super) fn use_bursts(&mut self) {
-        self.pending.get_or_insert_default();
-    }
 }
 
 /// Tree changes whose watches have not fired yet.
@@ -88,16 +59,14 @@ impl Shard {
     /// Sends the event of `change` to its watchers, either now or later as part of a burst.
     pub(super) fn fire_change<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change) {
         if fan_out.pending.is_some()
-            || self.turn.watch_steps > self.options.single_visits_max()
-            || self.watches.has_more_above(&change.path, self.options.single_visits_max())
+            || self.turn.watch_steps > self.options.watch_visits_max
+            || self.watches.has_more_above(&change.path, self.options.watch_visits_max)
         {
             return self.add_pending(fan_out, change);
         }
-        let FanOut { budget, acl_cache, triggered, pending } = fan_out;
+        let FanOut { acl_cache, triggered, pending } = fan_out;
         triggered.clear();
-        let steps = pipeline::fire(&mut self.watches, change, |watcher| triggered.push(watcher));
-        self.turn.watch_steps += steps;
-        budget.visits = budget.visits.saturating_sub(steps);
+        self.turn.watch_steps += pipeline::fire(&mut self.watches, change, |watcher| triggered.push(watcher));
         self.count_watchers(change, triggered.len() as u64);
         let bytes = triggered.len() * (EVENT_BYTES + change.path.len());
         if triggered.len() > 1 && self.turn.bytes + bytes > self.options.copied_bytes_max() {
@@ -143,7 +112,6 @@ impl Shard {
         let Some(pending) = &mut fan_out.pending else { return };
         let mut fired = pending.burst.fire(&mut self.watches);
         self.turn.watch_steps += fired.steps;
-        fan_out.budget.visits = fan_out.budget.visits.saturating_sub(fired.steps);
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }

@@ -14,15 +14,9 @@
 //! So the shard flushes the output every [`FLUSH_BYTES`], and closes connections whose backlog is too large. No
 //! request runs between the flushes, so the order is unchanged.
 //!
-//! Two mechanisms keep a large batch from blocking the shard. If there are very many events to copy, deferred jobs
-//! copy them later (see [`fan_out`]). If there are very many watches to visit, the shard fires them in
-//! slices, and serves other clients in between (see [`postponed`]).
+//! If there are very many events to copy, deferred jobs copy them later (see [`fan_out`]).
 
-mod changed_paths;
 mod fan_out;
-mod postponed;
-
-use std::sync::Arc;
 
 use crate::latency;
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
@@ -37,26 +31,12 @@ use super::Shard;
 use super::connection::{Queued, Resource, Wait};
 use crate::watch::Watcher;
 use fan_out::FanOut;
-pub(crate) use postponed::PostponedChanges;
 
 /// When the pending output reaches this many bytes, the shard flushes it without waiting for the end of the turn.
 const FLUSH_BYTES: usize = 4 << 20;
 
-/// How much of a sub-batch the shard has processed.
-#[derive(Default)]
-struct Progress {
-    /// The number of changes whose watches have fired.
-    fired: usize,
-    /// The number of this sub-batch's responses that the shard has already delivered to their connections.
-    delivered: usize,
-    /// The connections whose queued reads were waiting for a response in this sub-batch. The shard runs those reads
-    /// after it has processed the sub-batch.
-    unblocked: Vec<ConnectionId>,
-}
-
 impl Shard {
-    pub(crate) fn publish(&mut self, published: &Arc<Published>) {
-        let mut fan_out = FanOut::new(self.budget_for(published));
+    pub(crate) fn publish(&mut self, published: &Published) {
         if !self.long_reads.is_empty() {
             self.set_watches_of_long_reads(published);
         }
@@ -70,73 +50,51 @@ impl Shard {
         }
         let passed = now.since(published.decided);
         self.stats.stages.record_n(latency::Stage::Publish, passed, answers);
-        for (index, sub_batch) in published.sub_batches.iter().enumerate() {
-            let (replies, mut progress) = (&sub_batch.replies[usize::from(self.number)], Progress::default());
-            let is_postponing = self.postponed.is_some();
-            if is_postponing || !self.take_sub_batch(sub_batch, replies, &mut progress, &mut fan_out, now) {
-                self.postpone(published, index, progress, now);
-                break;
-            }
+        let (mut fan_out, mut unblocked) = (FanOut::default(), Vec::new());
+        for sub_batch in &published.sub_batches {
+            self.take_sub_batch(sub_batch, &mut fan_out, &mut unblocked, now);
         }
         self.memory.release_abandoned_multis();
         self.clients.release_abandoned();
         self.schedule.recheck(Resource::Share);
     }
 
-    /// Processes a sub-batch: fires its watches, delivers `replies` and runs the queued reads. The work resumes at
-    /// `progress`, where an earlier call stopped.
-    ///
-    /// Returns true if the sub-batch is finished. Returns false if the call stopped early because it reached the work
-    /// limit (`fan_out.budget`). In both cases, no events remain pending in `fan_out`.
+    /// Processes a sub-batch: fires its watches, delivers its responses and runs the queued reads. `unblocked` is
+    /// scratch space. No events remain pending in `fan_out`.
     fn take_sub_batch<'c>(
         &mut self,
         sub_batch: &'c SubBatch,
-        replies: &[Reply],
-        progress: &mut Progress,
         fan_out: &mut FanOut<'c>,
+        unblocked: &mut Vec<ConnectionId>,
         now: Instant,
-    ) -> bool {
+    ) {
         self.version = sub_batch.version.clone();
-        for reply in &replies[progress.delivered..] {
-            if !self.fire(&sub_batch.changes[..reply.changes_before], &mut progress.fired, fan_out) {
-                return false;
-            }
+        let mut fired = 0;
+        for reply in &sub_batch.replies[usize::from(self.number)] {
+            self.fire(&sub_batch.changes[fired..reply.changes_before], fan_out);
+            fired = reply.changes_before;
             self.send_pending(fan_out, Watcher(reply.connection.slot));
-            self.deliver(reply, &sub_batch.frames, now, &mut progress.unblocked);
-            progress.delivered += 1;
+            self.deliver(reply, &sub_batch.frames, now, unblocked);
             self.flush_if_full();
         }
-        if !self.fire(&sub_batch.changes, &mut progress.fired, fan_out) {
-            return false;
-        }
+        self.fire(&sub_batch.changes[fired..], fan_out);
         self.fire_pending(fan_out);
-        for id in progress.unblocked.drain(..) {
+        for id in unblocked.drain(..) {
             while self.run_unblocked(id, now) {
                 self.flush_if_full();
             }
         }
-        true
     }
 
-    /// Fires the watches of `changes[*fired..]`, and increments `fired` for each change.
-    ///
-    /// Returns true if it reaches the end of `changes`. Some events may then still be pending in `fan_out`. If it
-    /// reaches the work limit (`fan_out.budget`) first, it sends all pending events and returns false.
-    fn fire<'c>(&mut self, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
+    /// Fires the watches of `changes`. Some events may stay pending in `fan_out`.
+    fn fire<'c>(&mut self, changes: &'c [Change], fan_out: &mut FanOut<'c>) {
         if self.watches.is_empty() {
-            *fired = changes.len();
+            return;
         }
-        for change in Change::prefetching(&changes[*fired..]) {
-            if fan_out.budget.is_exhausted() {
-                self.fire_pending(fan_out);
-                return false;
-            }
+        for change in Change::prefetching(changes) {
             self.fire_change(fan_out, change);
-            *fired += 1;
-            fan_out.budget.changes -= 1;
             self.flush_if_full();
         }
-        true
     }
 
     /// Flushes the output if it has reached `FLUSH_BYTES`.

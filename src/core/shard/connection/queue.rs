@@ -85,7 +85,7 @@ impl Queued {
     }
 }
 
-/// The requests in arrival order. Between turns the first is a write, unless it waits for postponed watch events.
+/// The requests in arrival order. Between turns the first is a write.
 pub(crate) struct RequestQueue {
     requests: VecDeque<Queued>,
     bytes: usize,

@@ -38,25 +38,14 @@ pub(crate) enum Resource {
     Lease,
     /// The newest version of the tree that any shard had when the request arrived.
     Version,
-    /// The events of the postponed changes.
-    Watches,
     /// The end of this turn. No request may run while a batch is only partly published.
     TurnEnd,
 }
 
 impl Resource {
     /// In the order in which their queues are served. Those that a request uses up come first.
-    pub(crate) const ALL: [Self; 9] = [
-        Self::LongRead,
-        Self::Multi,
-        Self::Space,
-        Self::Share,
-        Self::Rate,
-        Self::Lease,
-        Self::Version,
-        Self::Watches,
-        Self::TurnEnd,
-    ];
+    pub(crate) const ALL: [Self; 8] =
+        [Self::LongRead, Self::Multi, Self::Space, Self::Share, Self::Rate, Self::Lease, Self::Version, Self::TurnEnd];
 
     /// Whether each client has its own, so that a connection may pass those of other clients in the queue.
     pub(crate) const fn is_per_client(self) -> bool {

@@ -31,9 +31,6 @@ impl Shard {
     #[inline]
     pub(super) fn admit(&mut self, slot: u32, op: OpCode, body: &[u8], defers_large: bool) -> Result<(), Wait> {
         let connection = &self.connections[slot];
-        if self.postponed.as_mut().is_some_and(|postponed| !postponed.admits(connection.id, &self.watches, op, body)) {
-            return Err(Wait::For(Resource::Watches));
-        }
         if connection.client.is_limited() && !op.class().is_upkeep() && !self.is_available(Resource::Rate, slot) {
             return Err(Wait::For(Resource::Rate));
         }

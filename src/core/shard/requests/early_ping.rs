@@ -22,7 +22,7 @@ impl Shard {
     /// Answers the next such ping, if there is one. Each byte is searched only once.
     pub(crate) fn answer_early_ping(&mut self, slot: u32) {
         let connection = &mut self.connections[slot];
-        if connection.translator.is_some() || self.postponed.is_some() || !self.lease.covers(self.clock.now()) {
+        if connection.translator.is_some() || !self.lease.covers(self.clock.now()) {
             return;
         }
         let (input, pings) = (connection.input.rest(), &mut connection.early_pings);

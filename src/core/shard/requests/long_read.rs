@@ -142,11 +142,6 @@ impl Shard {
     pub(crate) fn continue_long_reads(&mut self) -> bool {
         let index = self.long_reads.take_turn(self.options.buffered_bytes_max / YOUNGER_DIVISOR);
         let Some(read) = self.long_reads.reads.get(index) else { return false };
-        if read.effect.is_none() && self.postponed.is_some() {
-            // The read may take effect in its next slice. The events of its version must come before that.
-            self.fire_some_postponed();
-            return true;
-        }
         let memory = self.memory_for(read);
         let read = &mut self.long_reads.reads[index];
         let Connection { id, session, identities, dialect, input, .. } = &self.connections[read.connection.slot];

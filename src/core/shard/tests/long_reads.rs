@@ -222,7 +222,7 @@ fn a_multi_read_gets_the_same_events_in_the_same_order_as_if_it_took_no_time() {
             (request, 1) => MultiOp::GetChildren(request),
             (request, _) => MultiOp::KeeperRead(KeeperRead::Exists(request)),
         }));
-        let watch_visits_max = [1, 1000][random.index(2)];
+        let watch_visits_max = [0, 125][random.index(2)];
         let mut rigs =
             [Options::default(), Options { watch_visits_max, ..sliced() }].map(|options| Rig::with_lists(1, options));
         for rig in &mut rigs {

@@ -363,10 +363,6 @@ impl Host {
         loop {
             self.worker.until(|| self.shard.borrow().has_deferred()).await;
             yield_now().await;
-            let rest = self.shard.borrow().rest();
-            if let Some(rest) = rest {
-                sleep(rest).await;
-            }
             self.turn(Shard::run_deferred);
         }
     }

@@ -1,5 +1,5 @@
 //! Checks the exact order of watch events and responses while clients send random requests concurrently. This includes
-//! the case in which a shard postpones firing the watches of a large batch (`shard::commits::postponed`).
+//! the case in which a shard fires the watches of a large batch in bursts (`shard::commits::fan_out`).
 
 use std::collections::BTreeSet;
 
@@ -170,64 +170,8 @@ fn events_and_responses_are_in_exact_order() {
 }
 
 #[test]
-fn events_and_responses_are_in_exact_order_while_changes_are_postponed() {
-    run(1);
-    run(100);
-    run(400);
-}
-
-/// The shard fires the watches of a large `multi` in slices, and must serve unaffected clients between the slices. In
-/// this test, a slice covers only one change, so the `multi` takes tens of thousands of slices.
-#[test]
-fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = start(folder.path(), 1);
-    let [writer, affected, other] = [(); 3].map(|()| connect(&server));
-    exchange(&affected, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
-    let before = exchange(&other, vec![Request::Watch("/1".to_owned(), WatchKind::PersistentRecursive)])[0].zxid;
-    // The test expects `other` to get its response while the shard is still firing the watches of the `multi`. On a
-    // busy machine, the test thread may not run again until the shard has finished. The test then cannot tell whether
-    // the response came early, so it makes several attempts.
-    let is_served_early = |_| {
-        let mut out = Vec::new();
-        put(&mut out, &Request::Set(vec!["/0/0".to_owned(); 40_000]));
-        (&writer).write_all(&out).expect("sent");
-        receive(&affected);
-        let seen = exchange(&other, vec![Request::Watch("/1/0".to_owned(), WatchKind::Data)])[0].zxid;
-        assert!(seen > before, "the response shows the version after the multi");
-        writer.set_nonblocking(true).expect("a live socket");
-        let is_early = writer.peek(&mut [0]).is_err();
-        writer.set_nonblocking(false).expect("a live socket");
-        assert_eq!(exchange(&affected, vec![Request::Ping])[0].events.len(), 39_999);
-        receive(&writer);
-        is_early
-    };
-    assert!((0..5).any(is_served_early), "the unaffected client always waited for the end of the multi");
-    server.stop();
-}
-
-/// A watcher must get a response even if another client never stops changing the watched path.
-///
-/// In this test, the writer makes changes faster than the shard can fire their watches, so the shard postpones the
-/// firing. The shard then *holds* the watcher: it delays the watcher's requests until all postponed watches have fired.
-/// It would also hold a client that sends a large `multi`, but this writer's requests are small. So the changes keep
-/// coming, and the watcher could wait forever.
-#[test]
-fn a_suspended_watcher_is_served_although_changes_keep_coming() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = start(folder.path(), 1);
-    let [writer, watcher] = [(); 2].map(|()| connect(&server));
-    exchange(&watcher, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
-    let deadline = clock::now() + TIMEOUT;
-    thread::scope(|scope| {
-        let ping = scope.spawn(|| {
-            receive(&watcher);
-            exchange(&watcher, vec![Request::Ping]);
-        });
-        while !ping.is_finished() {
-            assert!(clock::now() < deadline, "the watcher gets no response while the writer continues");
-            exchange(&writer, vec![Request::Set(vec!["/0/0".to_owned(); 100]); 100]);
-        }
-    });
-    server.stop();
+fn events_and_responses_are_in_exact_order_in_bursts() {
+    run(0);
+    run(12);
+    run(50);
 }
