@@ -123,6 +123,10 @@ counters! {
     TtlDeleted = "ttl_node_deleted_count";
     Transactions = "", own: "zoo_transactions_total", "Transactions that this server created or applied.";
     Snapshots = "", own: "zoo_snapshots_total", "Snapshots that this server wrote.";
+    RequestsRefused = "requests_refused_count", own: "zoo_requests_refused_total",
+        "Requests that a limit answered with an error.";
+    ConnectionsShed = "connections_shed_count", own: "zoo_connections_shed_total",
+        "Connections that a limit closed.";
 }
 
 names! {

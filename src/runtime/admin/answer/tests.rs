@@ -316,6 +316,8 @@ fn mntr_uses_apaches_names_only() {
         "zk_audit_",
         "zk_lost_data_files_count",
         "zk_write_slowdown_count",
+        "zk_requests_refused_count",
+        "zk_connections_shed_count",
         "zk_fsync_threshold_exceed_count",
     ];
     let unknown: Vec<_> = answer(FourLetterCommand::Mntr, &status)
