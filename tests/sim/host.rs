@@ -151,7 +151,7 @@ fn limits(plan: &Plan) -> (Options, usize) {
         options.watch_visits_max = [0, 0, 1, 2][random.index(4)];
         let mut sometimes = |small: usize, usual: usize| if random.one_in(3) { small } else { usual };
         options.queued_bytes_max = sometimes(1_000, options.queued_bytes_max);
-        options.multi_bytes_max = sometimes(100, options.multi_bytes_max);
+        options.share_bytes = sometimes(100, options.share_bytes);
         options.unsent_pause_bytes = sometimes(100, options.unsent_pause_bytes);
         socket_bytes = sometimes(3_000, socket_bytes);
         options.read_bytes_at_once = sometimes(16, options.read_bytes_at_once);

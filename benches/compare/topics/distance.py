@@ -11,7 +11,9 @@ from benches.compare.topics.failover import DEAD_MACHINE_SECONDS
 from tests.system.ensemble.crowd import IDLE, WRITER, Crowd, longest_pause
 from tests.system.ensemble.scenario import others
 from tests.system.lib.bench import bench
+from tests.system.lib.client import OK, Client
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
+from tests.system.lib.frames import Op, set_data_body
 from tests.system.takeover.releases import NEWEST, fetch
 
 ROUND_TRIPS_MS = (2, 80, 300)
@@ -21,8 +23,8 @@ PAUSE, CLOSED_BY_LOAD, CLOSED_BY_DEATH = "Pause after a dead leader", "Closed un
 UNITS = {"Write on the leader": "us", "Write on a follower": "us", "Writes": "/s", CLOSED_BY_LOAD: "", PAUSE: "s", CLOSED_BY_DEATH: "%"}
 
 
-def start(run, kind, round_trip_ms):
-    ensemble = run.enter_context(Ensemble([kind] * 5, config=SAMPLE_CONFIG, network="wan", plain_jvm_flags=["-Xmx1g", *QUIET]))
+def start(run, kind, round_trip_ms, members=5):
+    ensemble = run.enter_context(Ensemble([kind] * members, config=SAMPLE_CONFIG, network="wan", plain_jvm_flags=["-Xmx1g", *QUIET]))
     for member in ensemble.members.values() if kind == "apache" else ():
         member.class_path = fetch(NEWEST).class_path
     ensemble.network.shape(round_trip_ms=round_trip_ms)
@@ -76,4 +78,22 @@ def regions(run):
     print(markdown(["Round trip", "Server", *UNITS], table))
 
 
-MEASUREMENTS = [regions]
+def bulk(run):
+    """One client of a follower writes 60 values of 100 KB at once, at a round trip of 200 ms. The target is Apache's time."""
+
+    def batches(run, kind):
+        ensemble = start(run, kind, run.size(200, 20), members=3)
+        client, times = Client(ensemble[others(ensemble, ensemble.wait_settled())[0]]), []
+        assert Client(ensemble[ensemble.wait_settled()]).create("/bulk").err == OK
+        for _ in range(run.size(5)):
+            begin = time.monotonic()
+            responses = client.ask_all(Op.SET_DATA, [set_data_body("/bulk", bytes(100_000), -1)] * 60)
+            assert {response.err for response in responses} == {OK}
+            times.append(time.monotonic() - begin)
+        return [times[0], statistics.median(times)]
+
+    for name, ours, apache in zip(("first batch", "median batch"), *run.medians(batches, SIDES, 1)):
+        yield row(name, ours, "s", at_most=apache)
+
+
+MEASUREMENTS = [regions, bulk]

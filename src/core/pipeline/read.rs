@@ -141,7 +141,7 @@ pub enum Refusal {
         "it exceeds the memory for responses, of which it may have {mib} MiB; up to 2 GiB, more memory allows more"
     )]
     Memory {
-        /// What was free for this response.
+        /// What a response may have.
         mib: u16,
     },
 }

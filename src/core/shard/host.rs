@@ -16,6 +16,11 @@ pub trait Socket {
     /// The number of bytes that have arrived, but that the host has not read.
     fn unread(&self) -> usize;
 
+    /// The number of bytes that it has taken, but that have not reached the client.
+    fn unsent(&self) -> usize {
+        0
+    }
+
     /// Tells the host that the connection's [`Interest`] may have changed.
     fn wake(&self);
 

@@ -1,7 +1,7 @@
 //! What holds between two turns. The simulator and the unit tests check it after every turn.
 
 use super::Shard;
-use super::connection::{Phase, Resource, Sending, Wait};
+use super::connection::{Phase, Sending, Wait};
 use super::schedule::Job;
 
 impl Shard {
@@ -17,10 +17,8 @@ impl Shard {
         assert!(self.clients.is_balanced(clients), "the shares count the unanswered writes");
         let is_idle = self.connections.values().all(|connection| connection.backlog() == 0);
         assert!(!is_idle || self.memory.buffered.get() == 0, "freed buffers no longer count");
-        assert!(
-            self.long_reads.is_empty() || self.schedule.has_job(|job| matches!(job, Job::LongRead)),
-            "long reads will go on"
-        );
+        let receiving: usize = self.connections.values().map(|connection| connection.receiving).sum();
+        assert_eq!(receiving, self.memory.receiving.get(), "the shard counts the memory that is set aside");
         for connection in self.connections.values().filter(|connection| !matches!(connection.phase, Phase::Closed)) {
             let (id, wait, sending) = (connection.id, connection.wait, connection.sending);
             let will_send = match sending {
@@ -38,12 +36,12 @@ impl Shard {
                 Wait::Client => connection.has_unsent(),
                 Wait::Slice => self.schedule.has_job(|job| matches!(job, Job::Requests(own) if *own == id)),
                 Wait::LongRead => self.long_reads.has(id),
+                Wait::Share => self.clients.is_waiting(id),
                 Wait::For(resource) => self.schedule.is_waiting(resource, id),
             };
-            let held: usize = connection.queue.iter().map(|request| request.share_bytes()).sum();
+            let held: usize =
+                connection.queue.iter().map(|request| request.weight().client + request.weight().multis).sum();
             assert_eq!(held, connection.client.held(), "a connection holds what its writes need");
-            let lacks_share = || connection.is_closing() || !self.is_available(Resource::Share, id.slot);
-            assert!(wait != Wait::For(Resource::Share) || lacks_share(), "{id:?} waits for a share that is free");
             assert!(will_run || connection.is_closing(), "the requests of {id:?} are stuck in {wait:?}");
             assert!(!connection.queue.is_ready_next(), "a read waits only for a write");
         }

@@ -118,14 +118,14 @@ impl Shard {
             lease: LeaseCopy::new(serving_state),
             version,
             watches: WatchTable::new(options.hash_seed),
-            long_reads: LongReads::default(),
+            long_reads: LongReads::new(number, shared.clone()),
             connections: Slots::default(),
-            clients: Clients::default(),
+            clients: Clients::new(options.share_bytes, shared.clone()),
             dirty: Vec::new(),
             closed: Vec::new(),
             schedule: Schedule::default(),
             outgoing: ShardBatch::default(),
-            memory: Rc::new(MemoryUsage::new(options.buffered_bytes_max, shared.shards(), shared.buffered.clone())),
+            memory: Rc::new(MemoryUsage::new(&options, shared.clone())),
             turn: Turn::default(),
             stats: ShardStats::default(),
             sampler: Sampler::new(options.is_monitored, options.hash_seed ^ u64::from(number), clock.now()),
@@ -151,6 +151,7 @@ impl Shard {
     /// Changes the role, but keeps the connections, unless this is now a leader that serves no clients.
     fn continue_as(&mut self, serving_state: ServingState) {
         (self.serving_state, self.since) = (serving_state, self.clock.now());
+        self.clients.window.expire();
         if serving_state == ServingState::Leading && !self.options.leader_serves {
             self.abort_all(Connection::has_asked_for_session);
         }
@@ -167,6 +168,7 @@ impl Shard {
         );
         (self.serving_state, self.since, self.version) = (serving_state, self.clock.now(), version);
         self.lease = LeaseCopy::new(serving_state);
+        self.clients.window.expire();
         self.abort_all(Connection::has_asked_for_session);
     }
 

@@ -19,10 +19,11 @@ pub struct Options {
     /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
     /// stops reading from connections that would add more.
     pub queued_bytes_max: usize,
-    /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
-    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
-    /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
+    /// The memory for unsent responses, unsent events and unhandled requests on all shards, in bytes. It is lower while
+    /// [little is free](super::Shared::report_memory).
     pub buffered_bytes_max: usize,
+    /// The memory for the watches of all shards, in bytes.
+    pub watch_bytes_max: usize,
     /// Once a turn has visited this many watches, the remaining changes fire in bursts. A visit takes time even if it
     /// produces no event.
     pub watch_visits_max: usize,
@@ -56,11 +57,8 @@ pub struct Options {
     pub tick_ms: u32,
     /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,
-    /// No further `multi` starts while this many bytes of them are unanswered. The replica handles writes in order, so
-    /// without a limit, a write would wait for every `multi` that arrived before it.
-    pub multi_bytes_max: usize,
     /// While several clients write, no further write of a client starts if this many bytes of its writes are unanswered
-    /// (`zoo.fairShare`). A write counts as at least [`WRITE_BYTES_MIN`].
+    /// (`zoo.fairShare`). A write counts as at least [`WRITE_BYTES_MIN`]. The share grows if commits are slow.
     pub share_bytes: usize,
     /// The limits that apply from the start (`zoo.limit.N`).
     pub limits: Vec<Limit>,
@@ -80,9 +78,9 @@ impl Options {
         Duration::from_millis(u64::from((self.tick_ms / 4).clamp(20, 500)))
     }
 
-    /// A `multi` below this size counts as an ordinary write, if it is its connection's only unanswered request.
-    pub(crate) const fn small_multi_bytes(&self) -> usize {
-        self.multi_bytes_max / 64
+    /// A write below this size needs no share, if it is its connection's only unanswered request.
+    pub(crate) fn lone_bytes_max(&self) -> usize {
+        (self.share_bytes / 64).min(4 << 10)
     }
 
     /// Until a turn's output has this size, each watcher gets its own copy of an event. After that, the watchers share
@@ -102,7 +100,8 @@ impl Default for Options {
         Self {
             frame_bytes_max: FRAME_BYTES_MAX,
             queued_bytes_max: 256 << 20,
-            buffered_bytes_max: 256 << 20,
+            buffered_bytes_max: 1 << 30,
+            watch_bytes_max: 1 << 30,
             watch_visits_max: 16 << 10,
             // This takes at most 2 ms.
             read_bytes_at_once: 256 << 10,
@@ -118,8 +117,6 @@ impl Default for Options {
             leader_serves: true,
             tick_ms: 2000,
             drain_timeout: Duration::from_millis(500),
-            // The replica needs about 7 ms for this amount.
-            multi_bytes_max: 256 << 10,
             share_bytes: 512 * WRITE_BYTES_MIN,
             limits: Vec::new(),
             client_buffer_bytes: FRAME_BYTES_MAX,

@@ -57,8 +57,8 @@ impl Job {
 pub(crate) struct Schedule {
     /// The connections that wait for each resource, oldest first. Some may have closed since.
     waiting: [VecDeque<ConnectionId>; Resource::ALL.len()],
-    /// For a [per-client](Resource::is_per_client) resource: how many of the oldest waiters are known to lack it.
-    passed: [usize; Resource::ALL.len()],
+    /// How many of the oldest waiters for [`Resource::Rate`] are known to lack it. Each client has its own rate.
+    passed: usize,
     /// The deferred jobs of each kind, oldest first, and the kind whose turn is next.
     jobs: [VecDeque<Job>; Job::KINDS],
     next_kind: usize,
@@ -89,12 +89,6 @@ impl Schedule {
         self.waiting[resource as usize].contains(&id)
     }
 
-    /// Notes that a per-client resource may have become available to any of its waiters.
-    #[inline]
-    pub(crate) const fn recheck(&mut self, resource: Resource) {
-        self.passed[resource as usize] = 0;
-    }
-
     pub(crate) fn charge(&mut self, time: Duration) {
         self.spent += time;
     }
@@ -120,14 +114,20 @@ impl Shard {
     #[inline]
     pub(crate) fn set_wait(&mut self, slot: u32, wait: Wait) {
         let connection = &mut self.connections[slot];
-        if matches!(connection.wait, Wait::Session | Wait::Client | Wait::For(Resource::Rate)) {
-            connection.excused_until = self.clock.now();
+        if connection.wait.is_excused() {
+            connection.arrived = self.clock.now();
         }
         connection.wait = wait;
         match wait {
             Wait::For(resource) => self.schedule.waiting[resource as usize].push_back(connection.id),
             Wait::Slice => self.schedule.push(Job::Requests(connection.id)),
-            Wait::Input | Wait::Session | Wait::Responses | Wait::Client | Wait::Login | Wait::LongRead => {}
+            Wait::Input
+            | Wait::Session
+            | Wait::Responses
+            | Wait::Client
+            | Wait::Login
+            | Wait::LongRead
+            | Wait::Share => {}
         }
     }
 
@@ -142,12 +142,12 @@ impl Shard {
                 own >= self.connections[slot].required || own >= self.shared.newest()
             }
             Resource::LongRead => self.long_reads.has_space(),
-            Resource::Multi => self.memory.multi_bytes.get() < self.options.multi_bytes_max,
+            Resource::RequestMemory => self.memory.admits_request(),
+            Resource::ResponseMemory => self.memory.admits_response(),
             Resource::Space => {
                 self.memory.queued.get() <= self.options.queued_bytes_max
                     && self.outgoing.bodies.len() <= OUTGOING_BYTES_MAX
             }
-            Resource::Share => self.clients.is_within_share(&self.connections[slot].client, self.options.share_bytes),
             Resource::Rate => {
                 let connection = &self.connections[slot];
                 // A client that has hung up needs no sign of life, and must not get a free request with each new connection.
@@ -161,20 +161,21 @@ impl Shard {
 
     fn next_runnable(&mut self) -> Option<ConnectionId> {
         for resource in Resource::ALL {
-            let index = resource as usize;
-            while let Some(&id) = self.schedule.waiting[index].get(self.schedule.passed[index]) {
-                let is_live = self.connections.live(id).is_some();
-                if is_live && !self.is_available(resource, id.slot) {
-                    if !resource.is_per_client() {
-                        break;
-                    }
-                    self.schedule.passed[index] += 1;
-                    continue;
+            // A connection that has just got its responses must not take its share from those that wait for it.
+            if resource == Resource::Rate
+                && let Some(id) = self.clients.next_waiter()
+            {
+                return Some(id);
+            }
+            let mut at = if resource == Resource::Rate { self.schedule.passed } else { 0 };
+            while let Some(&id) = self.schedule.waiting[resource as usize].get(at) {
+                if self.connections.live(id).is_none() || self.is_available(resource, id.slot) {
+                    return self.schedule.waiting[resource as usize].remove(at);
+                } else if resource != Resource::Rate {
+                    break;
                 }
-                self.schedule.waiting[index].remove(self.schedule.passed[index]);
-                if is_live {
-                    return Some(id);
-                }
+                at += 1;
+                self.schedule.passed = at;
             }
         }
         None
@@ -185,18 +186,26 @@ impl Shard {
         for waiting in &mut self.schedule.waiting {
             waiting.retain(|id| self.connections.live(*id).is_some());
         }
-        self.schedule.passed.fill(0);
+        self.schedule.passed = 0;
     }
 
-    /// Whether connections wait for a limit.
+    /// Whether something waits that no event will wake: a limited connection, or a long read that needs another shard's
+    /// memory.
     #[inline]
     pub fn is_pacing(&self) -> bool {
-        self.schedule.is_awaited(Resource::Rate)
+        self.schedule.is_awaited(Resource::Rate) || self.are_long_reads_paused()
     }
 
-    /// Lets the end of this turn run the connections whose limit allows that by now.
-    pub const fn pace(&mut self) {
-        self.schedule.recheck(Resource::Rate);
+    /// Lets those try again.
+    pub fn pace(&mut self) {
+        self.schedule.passed = 0;
+        if self.are_long_reads_paused() {
+            self.schedule.push(Job::LongRead);
+        }
+    }
+
+    pub(crate) fn are_long_reads_paused(&self) -> bool {
+        !self.long_reads.is_empty() && self.schedule.jobs[Job::LongRead.kind()].is_empty()
     }
 
     fn resume(&mut self, id: ConnectionId) {

@@ -1,10 +1,10 @@
 //! The state that the shards of a server share with each other and with the replica.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use super::clients::Limits;
+use super::clients::{Limits, Totals};
 use crate::ids::Zxid;
+use crate::replica::reserve;
 use crate::time::Instant;
 
 /// See the module documentation.
@@ -15,10 +15,16 @@ pub struct Shared {
     /// The limits that the operator has set.
     pub limits: Limits,
     newest: AtomicI64,
+    pub(crate) shares: Totals,
+    /// The bytes by which slow commits have reduced the growth of a fair share, and the time of the last one.
+    pub(crate) late_bytes: AtomicUsize,
+    pub(crate) late_at: AtomicU64,
     /// Bytes of unsent output and unhandled input.
-    pub(crate) buffered: Arc<AtomicUsize>,
-    /// The memory that the process may still take, at the last measurement.
-    pub(crate) free_bytes: AtomicUsize,
+    pub(crate) buffered: AtomicUsize,
+    /// How many such bytes the memory could hold at the last measurement.
+    pub(crate) buffered_max: AtomicUsize,
+    /// When each shard's oldest long read began, or `u64::MAX` if it has none.
+    pub(crate) oldest_reads: Vec<AtomicU64>,
     /// The memory of each shard's watches in bytes, as last reported by that shard.
     pub(crate) watch_bytes: Vec<AtomicUsize>,
 }
@@ -29,7 +35,8 @@ impl Shared {
         let watch_bytes = (0..shards).map(|_| AtomicUsize::new(0)).collect();
         Self {
             newest: AtomicI64::new(zxid.0),
-            free_bytes: AtomicUsize::new(usize::MAX),
+            buffered_max: AtomicUsize::new(usize::MAX),
+            oldest_reads: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             watch_bytes,
             ..Self::default()
         }
@@ -50,9 +57,12 @@ impl Shared {
         Zxid(self.newest.load(Ordering::SeqCst))
     }
 
-    /// Records how many more bytes of memory the process may take.
-    pub fn report_free_memory(&self, bytes: u64) {
-        self.free_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Ordering::Relaxed);
+    /// Records that the process may take `free` more bytes of memory, up to `limit`.
+    ///
+    /// Buffers may use half of what everything else leaves. Data cannot take the reserve, so they always have half of that.
+    pub fn report_memory(&self, free: u64, limit: u64) {
+        let left = free.saturating_add(self.buffered.load(Ordering::Relaxed) as u64).max(reserve(limit));
+        self.buffered_max.store(usize::try_from(left / 2).unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
     pub(crate) const fn shards(&self) -> usize {

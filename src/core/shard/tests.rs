@@ -2,6 +2,7 @@
 
 mod clients;
 mod long_reads;
+mod memory;
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -36,6 +37,8 @@ struct Pipe {
     time: Rc<Time>,
     sent: RefCell<Vec<u8>>,
     is_full: Cell<bool>,
+    /// The bytes in the kernel's buffer.
+    unsent: Cell<usize>,
 }
 
 impl Socket for Pipe {
@@ -50,6 +53,10 @@ impl Socket for Pipe {
 
     fn unread(&self) -> usize {
         0
+    }
+
+    fn unsent(&self) -> usize {
+        self.unsent.get()
     }
 
     fn wake(&self) {}
@@ -74,10 +81,20 @@ impl Rig {
 
     /// `hosts` has the last byte of each client's address.
     fn with_hosts(hosts: &[u8], options: Options) -> Self {
+        Self::of_server(Arc::new(Shared::new(2, Zxid::ZERO)), 0, hosts, options)
+    }
+
+    /// All shards of a server, each with the same `hosts`.
+    fn shards(count: u8, hosts: &[u8], options: &Options) -> Vec<Self> {
+        let shared = Arc::new(Shared::new(count.into(), Zxid::ZERO));
+        (0..count).map(|number| Self::of_server(shared.clone(), number, hosts, options.clone())).collect()
+    }
+
+    fn of_server(shared: Arc<Shared>, number: u8, hosts: &[u8], options: Options) -> Self {
         let (mut tree, time) = (Tree::new(tree::Options::default()), Rc::<Time>::default());
-        let (shared, start) = (Arc::new(Shared::new(2, Zxid::ZERO)), (ServingState::Following, tree.create_version()));
+        let start = (ServingState::Following, tree.create_version());
         let mut rig =
-            Self { shard: Shard::new(0, options, shared, time.clone(), start), tree, time, clients: Vec::new() };
+            Self { shard: Shard::new(number, options, shared, time.clone(), start), tree, time, clients: Vec::new() };
         rig.grant_lease();
         let (session, password, timeout_ms, mut frame) = (SessionId::NONE, [0; 16], 10_000, Vec::new());
         let request = ConnectRequest {
@@ -127,7 +144,10 @@ impl Rig {
     }
 
     fn reply(&mut self, client: usize, kind: ReplyKind) {
-        let replies = vec![vec![Reply { connection: self.clients[client].0, changes_before: 0, kind }]];
+        let replies = vec![
+            vec![Reply { connection: self.clients[client].0, changes_before: 0, kind }];
+            self.shard.shared.shards()
+        ];
         let sub_batch =
             SubBatch { version: self.tree.create_version(), changes: Vec::new(), replies, frames: vec![0; 4000] };
         let published = Published { sub_batches: vec![sub_batch], decided: Instant(0) };
@@ -167,7 +187,7 @@ fn long_work_shares_one_budget_in_arrival_order_and_short_reads_overtake_it() {
 
 #[test]
 fn large_multis_start_one_at_a_time_in_order() {
-    let mut rig = Rig::new(4, Options::default());
+    let mut rig = Rig::with_hosts(&[1, 2, 3, 4], Options::default());
     [0, 1, 2, 0].into_iter().for_each(|client| rig.request(client, OpCode::MULTI, 300_000));
     rig.request(3, OpCode::MULTI, 100);
     assert_eq!(rig.forwarded(), [0, 3], "a small multi starts at once");
@@ -199,7 +219,7 @@ fn output_that_has_waited_for_its_socket_also_waits_for_the_lease() {
 
 #[test]
 fn withheld_responses_are_bounded_across_connections() {
-    let mut rig = Rig::new(3, Options { buffered_bytes_max: 2000, ..Options::default() });
+    let mut rig = Rig::new(3, Options { buffered_bytes_max: 4000, ..Options::default() });
     (0..3).for_each(|client| rig.request(client, OpCode::SET_DATA, 0));
     rig.time.now.update(|now| now + 2 * LEASE);
     [1000, 3000, 2000].into_iter().enumerate().for_each(|(client, len)| rig.reply(client, ReplyKind::Answer(0..len)));

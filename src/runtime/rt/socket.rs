@@ -95,6 +95,14 @@ impl Stream {
         self.socket.unread()
     }
 
+    /// The number of bytes in the kernel's send buffer that the peer has not acknowledged. It is 0 if that is unknown.
+    pub fn unsent(&self) -> usize {
+        let mut len: libc::c_int = 0;
+        // SAFETY: the socket is open, and this request writes one `c_int` to the pointer.
+        unsafe { libc::ioctl(self.socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut len) };
+        len as usize
+    }
+
     /// Waits for data and appends up to [`READ_MAX`] bytes to `out`. Returns their number, or 0 at the end of the
     /// stream.
     ///

@@ -114,7 +114,8 @@ impl Options {
             shard: ShardOptions {
                 core: shard::Options {
                     queued_bytes_max: queued_bytes_max(cores.shards.len()),
-                    buffered_bytes_max: buffered_bytes_max(cores.shards.len()),
+                    buffered_bytes_max: BUFFERED_BYTES.max(memory_limit() / 4),
+                    watch_bytes_max: memory_limit() / 4,
                     hash_seed,
                     auth: pipeline.auth.clone(),
                     ..shard::Options::default()
@@ -307,27 +308,19 @@ pub const LINK_BYTES_MAX: usize = 1 << 30;
 /// Apache's default for `fsync.warningthresholdms`.
 pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
-/// `WAITING_MEMORY_PART` sets a lower limit.
+/// Server-wide limit on the bytes of requests that wait for the disk.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
-/// Requests that wait for the disk may use up to `1 / WAITING_MEMORY_PART` of the memory. Unsent responses have a
-/// separate allowance of the same fraction.
-const WAITING_MEMORY_PART: u64 = 8;
+/// Buffers may use a quarter of the memory, or this much, as far as the memory is free.
+const BUFFERED_BYTES: usize = 1 << 30;
 
-fn memory_for_waiting() -> usize {
-    usize::try_from(Memory::find().limit() / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
+fn memory_limit() -> usize {
+    usize::try_from(Memory::find().limit()).unwrap_or(usize::MAX)
 }
 
-/// The [`shard::Options::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
-/// connections can always queue requests.
+/// The [`shard::Options::queued_bytes_max`] for this number of shards. Together they have at most an eighth of the memory.
 pub fn queued_bytes_max(shards: usize) -> usize {
-    (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
-}
-
-/// Computes [`shard::Options::buffered_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
-pub fn buffered_bytes_max(shards: usize) -> usize {
-    (memory_for_waiting() / shards).max(1 << 20)
+    QUEUED_BYTES_MAX.min(memory_limit() / 8) / shards
 }
 
 /// Assignment of threads to cores. `None` leaves a thread unpinned.

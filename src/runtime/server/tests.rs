@@ -463,12 +463,10 @@ fn requests_are_read_while_responses_are_unsent() {
     server.stop();
 }
 
-/// Starts a server that holds at most 2 MiB of unsent responses, and stores a value of `data` bytes in its root znode.
+/// Starts a server, and stores a value of `data` bytes in its root znode.
 /// Returns the server, the connected client and the encoded write request.
 fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream, Vec<u8>) {
-    let mut options = watched(folder);
-    options.shard.core.buffered_bytes_max = 2 << 20;
-    let server = Server::start(options).expect("starts");
+    let server = Server::start(watched(folder)).expect("starts");
     let client = connect(&server);
     let mut out = Vec::new();
     let request = SetDataRequest { path: "/".into(), data: Some(&vec![7; data]), version: -1 };
@@ -476,39 +474,6 @@ fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream,
     (&client).write_all(&out).expect("sent");
     assert_eq!(header(&receive(&client)).err, ErrorCode::OK);
     (server, client, out)
-}
-
-/// Clients that send requests but read no responses share one memory limit. The connection with the largest backlog is
-/// closed, and the others are served.
-#[test]
-fn unread_responses_are_bounded_across_connections() {
-    const DATA: usize = 900_000;
-    const GREEDY: usize = 3;
-    const ASKED: i32 = 100;
-    let folder = tempfile::tempdir().expect("a folder");
-    let (server, client, _) = with_large_root(folder.path(), DATA);
-    let greedy: Vec<_> = (0..GREEDY).map(|_| connect(&server)).collect();
-    for stream in &greedy {
-        let mut out = Vec::new();
-        let request = PathWatchRequest { path: "/".into(), watch: false };
-        (1..=ASKED).for_each(|xid| put_request(&mut out, xid, OpCode::GET_DATA, |out| request.encode(out)));
-        (&mut &*stream).write_all(&out).expect("sent");
-    }
-    let begin = std::time::Instant::now();
-    while monitored(&server, "zk_num_alive_connections") > 1 + GREEDY as u64 {
-        assert!(begin.elapsed() < TIMEOUT, "no connection was closed");
-    }
-    let mut out = Vec::new();
-    put_get(&mut out, 2);
-    (&client).write_all(&out).expect("sent");
-    assert_eq!(receive(&client).len(), 16 + 4 + DATA + 68);
-    let closed = greedy.iter().filter(|stream| {
-        let mut taken = Vec::new();
-        let ended = (&mut &**stream).take(u64::from(ASKED.unsigned_abs()) * DATA as u64).read_to_end(&mut taken);
-        ended.is_err() || taken.len() < ASKED as usize * DATA
-    });
-    assert!((1..GREEDY).contains(&closed.count()), "one or two connections are closed, but not all three");
-    server.stop();
 }
 
 /// Creates `/a` with the given number of children.

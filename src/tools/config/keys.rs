@@ -129,7 +129,7 @@ const EXPLAINED: &[(&[&str], &str)] = &[
     ),
     (
         &["largeRequestMaxBytes", "largeRequestThreshold"],
-        "incomplete requests and unsent responses always share a limit of an eighth of the memory",
+        "incomplete requests and unsent responses always share one budget of memory",
     ),
     (
         &["leader.maxConcurrentDiffSyncs", "leader.maxConcurrentSnapSyncs"],

@@ -134,7 +134,7 @@ def test_requests_that_never_end(start_server):
     incomplete = i32(1_048_000) + bytes(1_047_000)
     for client in greedy:
         client.socket.send(incomplete)
-    wait_for("connections are closed", lambda: "incomplete requests" in server.log())
+    wait_for("connections are closed", lambda: server.mntr()["zk_connections_shed_count"] != "0")
     assert modest.exists("/")
     for client in greedy:
         client.drop()

@@ -22,7 +22,6 @@ SMALL_BUFFER = 64 << 10  # limits how much the kernel buffers for a client
 # memory that the allocator retains, and the shard's overhead.
 GROWTH_MB_MAX = 64
 PING = (Op.PING, b"")
-EVENTS_MB_MAX = 256  # `OUT_MAX_BYTES`: the limit for a client's unread events
 
 
 class Pusher:
@@ -127,7 +126,6 @@ def test_slow_reader_behind_a_write(start_server):
     pusher.end()
     bystander.done()
     server.check_healthy()
-    # 64 reads of 1 MB may wait (`WAITING_READS_MAX`), and the response buffer doubles when it grows.
     assert grown < 4 * GROWTH_MB_MAX, f"a client that does not read costs {grown:.0f} MB"
     print(f"slow reader, 1,000 x 1 MB reads after a write: {grown:.0f} MB at most")
 
@@ -157,7 +155,7 @@ def test_many_big_writes(start_server):
 
 
 def test_watcher_that_does_not_read(start_server):
-    """Unread events are buffered up to a limit. The connection times out despite pings, and the writer continues."""
+    """Unread events are buffered. The connection times out despite pings, and the writer continues."""
     server = start_server(CONFIG)
     long_path = "/" + "w" * 200_000
     writer = Client(server)
@@ -181,7 +179,7 @@ def test_watcher_that_does_not_read(start_server):
     pings.end()
     wait_for("only the writer is left", lambda: server.connections() == 1)
     grown = growth(server, before)
-    assert grown < 2 * EVENTS_MB_MAX + GROWTH_MB_MAX, f"unread events cost {grown:.0f} MB"
+    assert grown < 1.5 * told * 0.2 + GROWTH_MB_MAX, f"unread events cost {grown:.0f} MB"
     assert writer.ask(Op.PING).err == OK and writer.get(long_path).data is not None
     server.check_healthy()
     print(f"watcher that does not read: {told} events of 200 KB ({told * 0.2:.0f} MB), {grown:.0f} MB at most, then closed")

@@ -11,7 +11,7 @@ import time
 import pytest
 
 from tests.system.hostile.arena import fill
-from tests.system.lib.client import OK, Client, Gone
+from tests.system.lib.client import NO_NODE, OK, Client, Gone
 from tests.system.lib.frames import (
     ALL,
     CLOSED,
@@ -293,21 +293,17 @@ def test_auth_entries_through_a_follower(members):
 
 @pytest.mark.full
 def test_watches_on_long_paths(arena):
-    """Ten clients set 300 watches of each kind on paths of 900 KB: the server does not keep 300 MB for them."""
+    """Ten clients set 300 watches of each kind on paths of 900 KB: nobody waits, and they cost only the paths."""
     for op, tail in ((Op.EXISTS, b"\x01"), (Op.ADD_WATCH, i32(0)), (Op.ADD_WATCH, i32(1))):
 
         def strike():
             greedy = [arena.client() for _ in range(10)]
-            for number, client in enumerate(greedy):
-                paths = (f"/{number}-{n}-" + "w" * 900_000 for n in range(30))
-                may_refuse(lambda: [client.ask(op, string(path) + tail) for path in paths])
-            kept = arena.server.memory() - before
-            assert kept < 150, f"the watches of operation {op} hold {kept:.0f} MB"
+            for (number, client), n in itertools.product(enumerate(greedy), range(30)):
+                assert client.ask(op, string(f"/{number}-{n}-" + "w" * 900_000) + tail).err in (OK, NO_NODE)
             for client in greedy:
                 client.drop()
 
-        before = arena.server.memory()
-        arena.check_latency(strike)
+        arena.check_memory(lambda: arena.check_latency(strike), 300 / 4, kept_mb=48)
 
 
 @pytest.mark.full
@@ -558,7 +554,6 @@ def test_watches_on_every_level(arena):
     """All 6,000 ancestors of a znode are watched, and one multi changes it 80 times: no event compares all their paths."""
     writer, levels = arena.client(), ["/w" * depth for depth in range(1, 6001)]
     writer.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in levels])
-    # One connection may not hold that many long paths.
     watchers = [arena.client() for _ in range(5)]
     for number, watcher in enumerate(watchers):
         answers = watcher.ask_all(Op.ADD_WATCH, [string(path) + i32(1) for path in levels[number :: len(watchers)]])

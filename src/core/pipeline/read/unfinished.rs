@@ -15,10 +15,12 @@ use super::{Answer, Begun, Outcome, ReadError, Refusal, Requester};
 use crate::pipeline::acl::CheckCache;
 use crate::pipeline::auth;
 use crate::tree::{Change, View};
-use crate::watch::{WatchTable, Watcher, WatcherType};
+use crate::watch::{WatchKind, WatchTable, Watcher, WatcherType};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader};
+use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
+use crate::wire::request::PathWatchRequest;
 
 /// The size of a frame's length and header.
 const HEAD_BYTES: usize = 4 + ReplyHeader::LEN;
@@ -41,6 +43,8 @@ enum Form {
         new_watch: Option<Box<str>>,
     },
     Multi(Box<MultiRead>),
+    /// A [deferred](Unfinished::defer) read, which takes one slice.
+    Whole,
 }
 
 impl Progress {
@@ -57,6 +61,12 @@ impl Progress {
         let result = match &mut self.form {
             Form::List { list, new_watch } => answer.list(self.header.op, body, self.omitted, list, new_watch, draft),
             Form::Multi(multi) => multi.resume(answer, body, self.omitted, draft),
+            Form::Whole => {
+                // The watch was set when the read took effect, and may have fired since.
+                let no_watches = &mut WatchTable::new(0);
+                let mut answer = Answer::new(answer.view, answer.options, no_watches, answer.requester);
+                answer.body(self.header.op, &mut Reader::new(body), draft.out).map(|()| true)
+            }
         };
         self.omitted += draft.omitted;
         let outcome = match result {
@@ -164,6 +174,26 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
+    /// Lets a `getData` or `getACL` take effect in `view`, but leaves the copying to [`Self::resume`]. Returns `None`
+    /// for a `getData` that fails. A later login must not let that succeed without its watch.
+    pub fn defer(
+        view: &View,
+        options: &auth::Options,
+        watches: &mut WatchTable,
+        requester: &Requester<'_>,
+        header: RequestHeader,
+        body: &[u8],
+    ) -> Option<Box<Self>> {
+        let mut answer = Answer::new(view, options, watches, requester);
+        if header.op == OpCode::GET_DATA {
+            let request = PathWatchRequest::decode(&mut Reader::new(body)).ok()?;
+            answer.find_readable(&request.path).ok()?;
+            answer.add_watch_if_requested(&request, WatchKind::Data);
+        }
+        let progress = Progress { header, omitted: 0, form: Form::Whole };
+        Some(Box::new(Self { progress, check_cache: answer.check_cache, frame: vec![0; HEAD_BYTES] }))
+    }
+
     /// The memory of the read so far, without its request.
     pub fn bytes(&self) -> usize {
         self.frame.len() + if let Form::Multi(multi) = &self.progress.form { multi.bytes() } else { 0 }
@@ -173,7 +203,7 @@ impl Unfinished {
     /// from now on, call [`Self::set_watches_for`] with all later changes, and send the reply before their events.
     pub fn has_version(&self) -> bool {
         match &self.progress.form {
-            Form::List { .. } => true,
+            Form::List { .. } | Form::Whole => true,
             Form::Multi(multi) => multi.has_version(),
         }
     }

@@ -263,20 +263,8 @@ fn cve_2024_23944_events_are_only_for_readers() {
     assert_eq!(events(&mut bench, &outcome), [(EventType::NodeCreated, "/a/open".to_owned())]);
 }
 
-#[test]
-fn set_watches_catches_up() {
-    let mut bench = bench_with(&["/old", "/changed", "/born", "/parent"]);
-    let seen = bench.pipeline.zxid();
-    bench.set_data("/changed", b"", -1);
-    bench.create("/parent/child", 0);
-    let request = SetWatchesRequest {
-        relative_zxid: seen,
-        data: vec!["/old".into(), "/changed".into(), "/gone".into()],
-        exist: vec!["/born".into(), "/unborn".into()],
-        child: vec!["/old".into(), "/parent".into(), "/gone".into()],
-        persistent: vec!["/p".into()],
-        persistent_recursive: vec!["/r".into()],
-    };
+/// Returns the missed events, followed by the response.
+fn restore(bench: &mut Bench, request: &SetWatchesRequest<'_>) -> Vec<u8> {
     let mut body = Vec::new();
     request.encode(&mut body);
     let mut out = Vec::new();
@@ -293,6 +281,24 @@ fn set_watches_catches_up() {
     let view = bench.pipeline.view();
     let watches = &mut bench.watches;
     answer(view, &options, watches, &requester, Xid::SET_WATCHES, OpCode::SET_WATCHES2, &body, &mut out);
+    out
+}
+
+#[test]
+fn set_watches_catches_up() {
+    let mut bench = bench_with(&["/old", "/changed", "/born", "/parent"]);
+    let seen = bench.pipeline.zxid();
+    bench.set_data("/changed", b"", -1);
+    bench.create("/parent/child", 0);
+    let request = SetWatchesRequest {
+        relative_zxid: seen,
+        data: vec!["/old".into(), "/changed".into(), "/gone".into()],
+        exist: vec!["/born".into(), "/unborn".into()],
+        child: vec!["/old".into(), "/parent".into(), "/gone".into()],
+        persistent: vec!["/p".into()],
+        persistent_recursive: vec!["/r".into()],
+    };
+    let (out, watches) = (restore(&mut bench, &request), &bench.watches);
     let frames = frames(&out);
     let events: Vec<(i32, String)> = frames[..frames.len() - 1]
         .iter()
@@ -323,6 +329,22 @@ fn set_watches_catches_up() {
     left.sort_unstable();
     assert_eq!(left, ["/old", "/p", "/r", "/unborn"]);
     assert_eq!(watches.len(), 6, "/old has both, and /p stands in both tables");
+}
+
+#[test]
+fn a_hidden_watch_that_cannot_wait_for_a_login_fires() {
+    let (mut bench, path) = (Bench::new(), format!("/{}", "x".repeat(900_000)));
+    bench.create_as(OpCode::CREATE, &path, 0, -1, acl(&[(Perms::ALL, "digest", "x:y")]));
+    let request = SetWatchesRequest {
+        relative_zxid: bench.pipeline.zxid(),
+        data: vec![path.into(); 5],
+        exist: vec![],
+        child: vec![],
+        persistent: vec![],
+        persistent_recursive: vec![],
+    };
+    let out = restore(&mut bench, &request);
+    assert_eq!((bench.watches.unchecked().take(Watcher(0)).len(), frames(&out).len()), (4, 2));
 }
 
 #[test]

@@ -4,16 +4,18 @@
 //! such a connection also counts against its address.
 //!
 //! **The fair share** needs no configuration. A write waits for all writes that the replica got before it. So each client may
-//! have only [`Options::share_bytes`](super::Options::share_bytes) of them unanswered on a shard. This applies only while
-//! others write too, so a client that is alone may use the whole server.
+//! have only a [`Window`] of them unanswered on a server. This applies only while others write too, so a client that is alone
+//! may use the whole server. A `multi` takes the replica far longer than other writes of its size. So all `multi` requests
+//! together also count as one client, which is never alone.
 //!
 //! **A limit** is the operator's decision (see [`Limits`]). Each connection still gets a response every second, so that its client
 //! keeps it open.
 
 mod name;
 mod rate;
+mod share;
+mod window;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -23,11 +25,16 @@ use std::time::Duration;
 pub use name::{ClientName, InvalidName};
 use rate::Bucket;
 pub use rate::{LIMITS_MAX, Limit, Limits, TooManyLimits};
+use share::Share;
+pub(crate) use share::Totals;
+use window::Window;
 
+use super::Shared;
+use crate::replica::message::ConnectionId;
 use crate::time::Instant;
 use crate::wire::acl::Id;
 
-/// A shorter write counts as this many bytes of a share.
+/// A shorter write counts as this many bytes.
 pub const WRITE_BYTES_MIN: usize = 512;
 
 /// How long the shares apply after a second client has written.
@@ -36,8 +43,15 @@ const CONTEST: Duration = Duration::from_mins(1);
 /// The longest time for which a limit holds back all requests of a connection.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// The bytes of one client's unanswered writes.
-type Share = Rc<Cell<usize>>;
+/// The key of the share of all `multi` requests. No client has it.
+const MULTIS: &str = "all multis";
+
+/// The bytes that writes take of their client's shares, and of the share of all `multi` requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Weight {
+    pub(crate) client: usize,
+    pub(crate) multis: usize,
+}
 
 /// What a connection knows about its client.
 pub(crate) struct Client {
@@ -46,37 +60,23 @@ pub(crate) struct Client {
     /// The names of all its identities. A limit on any of them applies, so another login does not shed it.
     users: Vec<ClientName>,
     /// The share of the proved identity, or else of the address.
-    share: Share,
+    share: Rc<Share>,
     /// The share of a `digest` identity.
-    claimed: Option<Share>,
-    /// This connection's part of these shares.
-    held: usize,
+    claimed: Option<Rc<Share>>,
+    /// This connection's part of the shares.
+    held: Weight,
     buckets: Vec<Arc<Bucket>>,
     /// When a limit was last charged for this connection.
     charged_at: Instant,
 }
 
 impl Client {
-    fn shares(&self) -> impl Iterator<Item = &Share> {
+    fn shares(&self) -> impl Iterator<Item = &Rc<Share>> {
         std::iter::once(&self.share).chain(&self.claimed)
     }
 
-    /// Counts `bytes` more as unanswered.
-    #[inline]
-    pub(crate) fn hold(&mut self, bytes: usize) {
-        self.held += bytes;
-        self.shares().for_each(|share| share.update(|own| own + bytes));
-    }
-
-    /// Undoes [`Self::hold`].
-    #[inline]
-    pub(crate) fn release(&mut self, bytes: usize) {
-        self.held -= bytes;
-        self.shares().for_each(|share| share.update(|own| own - bytes));
-    }
-
     pub(crate) const fn held(&self) -> usize {
-        self.held
+        self.held.client + self.held.multis
     }
 
     #[inline]
@@ -106,14 +106,19 @@ impl Client {
 }
 
 /// The clients of a shard.
-#[derive(Default)]
 pub(crate) struct Clients {
-    shares: BTreeMap<Box<str>, Share>,
+    shared: Arc<Shared>,
+    pub(crate) window: Window,
+    shares: BTreeMap<Box<str>, Rc<Share>>,
+    multis: Rc<Share>,
+    /// The shares that connections wait for. The first `passed` of them are known to be full.
+    awaited: Vec<Rc<Share>>,
+    passed: usize,
     /// What closed connections still hold. The replica has their writes, so a client must not regain its share by
     /// reconnecting.
-    abandoned: Vec<(Share, usize)>,
+    abandoned: Vec<(Rc<Share>, usize)>,
     /// The client that the replica has answered last.
-    last_answered: Option<Share>,
+    last_answered: Option<Rc<Share>>,
     /// When a second client was last seen to write, if that was recently.
     contested_at: Option<Instant>,
     /// A copy of the server's limits, and the number of their changes.
@@ -122,6 +127,22 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
+    pub(crate) fn new(share_bytes: usize, shared: Arc<Shared>) -> Self {
+        Self {
+            window: Window::new(share_bytes, shared.clone()),
+            shares: BTreeMap::new(),
+            multis: Rc::new(shared.shares.join(MULTIS)),
+            awaited: Vec::new(),
+            passed: 0,
+            abandoned: Vec::new(),
+            last_answered: None,
+            contested_at: None,
+            buckets: Vec::new(),
+            changes: 0,
+            shared,
+        }
+    }
+
     /// The client of a new connection.
     pub(crate) fn of_address(&mut self, address: IpAddr, now: Instant) -> Client {
         let address = ClientName::of_address(address);
@@ -131,7 +152,7 @@ impl Clients {
             address,
             share,
             claimed: None,
-            held: 0,
+            held: Weight::default(),
             buckets: Vec::new(),
             users: Vec::new(),
             charged_at: now,
@@ -147,24 +168,75 @@ impl Clients {
         let mut named = identities.iter().filter_map(|id| Some((ClientName::of_identity(id)?, id)));
         let Some((name, id)) = (client.name == client.address).then(|| named.next()).flatten() else { return };
         let held = client.held;
-        client.release(held);
+        self.release(client, held);
         match id.id.rsplit(':').next().filter(|_| id.scheme == "digest") {
             // By its hash, so that nobody without the password can use up this user's share.
             Some(hash) => client.claimed = Some(self.share(hash)),
             None => client.share = self.share(name.as_str()),
         }
         client.name = name;
-        client.hold(held);
+        self.hold(client, held);
     }
 
-    fn share(&mut self, key: &str) -> Share {
-        self.shares.entry(key.into()).or_default().clone()
+    fn share(&mut self, key: &str) -> Rc<Share> {
+        self.shares.entry(key.into()).or_insert_with(|| Rc::new(self.shared.shares.join(key))).clone()
     }
 
-    /// Whether the client may add a write.
+    /// Whether the client may add a write. If not, the connection `id` waits for [`Self::next_waiter`].
     #[inline]
-    pub(crate) fn is_within_share(&self, client: &Client, bytes_max: usize) -> bool {
-        self.contested_at.is_none() || client.shares().all(|share| share.get() < bytes_max)
+    pub(crate) fn admit(&mut self, id: ConnectionId, client: &Client, is_multi: bool) -> bool {
+        let mut shares = client.shares().chain(is_multi.then_some(&self.multis));
+        let Some(full) = shares.find(|share| !self.has_space(share)) else { return true };
+        let mut waiting = full.waiting.borrow_mut();
+        if waiting.is_empty() {
+            self.awaited.push(full.clone());
+        }
+        waiting.push_back(id);
+        false
+    }
+
+    #[inline]
+    fn has_space(&self, share: &Rc<Share>) -> bool {
+        let is_alone = self.contested_at.is_none() && !Rc::ptr_eq(share, &self.multis);
+        is_alone || share.has_space(self.window.bytes(), self.shared.shards())
+    }
+
+    /// Takes the next connection whose share has space again.
+    #[inline]
+    pub(crate) fn next_waiter(&mut self) -> Option<ConnectionId> {
+        while !self.has_space(self.awaited.get(self.passed)?) {
+            self.passed += 1;
+        }
+        let waiting = &self.awaited[self.passed].waiting;
+        let id = waiting.borrow_mut().pop_front();
+        if waiting.borrow().is_empty() {
+            self.awaited.swap_remove(self.passed);
+        }
+        id
+    }
+
+    /// Whether the connection waits for a share, and the answer to a write of this shard will end that.
+    pub(crate) fn is_waiting(&self, id: ConnectionId) -> bool {
+        self.awaited.iter().any(|share| share.own() > 0 && share.waiting.borrow().contains(&id))
+    }
+
+    /// Counts a write as unanswered.
+    #[inline]
+    pub(crate) fn hold(&self, client: &mut Client, weight: Weight) {
+        client.held.client += weight.client;
+        client.held.multis += weight.multis;
+        client.shares().for_each(|share| share.hold(weight.client));
+        self.multis.hold(weight.multis);
+    }
+
+    /// Undoes [`Self::hold`].
+    #[inline]
+    pub(crate) fn release(&mut self, client: &mut Client, weight: Weight) {
+        client.held.client -= weight.client;
+        client.held.multis -= weight.multis;
+        client.shares().for_each(|share| share.release(weight.client));
+        self.multis.release(weight.multis);
+        self.passed = 0;
     }
 
     /// Notes that the replica has answered this client.
@@ -184,19 +256,30 @@ impl Clients {
     /// Takes over what a closing connection holds, until [`Self::release_abandoned`].
     pub(crate) fn abandon(&mut self, client: &mut Client) {
         let held = std::mem::take(&mut client.held);
-        self.abandoned.extend(client.shares().filter(|_| held > 0).map(|share| (share.clone(), held)));
+        let parts = client.shares().map(|share| (share, held.client)).chain([(&self.multis, held.multis)]);
+        self.abandoned.extend(parts.filter(|(_, bytes)| *bytes > 0).map(|(share, bytes)| (share.clone(), bytes)));
     }
 
     /// The shard calls this at the next published batch or tick.
     pub(crate) fn release_abandoned(&mut self) {
-        self.abandoned.drain(..).for_each(|(share, held)| share.update(|own| own - held));
+        self.abandoned.drain(..).for_each(|(share, held)| share.release(held));
+        self.passed = 0;
     }
 
-    /// Forgets the clients that have left, and ends a contest that is over.
-    pub(crate) fn tick(&mut self, now: Instant) {
+    /// Forgets the clients and the waiters that have left, and ends a contest that is over.
+    pub(crate) fn tick(&mut self, now: Instant, mut is_live: impl FnMut(ConnectionId) -> bool) {
         self.release_abandoned();
-        self.shares.retain(|_, share| Rc::strong_count(share) > 1);
+        self.awaited.retain(|share| {
+            let mut waiting = share.waiting.borrow_mut();
+            waiting.retain(|id| is_live(*id));
+            !waiting.is_empty()
+        });
+        for (key, share) in self.shares.extract_if(.., |_, share| Rc::strong_count(share) == 1) {
+            drop(share);
+            self.shared.shares.forget(&key);
+        }
         self.contested_at.take_if(|at| now.since(*at) > CONTEST);
+        self.window.tick(now);
     }
 
     /// Copies the server's limits. If they have changed, the caller must [apply](Self::apply_limits) them to all clients.
@@ -210,8 +293,8 @@ impl Clients {
 
     /// Whether the shares hold exactly what these clients and the closed connections hold.
     pub(crate) fn is_balanced<'a>(&self, clients: impl Iterator<Item = &'a Client>) -> bool {
-        let open: usize = clients.map(|client| client.held * client.shares().count()).sum();
+        let open: usize = clients.map(|client| client.held.client * client.shares().count() + client.held.multis).sum();
         let closed: usize = self.abandoned.iter().map(|(_, held)| held).sum();
-        open + closed == self.shares.values().map(|share| share.get()).sum::<usize>()
+        open + closed == self.shares.values().chain([&self.multis]).map(|share| share.own()).sum::<usize>()
     }
 }

@@ -23,12 +23,15 @@ use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::message::ConnectionId;
 use crate::time::Instant;
 use crate::tree::Change;
-use crate::wire::header::RequestHeader;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::header::{ReplyHeader, RequestHeader};
+use crate::wire::jute::Reader;
+use crate::wire::op::OpCode;
 
 use crate::metrics::Counter;
 
-use super::Shard;
 use super::connection::{Queued, Resource, Wait};
+use super::{LENGTH_FIELD_LEN, Shard};
 use crate::watch::Watcher;
 use fan_out::FanOut;
 
@@ -54,9 +57,7 @@ impl Shard {
         for sub_batch in &published.sub_batches {
             self.take_sub_batch(sub_batch, &mut fan_out, &mut unblocked, now);
         }
-        self.memory.release_abandoned_multis();
         self.clients.release_abandoned();
-        self.schedule.recheck(Resource::Share);
     }
 
     /// Processes a sub-batch: fires its watches, delivers its responses and runs the queued reads. `unblocked` is
@@ -125,16 +126,19 @@ impl Shard {
                     self.stats.metrics.add(Counter::StaleReplies, 1);
                     return;
                 };
-                let Some(ref write @ Queued::Write { xid, op, received, .. }) = connection.queue.pop() else {
+                let queued = self.memory.queued.get();
+                let Some(Queued::Write { xid, op, received, started, weight, .. }) = connection.queue.pop() else {
                     panic!("a response arrived for a connection whose first request is not a write");
                 };
-                connection.client.release(write.share_bytes());
+                self.clients.release(&mut connection.client, weight);
                 self.clients.note_answer(&connection.client, now);
                 if !op.class().is_update() {
                     // This response has no transaction, so `publish` may have taken another client's for it.
                     self.clients.note_foreign_write(now);
+                } else if op != OpCode::CLOSE_SESSION && is_ok(&frames[frame.clone()]) {
+                    // A learner answers some errors and the end of a local session without a commit.
+                    self.clients.window.note_commit(now.since(started), weight.client, queued, now);
                 }
-                self.schedule.recheck(Resource::Share);
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
                 let is_ready_next = connection.queue.is_ready_next();
                 self.finish_response(
@@ -162,13 +166,11 @@ impl Shard {
     fn run_unblocked(&mut self, id: ConnectionId, now: Instant) -> bool {
         let Some(connection) = self.connections.live(id).filter(|own| own.queue.is_ready_next()) else { return false };
         match connection.queue.pop() {
-            // The next flush closes the connection, so skip the work.
-            _ if connection.output.is_overfull() => {}
-            Some(Queued::Read { xid, op, body, received }) => {
+            Some(Queued::Read { xid, op, body, promised, received }) => {
                 if self.options.is_monitored {
                     self.stats.reads.waited(now.since(received));
                 }
-                self.answer_queued_read(id.slot, RequestHeader { xid, op }, &body, received, now);
+                self.answer_queued_read(id.slot, RequestHeader { xid, op }, &body, promised, received, now);
             }
             Some(Queued::Response { header, frame, received }) => {
                 connection.output.tail.extend_from_slice(&frame);
@@ -186,4 +188,9 @@ impl Shard {
             self.set_wait(slot, Wait::For(Resource::TurnEnd));
         }
     }
+}
+
+#[inline]
+fn is_ok(frame: &[u8]) -> bool {
+    ReplyHeader::decode(&mut Reader::new(&frame[LENGTH_FIELD_LEN..])).is_ok_and(|header| header.err == ErrorCode::OK)
 }

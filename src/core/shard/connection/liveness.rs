@@ -20,16 +20,20 @@ impl Shard {
             if self.connections.get(slot).is_some_and(|connection| !matches!(connection.phase, Phase::Closed)) {
                 self.report_liveness(slot, now);
                 self.check_deadlines(slot, now, is_on_time);
-                let connection = &self.connections[slot];
-                if connection.wait == Wait::For(Resource::Rate) && matches!(connection.phase, Phase::Open) {
+                // Memory may no longer be tight.
+                self.end_back_pressure(slot);
+                let connection = &mut self.connections[slot];
+                connection.check_progress(now);
+                if connection.wait.needs_early_pings() && matches!(connection.phase, Phase::Open) {
                     self.answer_early_ping(slot);
                 }
             }
         }
         self.forget_closed_waiters();
-        self.memory.release_abandoned_multis();
+        self.shed_stalled();
+        self.shed_overdue_read(now);
         self.report_watch_bytes();
-        self.clients.tick(now);
+        self.clients.tick(now, |id| self.connections.live(id).is_some());
         self.refresh_limits();
         self.sampler.tick(now);
     }
@@ -90,7 +94,7 @@ impl Shard {
                     "nothing has arrived from a limited client for a session timeout, closing connection; the client can \
                      reconnect and keep its session"
                 );
-                self.abort(id);
+                self.shed(id);
             }
             Phase::Open if connection.socket.is_at_key_limit() => {
                 tracing::info!(
@@ -128,7 +132,13 @@ impl Connection {
                 self.heard = (total, if total > self.heard.0 { now } else { self.heard.1 });
                 true
             }
-            Wait::Session | Wait::Responses | Wait::Login | Wait::Slice | Wait::LongRead | Wait::For(_) => true,
+            Wait::Session
+            | Wait::Responses
+            | Wait::Login
+            | Wait::Slice
+            | Wait::LongRead
+            | Wait::Share
+            | Wait::For(_) => true,
         }
     }
 

@@ -5,6 +5,7 @@ mod input;
 mod life_cycle;
 mod liveness;
 mod output;
+mod progress;
 mod queue;
 mod send;
 mod slots;
@@ -17,6 +18,7 @@ use std::rc::Rc;
 pub(crate) use identities::{Identities, TooMany};
 use input::InputBuffer;
 pub(crate) use output::{Block, Output, Place};
+use progress::Progress;
 pub(crate) use queue::Queued;
 use queue::RequestQueue;
 pub use slots::Slots;
@@ -24,7 +26,7 @@ pub(crate) use wait::{Resource, Wait};
 
 use super::clients::{Client, Clients};
 use super::limits::back_pressure::BackPressure;
-use super::limits::memory::MemoryUsage;
+use super::limits::memory::{MemoryUsage, SMALL_BYTES};
 use super::requests::EarlyPings;
 use super::{ConnectionStats, Interest, Login, Socket};
 use crate::ids::{SessionId, Zxid};
@@ -110,12 +112,10 @@ pub struct Connection {
     pub(crate) translator: Option<Box<Translator>>,
     pub(crate) input: InputBuffer,
     pub(crate) has_input_ended: bool,
-    /// When input last arrived.
+    /// When input last arrived, or an [excused](Wait::is_excused) wait ended. Latencies count from here.
     pub(crate) arrived: Instant,
     /// The newest version that any shard had at that time.
     pub(crate) required: Zxid,
-    /// The end of the last wait that the server's load did not cause. `throttled_op_wait_time` ignores the time before.
-    pub(crate) excused_until: Instant,
     pub(crate) queue: RequestQueue,
     pub(crate) output: Output,
     /// The memory of its unfinished long reads.
@@ -133,12 +133,17 @@ pub struct Connection {
     pub(crate) received_bytes: u64,
     /// While a limit delays the connection: the sum of the last two, and when it last grew.
     heard: (u64, Instant),
+    /// All bytes that the socket has taken.
+    sent_bytes: u64,
+    progress: Progress,
+    /// Its contribution to [`MemoryUsage::receiving`].
+    pub(crate) receiving: usize,
     /// The bytes of `input` that count towards the limits.
     read_ahead: usize,
     /// See [`BackPressure::pause_bytes`].
     pause_bytes: usize,
-    /// This connection's contribution to [`MemoryUsage::buffered`].
-    buffered: usize,
+    /// This connection's contribution to [`MemoryUsage::buffered`]: its output, and the rest.
+    buffered: (usize, usize),
     memory: Rc<MemoryUsage>,
 }
 
@@ -172,7 +177,6 @@ impl Connection {
             has_input_ended: false,
             arrived: now,
             required: Zxid::ZERO,
-            excused_until: now,
             queue: RequestQueue::new(memory.clone()),
             output: Output::default(),
             building: 0,
@@ -183,9 +187,12 @@ impl Connection {
             unread: 0,
             received_bytes: 0,
             heard: (0, now),
+            sent_bytes: 0,
+            progress: Progress::Idle,
+            receiving: 0,
             read_ahead: 0,
             pause_bytes,
-            buffered: 0,
+            buffered: (0, 0),
             memory: memory.clone(),
         }
     }
@@ -235,22 +242,38 @@ impl Connection {
 
     #[inline]
     pub(crate) fn back_pressure(&self) -> BackPressure {
-        BackPressure { unsent: self.output.bytes(), read_ahead: self.read_ahead, pause_bytes: self.pause_bytes }
+        let unsent = self.output.bytes();
+        let is_tight = unsent >= SMALL_BYTES && self.memory.is_tight();
+        BackPressure { unsent, read_ahead: self.read_ahead, pause_bytes: self.pause_bytes, is_tight }
     }
 
     /// The total bytes of unsent output and unhandled input, including events that other connections share.
     pub(crate) fn backlog(&self) -> usize {
-        self.output.bytes() + self.building + self.read_ahead
+        self.output.bytes() + self.queue.promised() + self.building + self.read_ahead
+    }
+
+    /// Like [`Self::backlog`], but at least the memory that is set aside for its request.
+    pub(crate) fn held(&self) -> usize {
+        self.backlog().max(self.receiving)
     }
 
     /// Whether the shard keeps reading this connection's requests although it cannot execute them yet.
     fn reads_ahead(&self) -> bool {
         let has_space = match self.wait {
-            Wait::Client => self.back_pressure().reads_ahead(),
-            Wait::For(Resource::Rate) => self.back_pressure().has_input_space(),
+            Wait::Client => self.back_pressure().reads_ahead() && !self.memory.is_tight(),
+            wait if wait.needs_early_pings() => {
+                self.back_pressure().has_input_space() && (self.read_ahead < SMALL_BYTES || !self.memory.is_tight())
+            }
             _ => false,
         };
-        has_space && matches!(self.phase, Phase::Open) && !self.has_input_ended && self.memory.allows_reading_ahead()
+        has_space && matches!(self.phase, Phase::Open) && !self.has_input_ended
+    }
+
+    /// Sets `len` bytes aside for the request at the front of the input.
+    #[inline]
+    pub(crate) fn set_receiving(&mut self, len: usize) {
+        self.memory.receiving.update(|bytes| bytes - self.receiving + len);
+        self.receiving = len;
     }
 
     /// Whether the client's pings would go unnoticed, because the connection is not open or has too much unsent output.
@@ -269,10 +292,11 @@ impl Connection {
     /// Updates the shard's memory count. Shared events are not included: the shard counts them only once.
     #[inline]
     pub(crate) fn account_buffers(&mut self) {
-        let now = self.output.own_bytes() + self.building + self.read_ahead;
-        if now != self.buffered {
-            self.memory.account(self.buffered, now);
-            self.buffered = now;
+        let (unsent, other) = (self.output.own_bytes() + self.queue.promised(), self.building + self.read_ahead);
+        if (unsent, other) != self.buffered {
+            self.memory.account(self.buffered.0 + self.buffered.1, unsent + other);
+            self.memory.account_output(self.buffered.0, unsent);
+            self.buffered = (unsent, other);
         }
     }
 
@@ -290,6 +314,7 @@ impl Connection {
         clients.abandon(&mut self.client);
         (self.phase, self.input, self.read_ahead) = (phase, InputBuffer::default(), 0);
         self.queue.abandon();
+        self.set_receiving(0);
         self.account_buffers();
     }
 }

@@ -29,10 +29,6 @@ use bytes::Bytes;
 use crate::shard::LENGTH_FIELD_LEN;
 use crate::shard::limits::memory::MemoryUsage;
 
-/// A connection is closed if its unsent output exceeds its longest response by this many bytes. Only watch events and
-/// the responses to queued reads can make it that large.
-const OUT_MAX_BYTES: usize = 256 << 20;
-
 /// The capacity that an empty output buffer may keep. `trim` frees a larger one.
 const OUT_KEEP_BYTES: usize = 4096;
 
@@ -177,8 +173,6 @@ pub(crate) struct Output {
     /// The memory of `head` and `pieces`, without the blocks.
     own: usize,
     last_place: Place,
-    /// The length of the longest response that has filled a place.
-    longest: usize,
     /// The size of the shared blocks that `pieces` keeps in memory.
     pinned: usize,
     /// New frames are appended here.
@@ -219,12 +213,6 @@ impl Output {
         self.own_bytes() + self.pinned
     }
 
-    /// Whether the client has left so much unread that its connection must close.
-    #[inline]
-    pub(crate) fn is_overfull(&self) -> bool {
-        self.bytes() > OUT_MAX_BYTES + self.longest
-    }
-
     /// Appends the selected `events` of `block`, without copying them. Returns how many bytes of memory this adds.
     pub(crate) fn push_events(&mut self, block: &Rc<Block>, events: Events) -> usize {
         self.pinned += block.bytes;
@@ -246,7 +234,6 @@ impl Output {
     /// Puts the complete response in its place.
     pub(crate) fn fill(&mut self, place: Place, frame: Vec<u8>) {
         self.own += frame.len();
-        self.longest = self.longest.max(frame.len());
         let piece = self.pieces.iter_mut().find(|piece| matches!(piece, Piece::Reserved(own) if *own == place));
         *piece.expect("the response has a place") = Piece::Own(frame);
     }
@@ -382,6 +369,7 @@ mod tests {
     use crate::wire::watch_event::EventType;
 
     use super::*;
+    use crate::shard::Options;
 
     const BURST: usize = Events::BITS as usize;
 
@@ -423,7 +411,7 @@ mod tests {
 
     #[test]
     fn shared_events_keep_their_place_and_count_once() {
-        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(&Options::default(), Arc::default()));
         let mut outputs =
             [(); 3].map(|()| (Output { tail: b"first".to_vec(), ..Output::default() }, b"first".to_vec()));
         let changes: Vec<_> = (0..20 * BURST).map(|number| change(number, AclList::OPEN)).collect();
@@ -452,7 +440,7 @@ mod tests {
 
     #[test]
     fn each_acl_of_unsent_events_counts_once() {
-        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(&Options::default(), Arc::default()));
         let entries: Vec<_> = (0..1000).map(|number| Acl { perms: Perms::READ, id: user(number) }).collect();
         let change = change(0, AclList::from_entries(entries.iter()));
         let len = change.acl.list.as_bytes().len();
@@ -466,7 +454,7 @@ mod tests {
 
     #[test]
     fn acls_are_checked_in_slices() {
-        let memory = Rc::new(MemoryUsage::new(usize::MAX, 1, Arc::default()));
+        let memory = Rc::new(MemoryUsage::new(&Options::default(), Arc::default()));
         let only = |number| AclList::from_entries([Acl { perms: Perms::READ, id: user(number) }].iter());
         let changes: Vec<_> = (0..BURST).map(|number| change(number, only(number))).collect();
         let drained = |changes: &[&Change], identities: &[Id<'_>]| {

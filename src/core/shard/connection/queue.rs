@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use smallvec::SmallVec;
 
-use crate::shard::clients::WRITE_BYTES_MIN;
+use crate::shard::clients::Weight;
 use crate::shard::limits::memory::MemoryUsage;
 use crate::time::Instant;
 use crate::wire::header::{RequestHeader, Xid};
@@ -21,16 +21,13 @@ const QUEUE_MAX: usize = 4096;
 /// Capacity that an empty request queue may keep.
 const QUEUE_KEEP: usize = 64;
 
-/// The shard stops reading from a connection while its unanswered writes and queued reads total at least this many
-/// bytes.
+/// The shard stops reading from a connection while its unanswered requests total this many bytes, plus the growth of the
+/// fair share.
 const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// The shard stops reading from a connection that has this many queued read requests. A read request is queued while it
-/// waits for an earlier write.
-///
-/// This limit bounds the memory for the responses. When the write completes, the shard answers all queued reads at
-/// once, even if the client is not receiving. Each of these responses can hold a znode of the maximum size.
-const WAITING_READS_MAX: usize = 64;
+/// The shard stops reading from a connection while this many of its reads wait for a write. They all run at once when
+/// that completes.
+const WAITING_READS_MAX: usize = 256;
 
 /// A request that is not answered yet.
 #[derive(Debug)]
@@ -39,16 +36,15 @@ pub(crate) enum Queued {
     Write {
         xid: Xid,
         op: OpCode,
-        /// Size in bytes of the request body and the attached identities.
+        /// Size in bytes of the request body and the attached identities, and at least `WRITE_BYTES_MIN`.
         len: usize,
-        /// For a `multi` or a recursive delete: like `len`, plus the work on znodes that it does not name.
-        cost: Option<usize>,
-        /// Whether it is small, and no earlier request of its connection was unanswered.
-        is_lone: bool,
+        weight: Weight,
+        /// When it was admitted.
+        started: Instant,
         received: Instant,
     },
-    /// A read that waits for the connection's earlier writes.
-    Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
+    /// A read that waits for the connection's earlier writes. `promised` is the memory that is set aside for its response.
+    Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, promised: usize, received: Instant },
     /// A finished response that waits for earlier requests.
     Response { header: RequestHeader, frame: Box<[u8]>, received: Instant },
 }
@@ -62,15 +58,13 @@ impl Queued {
         }
     }
 
-    /// The request's contribution to its client's share.
-    #[inline]
-    pub(crate) fn share_bytes(&self) -> usize {
-        if let Self::Write { len, is_lone: false, .. } = self { WRITE_BYTES_MIN.max(*len) } else { 0 }
+    /// What the request takes of the shares.
+    pub(crate) fn weight(&self) -> Weight {
+        if let Self::Write { weight, .. } = self { *weight } else { Weight::default() }
     }
 
-    /// The request's contribution to [`MemoryUsage::multi_bytes`].
-    fn multi_len(&self) -> Option<usize> {
-        if let Self::Write { cost, .. } = self { *cost } else { None }
+    fn promised(&self) -> usize {
+        if let Self::Read { promised, .. } = self { *promised } else { 0 }
     }
 
     /// Whether the request waits for a response from the replica, as a write or a sync does. Any other request is
@@ -90,20 +84,28 @@ pub(crate) struct RequestQueue {
     requests: VecDeque<Queued>,
     bytes: usize,
     reads: usize,
+    promised: usize,
     memory: Rc<MemoryUsage>,
 }
 
 impl RequestQueue {
     pub(crate) const fn new(memory: Rc<MemoryUsage>) -> Self {
-        Self { requests: VecDeque::new(), bytes: 0, reads: 0, memory }
+        Self { requests: VecDeque::new(), bytes: 0, reads: 0, promised: 0, memory }
     }
 
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(crate) fn is_full(&self) -> bool {
-        self.requests.len() >= QUEUE_MAX || self.bytes >= QUEUE_PAUSE_BYTES || self.reads >= WAITING_READS_MAX
+    /// The memory that is set aside for the responses to the queued reads.
+    pub(crate) const fn promised(&self) -> usize {
+        self.promised
+    }
+
+    pub(crate) fn is_full(&self, growth: usize) -> bool {
+        self.requests.len() >= QUEUE_MAX
+            || self.bytes >= QUEUE_PAUSE_BYTES.saturating_add(growth)
+            || self.reads >= WAITING_READS_MAX
     }
 
     /// Whether the oldest request can be answered without the replica.
@@ -116,9 +118,7 @@ impl RequestQueue {
         self.bytes += request.len();
         self.reads += usize::from(request.is_read());
         self.memory.queued.update(|bytes| bytes + request.len());
-        if let Some(len) = request.multi_len() {
-            self.memory.multi_bytes.update(|bytes| bytes + len);
-        }
+        self.promised += request.promised();
         self.requests.push_back(request);
     }
 
@@ -128,18 +128,15 @@ impl RequestQueue {
         self.bytes -= request.len();
         self.reads -= usize::from(request.is_read());
         self.memory.queued.update(|bytes| bytes - request.len());
-        if let Some(len) = request.multi_len() {
-            self.memory.multi_bytes.update(|bytes| bytes - len);
-        }
+        self.promised -= request.promised();
         Some(request)
     }
 
     /// Forgets the requests of a connection that will get no more responses.
     pub(crate) fn abandon(&mut self) {
-        let multis: usize = self.requests.drain(..).filter_map(|request| request.multi_len()).sum();
-        self.memory.abandoned_multi_bytes.update(|bytes| bytes + multis);
+        self.requests.clear();
         self.memory.queued.update(|bytes| bytes - self.bytes);
-        (self.bytes, self.reads) = (0, 0);
+        (self.bytes, self.reads, self.promised) = (0, 0, 0);
     }
 
     /// Frees the queue if it is empty, but still has a large capacity.

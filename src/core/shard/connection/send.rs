@@ -45,13 +45,6 @@ impl Shard {
         let connection = &mut self.connections[slot];
         let id = connection.id;
         connection.is_dirty = false;
-        if connection.output.is_overfull() {
-            tracing::warn!(
-                target: "client",
-                peer = %connection.peer, "client does not read its responses, closing connection"
-            );
-            return self.abort(id);
-        }
         // Hundreds of connections may have long output. Copying even a little for each would make this turn too long.
         if connection.sending == Sending::Ready && (connection.output.is_long() || self.send_some(slot)) {
             self.connections[slot].sending = Sending::Deferred;
@@ -102,6 +95,7 @@ impl Shard {
                     connection.last_active = self.clock.now();
                 }
                 connection.output.consume(len);
+                connection.sent_bytes += len as u64;
             }
             Some(Sent::Full) => {
                 connection.output.consume(0);
@@ -128,10 +122,17 @@ impl Shard {
                 self.closed.push(slot);
             }
         }
+        self.end_back_pressure(slot);
+        has_more
+    }
+
+    /// Resumes a connection that no longer has to wait for its client.
+    #[inline]
+    pub(crate) fn end_back_pressure(&mut self, slot: u32) {
+        let connection = &self.connections[slot];
         if connection.wait == Wait::Client && !connection.back_pressure().pauses_requests() {
             // If the connection ran at once, a client that reads fast could keep this turn from ending.
             self.set_wait(slot, Wait::Slice);
         }
-        has_more
     }
 }

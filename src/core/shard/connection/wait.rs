@@ -17,6 +17,8 @@ pub(crate) enum Wait {
     Slice,
     /// The last slice of its own long read.
     LongRead,
+    /// Space in a fair share.
+    Share,
     /// Something that all connections of the shard share.
     For(Resource),
 }
@@ -26,12 +28,12 @@ pub(crate) enum Wait {
 pub(crate) enum Resource {
     /// A place among the few long reads that a shard builds at a time.
     LongRead,
-    /// Space among the `multi` requests that the replica has not answered.
-    Multi,
+    /// Memory for the rest of a large request.
+    RequestMemory,
+    /// Memory for a large response.
+    ResponseMemory,
     /// Space among all requests that wait for the replica.
     Space,
-    /// Space in the client's fair share.
-    Share,
     /// The time at which the client's limit allows another request.
     Rate,
     /// A valid lease.
@@ -44,11 +46,26 @@ pub(crate) enum Resource {
 
 impl Resource {
     /// In the order in which their queues are served. Those that a request uses up come first.
-    pub(crate) const ALL: [Self; 8] =
-        [Self::LongRead, Self::Multi, Self::Space, Self::Share, Self::Rate, Self::Lease, Self::Version, Self::TurnEnd];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::LongRead,
+        Self::RequestMemory,
+        Self::ResponseMemory,
+        Self::Space,
+        Self::Rate,
+        Self::Lease,
+        Self::Version,
+        Self::TurnEnd,
+    ];
+}
 
-    /// Whether each client has its own, so that a connection may pass those of other clients in the queue.
-    pub(crate) const fn is_per_client(self) -> bool {
-        matches!(self, Self::Share | Self::Rate)
+impl Wait {
+    /// Whether the client or the operator has caused the wait. It then does not count as the server's latency.
+    pub(crate) const fn is_excused(self) -> bool {
+        matches!(self, Self::Session | Self::Client | Self::For(Resource::Rate))
+    }
+
+    /// Whether the wait may be so long that the client's pings must overtake its requests.
+    pub(crate) const fn needs_early_pings(self) -> bool {
+        matches!(self, Self::For(Resource::Rate | Resource::ResponseMemory | Resource::LongRead))
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! Once the unsent responses reach 16 MiB, the shard stops reading too, and new requests stay in the socket. The shard
 //! still notices that they arrive, and counts this as a heartbeat from the client.
+//!
+//! While [memory](super::memory) is tight, the shard stops executing and reading at 16 KiB of unsent responses.
 
 /// A higher limit on unsent response bytes, which avoids a deadlock. It applies once a client has filled the buffer
 /// for its requests. Such a client probably sends all its requests before it reads a response. With the normal
@@ -28,13 +30,15 @@ pub(crate) struct BackPressure {
     pub(crate) read_ahead: usize,
     /// Requests are not executed while this many bytes are unsent. The other limits are multiples of it.
     pub(crate) pause_bytes: usize,
+    /// Whether the connection has as much unsent as it may while memory is tight.
+    pub(crate) is_tight: bool,
 }
 
 impl BackPressure {
     /// Whether the connection's requests must wait until the client has read more responses.
     #[inline]
     pub(crate) const fn pauses_requests(self) -> bool {
-        self.reads_ahead() || self.unsent >= self.pause_bytes * OUT_AHEAD_MULTIPLE
+        self.is_tight || self.reads_ahead() || self.unsent >= self.pause_bytes * OUT_AHEAD_MULTIPLE
     }
 
     /// Whether the shard keeps reading and buffering requests while their execution is paused.

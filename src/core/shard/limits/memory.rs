@@ -1,76 +1,117 @@
-//! Tracks the total memory that a shard's connections use.
+//! Tracks the memory of buffers: unsent responses and events, and unhandled requests. All shards have one budget for them.
+//!
+//! | Used part of the budget | Effect |
+//! |---|---|
+//! | an eighth: *tight* | A connection gets one large response at a time. The server builds one long read at a time. |
+//! | half: *short* | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
+//! | three quarters: *scarce* | The last long read pauses too. |
+//! | all | Only what cannot wait gets here, such as watch events. See [`super::shedding`]. |
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
+use crate::shard::{Options, Shared};
 use crate::tree::AclEntry;
+
+/// Requests and responses below this size never wait for memory.
+pub(crate) const SMALL_BYTES: usize = 16 << 10;
+
+/// A read and its response may be this long, however little memory the server has.
+const READ_BYTES_MIN: usize = 16 << 20;
 
 /// Bytes buffered by all connections of a shard.
 #[derive(Debug)]
 pub(crate) struct MemoryUsage {
-    /// The size of the bodies of all unanswered requests.
+    /// The size of the bodies of all unanswered requests. They have a limit of their own.
     pub(crate) queued: Cell<usize>,
-    /// `multi_bytes` is the total size of all unanswered `multi` requests. `abandoned_multi_bytes` counts only the
-    /// unanswered `multi` requests of closed connections.
-    pub(crate) multi_bytes: Cell<usize>,
-    pub(crate) abandoned_multi_bytes: Cell<usize>,
-    /// The total bytes that the connections buffer. This counts unsent responses and events, partly received requests,
-    /// and requests that were read ahead.
+    /// This shard's part of the budget.
     pub(crate) buffered: Cell<usize>,
+    /// The full length of the requests that were admitted while memory was short.
+    pub(crate) receiving: Cell<usize>,
+    /// The unsent output. A connection counts at most `frame_bytes_max`, so that one slow client cannot stop the others.
+    sending: Cell<usize>,
+    frame_bytes_max: usize,
     /// Unsent watch events keep ACLs in memory. This map holds a reference count for each such ACL, keyed by the ACL's
     /// memory address.
     acl_references: RefCell<BTreeMap<usize, usize>>,
-    buffered_max: usize,
-    /// `buffered_total` is the sum of `buffered` over all shards. `buffered_total_max` is the limit for that sum.
-    buffered_total: Arc<AtomicUsize>,
-    buffered_total_max: usize,
+    budget_max: usize,
+    shared: Arc<Shared>,
 }
 
 impl MemoryUsage {
-    /// `buffered_max` is this shard's share of the server-wide limit on `buffered` bytes.
-    pub(crate) fn new(buffered_max: usize, shards: usize, buffered_total: Arc<AtomicUsize>) -> Self {
-        let buffered_total_max = buffered_max.saturating_mul(shards);
+    pub(crate) fn new(options: &Options, shared: Arc<Shared>) -> Self {
         Self {
             queued: Cell::new(0),
-            multi_bytes: Cell::new(0),
-            abandoned_multi_bytes: Cell::new(0),
             buffered: Cell::new(0),
+            receiving: Cell::new(0),
+            sending: Cell::new(0),
+            frame_bytes_max: options.frame_bytes_max,
             acl_references: RefCell::default(),
-            buffered_max,
-            buffered_total,
-            buffered_total_max,
+            budget_max: options.buffered_bytes_max,
+            shared,
         }
     }
 
-    /// Whether connections must be closed to free memory. This is the case if all shards together exceed the server's
-    /// memory limit, and this shard also exceeds its own share of that limit.
-    pub(crate) fn is_over_limit(&self) -> bool {
-        self.buffered.get() > self.buffered_max && self.buffered_total.load(Ordering::Relaxed) > self.buffered_total_max
+    #[inline]
+    pub(crate) fn budget(&self) -> usize {
+        self.budget_max.min(self.shared.buffered_max.load(Ordering::Relaxed))
     }
 
-    /// The limit for all shards together.
-    pub(crate) const fn total_max(&self) -> usize {
-        self.buffered_total_max
+    #[inline]
+    fn total(&self) -> usize {
+        self.shared.buffered.load(Ordering::Relaxed)
     }
 
-    /// How many more bytes all shards together may buffer.
-    pub(crate) fn unused(&self) -> usize {
-        self.buffered_total_max.saturating_sub(self.buffered_total.load(Ordering::Relaxed))
+    #[inline]
+    pub(crate) fn is_tight(&self) -> bool {
+        self.total() > self.budget() / 8
     }
 
-    /// Whether the shard may read ahead, which means buffering further requests from a paused connection. A shard that
-    /// exceeds its memory limit may have to close connections. To avoid that, the shard stops reading ahead at half of
-    /// the limit.
-    pub(crate) fn allows_reading_ahead(&self) -> bool {
-        self.buffered.get() < self.buffered_max / 2
+    #[inline]
+    pub(crate) fn is_short(&self) -> bool {
+        self.total() > self.budget() / 2
     }
 
-    /// Stops counting the multis of closed connections. The shard calls this at the next published batch or tick. The
-    /// replica still has to process those multis, so clients could otherwise bypass the limit by disconnecting.
-    pub(crate) fn release_abandoned_multis(&self) {
-        self.multi_bytes.update(|bytes| bytes - self.abandoned_multi_bytes.take());
+    pub(crate) fn is_scarce(&self) -> bool {
+        self.total() > self.budget() / 4 * 3
+    }
+
+    /// Whether all shards together exceed the budget, and this one exceeds its part.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.buffered.get() * self.shared.shards() > self.budget() && self.total() > self.budget()
+    }
+
+    pub(crate) fn admits_request(&self) -> bool {
+        self.admits(self.receiving.get())
+    }
+
+    #[inline]
+    pub(crate) fn admits_response(&self) -> bool {
+        self.admits(self.sending.get())
+    }
+
+    /// A shard that has nothing under way always admits. So it never has to wait for another shard.
+    #[inline]
+    fn admits(&self, under_way: usize) -> bool {
+        under_way * self.shared.shards() <= self.budget() / 16 || !self.is_short()
+    }
+
+    /// Whether the server's oldest long read, which holds `bytes`, may grow.
+    pub(crate) fn admits_oldest_read(&self, bytes: usize) -> bool {
+        !self.is_scarce() || self.total().saturating_sub(bytes) <= self.budget() / 4
+    }
+
+    /// How long a read or its response may be. It does not depend on what other connections hold.
+    #[inline]
+    pub(crate) fn read_bytes_max(&self) -> usize {
+        READ_BYTES_MIN.max(self.budget() / 2)
+    }
+
+    /// Notes that a connection's unsent output has changed from `before` bytes to `now` bytes.
+    pub(crate) fn account_output(&self, before: usize, now: usize) {
+        self.sending.update(|bytes| bytes - before.min(self.frame_bytes_max) + now.min(self.frame_bytes_max));
     }
 
     /// Adds the size of `acl` to the shard's memory usage, because an unsent watch event keeps that ACL in memory. Each
@@ -101,7 +142,7 @@ impl MemoryUsage {
         self.buffered.update(|bytes| bytes - before + now);
         // This addition also works if the backlog shrank. `wrapping_sub` then yields a negative difference in two's
         // complement, so adding it lowers the total.
-        self.buffered_total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        self.shared.buffered.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }
 

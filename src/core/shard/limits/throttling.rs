@@ -16,14 +16,13 @@ use crate::wire::response::put_header_reply;
 
 use crate::metrics::Counter;
 use crate::shard::Shard;
-use crate::shard::connection::{Connection, Phase, Resource, Wait};
+use crate::shard::connection::{Connection, Phase};
 
 impl Connection {
     /// Whether the next request has waited longer than `limit`, and may be rejected for that.
     #[cold]
     pub(crate) fn is_throttled(&self, op: OpCode, now: Instant, limit: Duration) -> bool {
-        let is_exempt = op.class().is_upkeep() || self.wait == Wait::For(Resource::Rate);
-        !is_exempt && now.since(self.arrived.max(self.excused_until)) > limit
+        !op.class().is_upkeep() && now.since(self.arrived) > limit
     }
 }
 
@@ -32,6 +31,10 @@ impl Shard {
     #[cold]
     pub(crate) fn answer_throttled(&mut self, slot: u32, header: RequestHeader) {
         self.stats.metrics.add(Counter::ThrottledOps, 1);
+        tracing::warn!(
+            target: "client",
+            peer = %self.connections[slot].peer, "request has waited longer than throttled_op_wait_time, responding with an error"
+        );
         // Clients ignore this zxid. The current one could be older than that of the response before it.
         let mut frame = Vec::new();
         put_header_reply(&mut frame, header.xid, Zxid::ZERO, ErrorCode::THROTTLED_OP);

@@ -41,7 +41,7 @@ impl Shard {
         if let Some(throttle) = &self.options.connection_throttle {
             let Some(deficit) = throttle.admit(request.session != SessionId::NONE, now) else {
                 self.stats.metrics.add(Counter::ConnectionsRejected, 1);
-                tracing::debug!(
+                tracing::warn!(
                     target: "client",
                     peer = %connection.peer, "too many connect requests (connection_throttle_tokens), closing connection"
                 );
@@ -91,6 +91,7 @@ impl Shard {
             tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session opened");
             (connection.phase, connection.session, connection.timeout_ms) = (Phase::Open, session, timeout_ms);
             if is_new_session {
+                self.clients.window.note_session(now.since(since), now);
                 self.turn.answered(id.slot, OpCode::CREATE_SESSION, since, now);
             }
             self.set_wait(id.slot, Wait::For(Resource::TurnEnd));

@@ -2,12 +2,14 @@
 
 use smallvec::SmallVec;
 
-use super::admission::cost_of_read;
+use super::admission::{Admitted, cost_of_read, expected_bytes};
 use super::long_read::Body;
-use super::{Cost, requester};
+use super::{Cost, Slice, requester};
 use crate::ids::Zxid;
-use crate::pipeline::{auth, multi_cost, read};
+use crate::metrics::Counter;
+use crate::pipeline::{auth, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
+use crate::shard::clients::{WRITE_BYTES_MIN, Weight};
 use crate::shard::connection::{Phase, Queued, Wait};
 use crate::shard::{Connection, LENGTH_FIELD_LEN, Shard};
 use crate::time::Instant;
@@ -20,21 +22,24 @@ use crate::wire::response::put_header_reply;
 /// The log shows this many characters of a client's path.
 const LOGGED_PATH_MAX: usize = 256;
 
+/// By how much a response may have grown while its read waited for a write.
+const GROWTH_BYTES: usize = 4096;
+
 impl Shard {
     /// Executes the request in `frame`, or returns what it must wait for.
     #[inline]
-    pub(super) fn dispatch(&mut self, slot: u32, frame: &[u8], defers_large: bool) -> Result<Cost, Wait> {
+    pub(super) fn dispatch(&mut self, slot: u32, frame: &[u8], slice: &Slice) -> Result<Cost, Wait> {
         let (connection, mut reader) = (&self.connections[slot], Reader::new(frame));
         match (&connection.phase, RequestHeader::decode(&mut reader)) {
             (Phase::New, _) => self.handle_connect(slot, frame),
             (Phase::Moved(_), Ok(header)) if header.op != OpCode::CLOSE_SESSION => self.hang_up(slot),
             (_, Ok(header)) => {
                 let body = reader.rest();
-                self.admit(slot, header.op, body, defers_large)?;
+                let admitted = self.admit(slot, header.op, body, slice.defers_large)?;
                 return if header.op.class() == Class::Login {
                     self.log_in(slot, header, body)
                 } else {
-                    self.execute(slot, header, body)
+                    self.execute(slot, header, body, admitted, slice.start)
                 };
             }
             (_, Err(_)) => {
@@ -46,7 +51,14 @@ impl Shard {
     }
 
     #[inline]
-    fn execute(&mut self, slot: u32, header: RequestHeader, body: &[u8]) -> Result<Cost, Wait> {
+    fn execute(
+        &mut self,
+        slot: u32,
+        header: RequestHeader,
+        body: &[u8],
+        admitted: Admitted,
+        now: Instant,
+    ) -> Result<Cost, Wait> {
         let connection = &mut self.connections[slot];
         let (RequestHeader { xid, op }, received) = (header, connection.arrived);
         connection.stats.received += 1;
@@ -61,11 +73,16 @@ impl Shard {
             .is_some_and(|limit| connection.is_throttled(op, self.clock.now(), limit))
         {
             self.answer_throttled(slot, header);
-        } else if !read::is_read(op) {
-            self.write(slot, header, body, received);
+        } else if let Admitted::Write(weight) = admitted {
+            self.write(slot, header, body, weight, now);
             self.count_request(slot, op, body, 0);
-        } else if !connection.queue.is_empty() {
-            connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), received });
+        } else if let Admitted::Read(promised) = admitted
+            && !connection.queue.is_empty()
+        {
+            connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), promised, received });
+            if promised > 0 {
+                connection.account_buffers();
+            }
         } else if op == OpCode::PING {
             self.respond_at_once(slot, RequestHeader { xid: Xid::PING, op }, self.version.zxid(), ErrorCode::OK);
             self.count_request(slot, op, body, 0);
@@ -76,17 +93,28 @@ impl Shard {
         Ok(Cost::Short)
     }
 
-    /// Answers a read that has waited for a write. It was short when it was admitted, but its list may have grown since.
+    /// Answers a read that has waited for a write. Many such reads run in one go. So one whose znode has outgrown the
+    /// `promised` memory becomes a long read.
     pub(crate) fn answer_queued_read(
         &mut self,
         slot: u32,
         header: RequestHeader,
         body: &[u8],
+        promised: usize,
         received: Instant,
         now: Instant,
     ) {
-        // Many such reads run in one go, so each gets only a short first slice.
-        if let Err(unfinished) = self.answer_read(slot, header, body, self.options.read_step_bytes(), received, now) {
+        let bytes = self.options.read_step_bytes().min(promised + GROWTH_BYTES);
+        let is_whole = matches!(header.op, OpCode::GET_DATA | OpCode::GET_ACL);
+        let deferred = if is_whole && expected_bytes(&self.version, header.op, body) > bytes {
+            let Connection { session, identities, dialect, .. } = &self.connections[slot];
+            let requester = requester(&self.options, self.keeper, 0, (slot, *session, identities, dialect));
+            read::Unfinished::defer(&self.version, &self.options.auth, &mut self.watches, &requester, header, body)
+        } else {
+            None
+        };
+        if let Some(unfinished) = deferred.or_else(|| self.answer_read(slot, header, body, bytes, received, now).err())
+        {
             self.begin_long_read(slot, header, Body::Queued(body.into()), received, unfinished);
         }
     }
@@ -102,7 +130,7 @@ impl Shard {
         now: Instant,
     ) -> Result<Cost, Box<read::Unfinished>> {
         let Connection { session, identities, dialect, output, .. } = &mut self.connections[slot];
-        let memory = self.memory.total_max();
+        let memory = self.memory.read_bytes_max();
         let requester = requester(&self.options, self.keeper, memory, (slot, *session, identities, dialect));
         let (auth, out) = (&self.options.auth, &mut output.tail);
         let start = out.len();
@@ -123,7 +151,8 @@ impl Shard {
     }
 
     #[cold]
-    pub(super) fn log_refusal(&self, slot: u32, op: OpCode, body: &[u8], refusal: read::Refusal) {
+    pub(super) fn log_refusal(&mut self, slot: u32, op: OpCode, body: &[u8], refusal: read::Refusal) {
+        self.stats.metrics.add(Counter::RequestsRefused, 1);
         let Connection { peer, session, .. } = &self.connections[slot];
         let path = Reader::new(body).path().ok().filter(|_| op != OpCode::MULTI_READ);
         let path: Option<String> = path.map(|path| path.chars().take(LOGGED_PATH_MAX).collect());
@@ -134,7 +163,7 @@ impl Shard {
     }
 
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
-    fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
+    fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], weight: Weight, now: Instant) {
         let connection = &mut self.connections[slot];
         if self.serving_state == ServingState::ReadOnly && header.op != OpCode::CLOSE_SESSION {
             // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, only `closeSession` is
@@ -145,12 +174,9 @@ impl Shard {
             return;
         }
         let after_read = connection.queue.back().is_some_and(|last| !last.is_write());
-        let len = body.len() + connection.identities.bytes();
-        let cost = multi_cost(header.op, body).map(|cost| cost + connection.identities.bytes());
-        let is_lone = connection.queue.is_empty() && body.len() < self.options.small_multi_bytes();
-        let queued = Queued::Write { xid: header.xid, op: header.op, len, cost, is_lone, received: now };
-        connection.client.hold(queued.share_bytes());
-        connection.queue.push(queued);
+        let (len, received) = (WRITE_BYTES_MIN.max(body.len() + connection.identities.bytes()), connection.arrived);
+        self.clients.hold(&mut connection.client, weight);
+        connection.queue.push(Queued::Write { xid: header.xid, op: header.op, len, weight, started: now, received });
         let start = self.outgoing.bodies.len();
         self.outgoing.bodies.extend_from_slice(body);
         self.outgoing.items.push(ShardItem::Write(Write {

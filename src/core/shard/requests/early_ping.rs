@@ -1,4 +1,4 @@
-//! Answers a ping that waits behind the requests that a limit delays.
+//! Answers a ping that waits behind the requests that wait for a limit or for memory.
 //!
 //! kazoo drops its connection if a ping is overdue, although other responses arrive. A ping has its own xid, so clients accept
 //! its response at any time. It is still answered only once.

@@ -9,7 +9,7 @@ use crate::metrics::Counter;
 use crate::pipeline::auth::{self, EnsembleScheme};
 use crate::pipeline::read;
 use crate::replica::message::ConnectionId;
-use crate::shard::connection::{Phase, Resource, TooMany, Wait};
+use crate::shard::connection::{Phase, TooMany, Wait};
 use crate::shard::{Login, Shard};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader};
@@ -59,7 +59,6 @@ impl Shard {
         let connection = &mut self.connections[slot];
         if matches!(connection.phase, Phase::Open) {
             self.clients.identify(&mut connection.client, &connection.identities);
-            self.schedule.recheck(Resource::Share);
             let client = (slot, connection.session, &connection.identities, &connection.dialect);
             let requester = requester(&self.options, self.keeper, 0, client);
             let out = &mut connection.output.tail;
@@ -106,6 +105,7 @@ impl Shard {
                     // its credentials and fail again, forever.
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;
+                        self.stats.metrics.add(Counter::RequestsRefused, 1);
                         if is_first {
                             tracing::warn!(
                                 target: "client",

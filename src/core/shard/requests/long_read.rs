@@ -3,20 +3,21 @@
 //! A read takes effect at one moment. It keeps that version of the tree, and reserves its place in the connection's
 //! output. So it is like any other read whose response is slow to arrive: later events wait behind it.
 //!
-//! The oldest few reads of a shard take turns, so that a list of a megabyte does not wait for one of a gigabyte. Only the
-//! oldest may become very large. No read ever waits for its client, so the old versions are soon released.
+//! The oldest few reads of a shard take turns, so that a list of a megabyte does not wait for one of a gigabyte. While
+//! memory is tight, only the server's oldest read goes on. Otherwise half-built responses could wait for each other.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Cost, requester};
 use crate::pipeline::read::{Outcome, Unfinished};
-use crate::replica::RESERVE_BYTES_MAX;
 use crate::replica::batch::Published;
 use crate::replica::message::ConnectionId;
 use crate::shard::connection::{Place, Resource, Wait};
+use crate::shard::limits::memory::MemoryUsage;
 use crate::shard::schedule::Job;
-use crate::shard::{Connection, LENGTH_FIELD_LEN, Shard};
+use crate::shard::{Connection, LENGTH_FIELD_LEN, Shard, Shared};
 use crate::time::Instant;
 use crate::tree::Version;
 use crate::watch::Watcher;
@@ -25,12 +26,6 @@ use crate::wire::header::RequestHeader;
 
 /// How many long reads take turns. Further requests wait in their connection's input.
 const RUNNING_MAX: usize = 4;
-
-/// A read other than the oldest pauses at the shard's memory for responses divided by this number.
-const YOUNGER_DIVISOR: usize = 8;
-
-/// Half of the largest reserve of memory that a server keeps. A longer response must fit into the memory that is free.
-const WITHIN_RESERVE: usize = RESERVE_BYTES_MAX as usize / 2;
 
 /// Where the body of a request begins in its frame.
 const BODY_START: usize = LENGTH_FIELD_LEN + RequestHeader::LEN;
@@ -57,19 +52,25 @@ struct LongRead {
     header: RequestHeader,
     body: Body,
     received: Instant,
+    began: Instant,
     /// Its part of the connection's `building` bytes.
     bytes: usize,
 }
 
 /// A shard's long reads, oldest first.
-#[derive(Default)]
 pub(crate) struct LongReads {
+    shard: usize,
+    shared: Arc<Shared>,
     reads: VecDeque<LongRead>,
     /// The index of the read that took the last step.
     last: usize,
 }
 
 impl LongReads {
+    pub(crate) fn new(shard: u8, shared: Arc<Shared>) -> Self {
+        Self { shard: shard.into(), shared, reads: VecDeque::new(), last: 0 }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.reads.is_empty()
     }
@@ -84,17 +85,25 @@ impl LongReads {
 
     pub(crate) fn abort(&mut self, id: ConnectionId) {
         self.reads.retain(|read| read.connection != id);
+        self.announce();
     }
 
-    fn running(&self) -> impl Iterator<Item = &LongRead> {
-        self.reads.iter().take(RUNNING_MAX)
+    /// Tells the other shards of a change at the front.
+    fn announce(&self) {
+        let began = self.reads.front().map_or(u64::MAX, |read| read.began.0);
+        self.shared.oldest_reads[self.shard].store(began, Ordering::Relaxed);
     }
 
-    /// Chooses the read for the next step, and returns its index.
-    fn take_turn(&mut self, younger_bytes_max: usize) -> usize {
-        let skipped = self.running().skip(self.last + 1).position(|read| read.bytes <= younger_bytes_max);
-        self.last = skipped.map_or(0, |skipped| self.last + 1 + skipped);
-        self.last
+    /// Chooses the read for the next step, and returns its index. Returns `None` if all must wait for memory.
+    fn take_turn(&mut self, memory: &MemoryUsage) -> Option<usize> {
+        let oldest = self.reads.front()?;
+        if !memory.is_tight() {
+            self.last = if self.last + 1 < self.reads.len().min(RUNNING_MAX) { self.last + 1 } else { 0 };
+            return Some(self.last);
+        }
+        let shards = self.shared.oldest_reads.iter().enumerate();
+        let (first, _) = shards.min_by_key(|(_, began)| began.load(Ordering::Relaxed))?;
+        (first == self.shard && memory.admits_oldest_read(oldest.bytes + oldest.body.len())).then_some(0)
     }
 }
 
@@ -109,9 +118,10 @@ impl Shard {
         received: Instant,
         unfinished: Box<Unfinished>,
     ) {
-        let connection = self.connections[slot].id;
-        let read = LongRead { connection, unfinished, effect: None, header, body, received, bytes: 0 };
+        let (connection, began) = (self.connections[slot].id, self.clock.now());
+        let read = LongRead { connection, unfinished, effect: None, header, body, received, began, bytes: 0 };
         self.long_reads.reads.push_back(read);
+        self.long_reads.announce();
         self.on_slice_done(self.long_reads.reads.len() - 1);
         self.schedule.push(Job::LongRead);
     }
@@ -138,11 +148,10 @@ impl Shard {
         Ok(Cost::Unfinished)
     }
 
-    /// One step of one long read. Returns whether another must follow.
+    /// One step of one long read. Returns whether another can follow.
     pub(crate) fn continue_long_reads(&mut self) -> bool {
-        let index = self.long_reads.take_turn(self.options.buffered_bytes_max / YOUNGER_DIVISOR);
-        let Some(read) = self.long_reads.reads.get(index) else { return false };
-        let memory = self.memory_for(read);
+        let Some(index) = self.long_reads.take_turn(&self.memory) else { return false };
+        let memory = self.memory.read_bytes_max();
         let read = &mut self.long_reads.reads[index];
         let Connection { id, session, identities, dialect, input, .. } = &self.connections[read.connection.slot];
         let requester = requester(&self.options, self.keeper, memory, (id.slot, *session, identities, dialect));
@@ -156,14 +165,20 @@ impl Shard {
         !self.long_reads.is_empty()
     }
 
-    /// The memory that the response to `read` may have now.
-    fn memory_for(&self, read: &LongRead) -> usize {
-        // Half of the shard's share is certain. Clients that do not read their responses are closed to make space, but only
-        // after the read. Until then, the server's reserve must hold both.
-        let running: usize = self.long_reads.running().map(|other| other.bytes + other.body.len()).sum();
-        let certain = (self.options.buffered_bytes_max / 2).saturating_sub(running - read.bytes);
-        let free = self.shared.free_bytes.load(Ordering::Relaxed);
-        certain.max(self.memory.unused().saturating_add(read.bytes)).min((free / 2).max(WITHIN_RESERVE))
+    /// Ends a read that has waited for memory for its session's timeout. Its client has heard nothing meanwhile, and has
+    /// given up. The read must not keep an old version of the tree for ever.
+    pub(crate) fn shed_overdue_read(&mut self, now: Instant) {
+        let is_waiting = |read: &&LongRead| !self.memory.admits_oldest_read(read.bytes + read.body.len());
+        let Some(read) = self.long_reads.reads.front().filter(is_waiting) else { return };
+        let connection = &self.connections[read.connection.slot];
+        if now.since(read.began) > connection.timeout() && !connection.output.is_sendable() {
+            tracing::warn!(
+                target: "client",
+                peer = %connection.peer, session = %connection.session, max_total_bytes = self.memory.budget(),
+                "read has waited for memory for a session timeout, closing connection; more memory allows more"
+            );
+            self.shed(read.connection);
+        }
     }
 
     /// Counts the memory of an unfinished read, and notes if it has taken effect.
@@ -182,15 +197,16 @@ impl Shard {
 
     fn finish_long_read(&mut self, index: usize, frame: Vec<u8>, outcome: Outcome) {
         let mut read = self.long_reads.reads.remove(index).expect("the read has just run");
+        self.long_reads.announce();
         let (slot, zxid) = (read.connection.slot, read.version(&self.version).zxid());
         if self.options.is_monitored && outcome.err == ErrorCode::OK {
             self.stats.reads.answered(read.header.op, read.body.bytes(self.connections[slot].input.rest()), &frame);
         }
-        if let Some(refusal) = outcome.refusal {
-            self.log_refusal(slot, read.header.op, read.body.bytes(self.connections[slot].input.rest()), refusal);
-        }
         let body = read.body.bytes(self.connections[slot].input.rest());
         let start = body[..body.len().min(PATH_END_MAX)].to_vec();
+        if let Some(refusal) = outcome.refusal {
+            self.log_refusal(slot, read.header.op, &start, refusal);
+        }
         self.count_request(slot, read.header.op, &start, frame.len() + read.body.len() - start.len());
         self.finish_response(slot, read.header, zxid, frame.len(), read.received, self.clock.now());
         let connection = &mut self.connections[slot];
@@ -200,6 +216,7 @@ impl Shard {
         connection.account_buffers();
         if let Body::InInput(len) = read.body {
             connection.input.consume(BODY_START + len);
+            connection.set_receiving(0);
             connection.set_read_ahead(connection.input.len());
             if outcome.err != ErrorCode::OK {
                 read.unfinished.remove_watch(&mut self.watches, Watcher(slot));

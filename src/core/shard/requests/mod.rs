@@ -32,14 +32,6 @@ use crate::wire::op::OpCode;
 /// The shard checks the clock after at most this many short requests. That costs about a tenth as much as a request.
 const UNTIMED_MAX: u64 = 16;
 
-/// A read and its response may be this long, however little memory the server has.
-const READ_BYTES_MIN: usize = 16 << 20;
-
-/// How long a read or its response may be if it can have this much memory.
-fn read_bytes_max(memory: usize) -> usize {
-    memory.max(READ_BYTES_MIN)
-}
-
 /// How long a request may have taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
@@ -96,26 +88,36 @@ impl Shard {
     pub(crate) fn run_requests(&mut self, slot: u32, new: &[u8], start: Instant) {
         let (missing, first_item) = (self.missing_resource(slot, start), self.outgoing.items.len());
         let defers_large = self.connections[slot].wait != Wait::Slice && self.is_budget_spent();
+        if self.connections[slot].wait.is_excused() {
+            self.connections[slot].arrived = start;
+        }
         let mut slice = Slice { start, missing, defers_large, consumed: 0, requests: 0, has_long: false };
         let mut input = mem::take(&mut self.connections[slot].input);
         let wait = input.consume_with(new, |bytes| (self.run_frames(slot, bytes, &mut slice), slice.consumed));
         if slice.requests > 0 {
             let now = self.record_dispatch(first_item, slice.requests, self.connections[slot].arrived);
-            if matches!(wait, Some(Wait::Client | Wait::Responses | Wait::Slice | Wait::LongRead | Wait::For(_))) {
+            if matches!(
+                wait,
+                Some(Wait::Client | Wait::Responses | Wait::Slice | Wait::LongRead | Wait::Share | Wait::For(_))
+            ) {
                 // The client's pings may come after the requests that are still in the buffer.
                 self.connections[slot].last_active = now;
             }
         }
         let connection = &mut self.connections[slot];
+        if slice.consumed > 0 {
+            connection.set_receiving(0);
+        }
         match wait {
             Some(Wait::Input) if connection.has_input_ended => self.on_client_gone(slot),
             Some(wait) => {
                 let incomplete = if wait == Wait::Input { input.buffered_bytes() } else { 0 };
                 connection.set_read_ahead(if wait == Wait::Input { incomplete } else { input.len() });
-                connection.input = input;
+                let wait = if incomplete > 0 { self.admit_rest(slot, input.rest()) } else { wait };
+                self.connections[slot].input = input;
+                self.set_wait(slot, wait);
                 // A buffer that has just become full ends the pause.
-                let is_released = wait == Wait::Client && !connection.back_pressure().pauses_requests();
-                self.set_wait(slot, if is_released { Wait::Slice } else { wait });
+                self.end_back_pressure(slot);
                 if incomplete > 0 {
                     self.shed_backlogs();
                 }
@@ -168,7 +170,7 @@ impl Shard {
             if slice.consumed >= prefetched_until {
                 prefetched_until = slice.consumed + prefetch(&self.version, rest).max(1);
             }
-            match self.dispatch(slot, frame, slice.defers_large) {
+            match self.dispatch(slot, frame, slice) {
                 Ok(Cost::Short) => {}
                 Ok(Cost::Long) => (slice.has_long, timed_at) = (true, 0),
                 Ok(Cost::Unfinished) => {
@@ -197,7 +199,7 @@ impl Shard {
         match RequestHeader::decode(&mut Reader::new(start)) {
             Ok(header) if header.op != OpCode::MULTI_READ => self.options.frame_bytes_max,
             _ if self.connections[slot].dialect.get() == Dialect::Apache => self.options.frame_bytes_max,
-            _ => read_bytes_max(self.memory.total_max()).max(self.options.frame_bytes_max),
+            _ => self.memory.read_bytes_max().max(self.options.frame_bytes_max),
         }
     }
 
@@ -206,7 +208,7 @@ impl Shard {
         let peer = self.connections[slot].peer;
         if len > 0 && max > self.options.frame_bytes_max {
             tracing::warn!(
-                target: "client", %peer, len, max, "request exceeds an eighth of the server's memory, closing connection"
+                target: "client", %peer, len, max, "request exceeds the memory for buffers, closing connection; more memory allows more"
             );
         } else {
             tracing::warn!(
@@ -249,7 +251,7 @@ fn requester<'a>(
         watcher: Watcher(slot),
         session,
         identities,
-        list_bytes_max: read_bytes_max(memory),
+        list_bytes_max: memory,
         multi_read: options.multi_read,
         keeper,
         dialect,

@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn estimates_are_unbiased_for_any_rate_and_size() {
-        let mut clients = Clients::default();
+        let mut clients = Clients::new(usize::MAX, Arc::default());
         let [small, large] = [1, 2].map(|host| clients.of_address([10, 0, 0, host].into(), Instant(0)));
         for (per_second, error_max) in [(10, 0.0), (1000, 0.1), (50_000, 0.1)] {
             let (mut sampler, mut now) = (Sampler::new(true, 7, Instant(0)), Instant(0));

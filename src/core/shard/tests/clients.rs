@@ -21,7 +21,7 @@ impl Rig {
     }
 
     /// Lets time pass as the host would.
-    fn pass(&mut self, time: Duration) {
+    pub(super) fn pass(&mut self, time: Duration) {
         for step in 1..=time.div_duration_f64(PACE_PERIOD) as u32 {
             self.time.now.update(|now| now + PACE_PERIOD);
             self.grant_lease();
@@ -55,7 +55,7 @@ fn a_client_that_is_alone_has_no_share() {
     let mut rig = rig();
     rig.time.now.update(|now| now + Duration::from_secs(61));
     rig.grant_lease();
-    rig.shard.clients.tick(rig.time.now());
+    rig.shard.clients.tick(rig.time.now(), |_| true);
     rig.write(2, 20);
     rig.reply(2, ReplyKind::Answer(0..20));
     rig.write(2, 1);
@@ -133,4 +133,68 @@ fn a_ping_overtakes_a_limited_backlog_and_is_answered_once() {
     rig.pass(Duration::from_secs(9));
     rig.request(0, OpCode::PING, 0);
     assert_eq!((pings(&rig), rig.responses(0)), (3, 83));
+}
+
+#[test]
+fn the_wait_for_a_limit_is_not_the_latency_of_the_server() {
+    let mut rig = rig();
+    rig.limit(10);
+    (0..30).for_each(|_| rig.request(0, OpCode::EXISTS, 1));
+    rig.pass(Duration::from_secs(4));
+    assert_eq!((rig.responses(0), rig.shard.connections[0].stats.latency_last_us), (30, 0));
+}
+
+impl Rig {
+    /// Answers this many writes of the first client after `ms`. Returns how many more have started.
+    fn commit_after(&mut self, ms: u64, writes: usize) -> usize {
+        self.time.now.update(|now| now + Duration::from_millis(ms));
+        self.grant_lease();
+        self.shard.clients.note_foreign_write(self.time.now());
+        (0..writes).for_each(|_| self.reply(0, ReplyKind::Answer(0..20)));
+        self.forwarded().len()
+    }
+}
+
+#[test]
+fn the_shards_of_a_server_have_one_share_together() {
+    for (shards, op) in [(1, OpCode::SET_DATA), (8, OpCode::SET_DATA), (8, OpCode::MULTI)] {
+        let mut rigs = Rig::shards(shards, &[1, 2], &Options { share_bytes: 64 * 5005, ..Options::default() });
+        let flood = |rig: &mut Rig| {
+            (0..200).for_each(|_| rig.request(0, op, 5000));
+            rig.forwarded().len()
+        };
+        let first: Vec<_> = rigs.iter_mut().map(flood).collect();
+        assert_eq!(first[0], 64, "one connection can use all of it");
+        for (rig, writes) in rigs.iter_mut().zip(first) {
+            assert_eq!(rig.commit_after(0, writes), 64 / usize::from(shards));
+        }
+    }
+}
+
+#[test]
+fn the_share_grows_with_the_distance() {
+    for (shards, op) in [1, 8].into_iter().flat_map(|shards| [(shards, OpCode::SET_DATA), (shards, OpCode::MULTI)]) {
+        for (ms, expected) in [(1, 3), (400, 60)] {
+            let rig = &mut Rig::shards(shards, &[1, 2], &Options::default())[0];
+            rig.write(0, 1);
+            rig.commit_after(ms, 1);
+            (0..60).for_each(|_| rig.request(0, op, 100_000));
+            assert_eq!(rig.forwarded().len(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_flood_on_a_full_link_shrinks_its_share_until_commits_are_fast_again() {
+    let mut rig = rig();
+    rig.write(0, 1);
+    rig.commit_after(105, 1);
+    rig.write(0, 1000);
+    let mut writes = rig.forwarded().len();
+    assert_eq!(writes, 1 + 11 * SHARE);
+    for _ in 0..50 {
+        writes = rig.commit_after(500, writes);
+        assert!(writes <= 1 + SHARE, "{writes}");
+    }
+    assert_eq!((0..6).fold(writes, |writes, _| rig.commit_after(105, writes)), 11 * SHARE);
 }

@@ -25,7 +25,7 @@ fn watching(path: &str) -> PathWatchRequest<'_> {
 }
 
 /// The body of a request that watches `path`, followed by `rest`.
-fn body(path: &str, rest: &[u8]) -> Vec<u8> {
+pub(super) fn body(path: &str, rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_ustring(path);
     body.put_bool(true);
@@ -38,7 +38,7 @@ fn multi(ops: &[MultiOp<'_>]) -> Vec<u8> {
     body
 }
 
-fn header(frame: &[u8]) -> ReplyHeader {
+pub(super) fn header(frame: &[u8]) -> ReplyHeader {
     ReplyHeader::decode(&mut Reader::new(frame)).expect("a header")
 }
 
@@ -53,16 +53,16 @@ impl Rig {
         rig
     }
 
-    fn create(&mut self, path: &str, kind: CreateKind) {
+    pub(super) fn create(&mut self, path: &str, kind: CreateKind) {
         let create = CreateTxn { path: path.into(), data: None, acl: AclList::OPEN, kind, parent_cversion: -1 };
         self.commit(OpCode::CREATE, &Txn::Create(create));
     }
 
-    fn commit(&mut self, op: OpCode, txn: &Txn<'_>) {
+    pub(super) fn commit(&mut self, op: OpCode, txn: &Txn<'_>) {
         let (zxid, mut changes) = (Zxid(self.shard.version.zxid().0 + 1), Vec::new());
         let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
         assert_eq!(self.tree.apply(&header, txn, &mut changes).err, ErrorCode::OK);
-        let (version, replies) = (self.tree.create_version(), vec![Vec::new()]);
+        let (version, replies) = (self.tree.create_version(), vec![Vec::new(); self.shard.shared.shards()]);
         let sub_batches = vec![SubBatch { version, changes, replies, frames: Vec::new() }];
         self.turn(|shard| shard.handle(ToShard::Published(Arc::new(Published { sub_batches, decided: Instant(0) }))));
     }
@@ -83,7 +83,7 @@ impl Rig {
         }
     }
 
-    fn send(&mut self, client: usize, op: OpCode, body: &[u8]) {
+    pub(super) fn send(&mut self, client: usize, op: OpCode, body: &[u8]) {
         let (id, mut frame) = (self.clients[client].0, Vec::new());
         put_frame(&mut frame, |out| {
             RequestHeader { xid: Xid(1), op }.encode(out);
@@ -93,12 +93,12 @@ impl Rig {
     }
 
     /// Runs all deferred work. Returns the number of steps.
-    fn finish(&mut self) -> usize {
+    pub(super) fn finish(&mut self) -> usize {
         std::iter::from_fn(|| self.shard.has_deferred().then(|| self.turn(Shard::run_deferred))).count()
     }
 
     /// The frames that the client has got since the last call.
-    fn frames(&self, client: usize) -> Vec<Vec<u8>> {
+    pub(super) fn frames(&self, client: usize) -> Vec<Vec<u8>> {
         let sent = self.clients[client].1.sent.take();
         let mut reader = Reader::new(&sent);
         std::iter::from_fn(|| reader.buffer().ok().flatten().map(<[u8]>::to_vec)).collect()
@@ -199,7 +199,7 @@ fn a_multi_read_keeps_its_exact_limit_and_a_late_failure_sets_no_watch() {
 
 #[test]
 fn a_list_beyond_the_limit_gets_its_error_and_sets_no_watch() {
-    let mut rig = Rig::with_lists(1, Options { buffered_bytes_max: 8 << 20, ..Options::default() });
+    let mut rig = Rig::with_lists(1, Options { buffered_bytes_max: 32 << 20, ..Options::default() });
     for (parent, children, err) in [("/a", 15, ErrorCode::OK), ("/b", 17, ErrorCode::SYSTEM_ERROR)] {
         let name = "n".repeat(1 << 20);
         (0..children).for_each(|child| rig.create(&format!("{parent}/{child}{name}"), CreateKind::Persistent));
@@ -277,13 +277,13 @@ fn lists_that_have_grown_while_they_waited_for_a_write_are_sliced_and_keep_their
             rig.send(0, op, &body("/a", &[]));
         }
         (0..CHILDREN).for_each(|child| rig.create(&format!("/a/{child}"), CreateKind::Persistent));
-        rig.reply(0, ReplyKind::Answer(0..4));
+        rig.reply(0, ReplyKind::Answer(0..20));
         rig.create("/a/later", CreateKind::Persistent);
         rig.send(0, OpCode::GET_CHILDREN, &body("/a", &[]));
         (rig.finish(), rig.frames(0))
     });
     assert!(at_once.0 == 0 && in_slices.0 > 7 * 10);
-    assert!(at_once.1.len() == 12 && at_once.1 == in_slices.1);
+    assert!(at_once.1.len() == 16 && at_once.1 == in_slices.1);
 }
 
 #[test]

@@ -318,7 +318,7 @@ impl EventLoop {
         if is_due || self.replica.is_memory_check_due() {
             let usage = self.memory.usage();
             self.output.shared.listings.fit_into(usage);
-            self.output.shared.core.report_free_memory(usage.left());
+            self.output.shared.core.report_memory(usage.left(), usage.limit);
             self.replica.report_memory(now, usage.used, usage.limit);
         }
         if !is_due {

@@ -113,6 +113,10 @@ impl Socket for ClientSocket {
         self.stream.unread()
     }
 
+    fn unsent(&self) -> usize {
+        self.stream.unsent()
+    }
+
     fn wake(&self) {
         self.task.borrow().wake_by_ref();
     }

@@ -23,39 +23,19 @@ fn put_sets(out: &mut Vec<u8>, count: usize) {
     encode_multi(&std::iter::repeat_with(set).take(count).collect::<Vec<_>>(), out);
 }
 
-fn with_buffered_max(folder: &std::path::Path, bytes: usize) -> Server {
-    let mut options = watched(folder);
-    options.shard.core.buffered_bytes_max = bytes;
-    Server::start(options).expect("starts")
-}
-
 #[test]
 fn the_connection_with_the_most_watches_is_closed() {
     let folder = tempfile::tempdir().expect("a folder");
-    let server = with_buffered_max(folder.path(), 50_000);
+    let mut options = watched(folder.path());
+    options.shard.core.watch_bytes_max = 100_000;
+    let server = Server::start(options).expect("starts");
     let (modest, greedy) = (connect(&server), connect(&server));
     add_watch(&modest, "/").expect("answered");
     let path = |number| format!("/{number:01000}");
     let set = (0..1000).take_while(|number| add_watch(&greedy, &path(*number)).is_ok()).count();
     assert!((80..100).contains(&set), "{set} watches of 1 KB in 100 KB");
     assert_eq!(header(&add_watch(&modest, &path(0)).expect("answered")).err, ErrorCode::OK);
-    server.stop();
-}
-
-#[test]
-fn the_connection_with_the_largest_incomplete_request_is_closed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = with_buffered_max(folder.path(), 1 << 20);
-    let mut request = Vec::new();
-    let set = SetDataRequest { path: "/".into(), data: Some(&vec![7; 1_000_000]), version: -1 };
-    put_request(&mut request, 1, OpCode::SET_DATA, |out| set.encode(out));
-    let (modest, greedy) = (connect(&server), connect(&server));
-    (&modest).write_all(&request[..200_000]).expect("sent");
-    // The server may close the connection before it has read everything.
-    let _ = (&greedy).write_all(&request[..999_000]);
-    expect_end(&greedy);
-    (&modest).write_all(&request[200_000..]).expect("sent");
-    assert_eq!(header(&receive(&modest)).err, ErrorCode::OK);
+    assert_eq!(monitored(&server, "zk_connections_shed_count"), 1);
     server.stop();
 }
 
