@@ -117,10 +117,6 @@ impl CheckCache {
     }
 }
 
-/// The permission check compares two sorted lists: the ACL's entries and the client's identities. If one list is this
-/// many times longer than the other, the check uses binary search in the longer list instead of a merge pass.
-const MUCH_LONGER: usize = 8;
-
 /// A sorted index of a client's identities, which speeds up ACL checks. A client may have a thousand identities, and
 /// one request can involve tens of thousands of ACLs.
 ///
@@ -146,23 +142,14 @@ impl IdentityIndex {
         identities: &[Id<'_>],
         options: &Options,
     ) -> Result<(), ErrorCode> {
-        if entry.names_len() / MUCH_LONGER >= self.digests.len() {
+        // Both lists are sorted. Walk the shorter one, and search the longer one.
+        if entry.names_len() >= self.digests.len() {
             return check(entry, wanted, identities, options);
         }
         let id_at = |at: usize| identities[at].id.as_bytes();
-        let mut named = entry.names("digest");
-        let is_allowed = if entry.names_len() < self.digests.len() / MUCH_LONGER {
-            named.any(|(id, perms)| {
-                perms.intersects(wanted) && self.digests.binary_search_by(|&at| id_at(at).cmp(id)).is_ok()
-            })
-        } else {
-            // Both lists are sorted, so one merge pass is cheaper than a search per item.
-            let mut mine = self.digests.iter().map(|&at| id_at(at)).peekable();
-            named.any(|(id, perms)| {
-                while mine.next_if(|mine| *mine < id).is_some() {}
-                perms.intersects(wanted) && mine.peek() == Some(&id)
-            })
-        };
+        let is_allowed = entry.names("digest").any(|(id, perms)| {
+            perms.intersects(wanted) && self.digests.binary_search_by(|&at| id_at(at).cmp(id)).is_ok()
+        });
         if is_allowed && Scheme::named("digest", options).is_some() || options.skip_acl {
             return Ok(());
         }
@@ -171,13 +158,22 @@ impl IdentityIndex {
     }
 }
 
+/// Why an ACL cannot be stored. The client gets INVALID_ACL in both cases.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Invalid {
+    /// An entry is invalid, or there is none.
+    Entries,
+    /// The stored ACL would be too large.
+    Size,
+}
+
 /// Converts the ACL of a request into the ACL to store. Removes duplicates, validates each entry, and replaces `auth`
 /// with the client's authenticated identities.
 ///
 /// `hash` is used to find duplicate entries. Clients must not be able to predict its results.
 ///
 /// # Errors
-/// INVALID_ACL if the ACL is invalid, or if the result would exceed `bytes_max`. The limit is needed because a few
+/// If the ACL is invalid, or if the result would exceed `bytes_max`. The limit is needed because a few
 /// `auth` entries can expand to gigabytes.
 pub fn fixup<'a>(
     list: &AclList<'a>,
@@ -185,7 +181,7 @@ pub fn fixup<'a>(
     options: &Options,
     bytes_max: usize,
     hash: impl Fn(&[u8]) -> u64,
-) -> Result<AclList<'a>, ErrorCode> {
+) -> Result<AclList<'a>, Invalid> {
     if *list == AclList::OPEN {
         return Ok(list.clone());
     }
@@ -203,11 +199,11 @@ pub fn fixup<'a>(
         };
         len += if acl.id.scheme == "auth" { proved_len } else { Acl::len_with(&acl.id) };
         if !is_valid || len > bytes_max {
-            return Err(ErrorCode::INVALID_ACL);
+            return Err(if is_valid { Invalid::Size } else { Invalid::Entries });
         }
     }
     if brought.is_empty() {
-        return Err(ErrorCode::INVALID_ACL);
+        return Err(Invalid::Entries);
     }
     if !has_auth && len == list.as_bytes().len() {
         return Ok(list.clone());
@@ -341,13 +337,13 @@ mod tests {
         assert_eq!(check(&entry, Perms::READ, &[Id::new("digest", "x:y")], &no_digest), Err(ErrorCode::NO_AUTH));
     }
 
-    fn fixed(entries: &[(i32, &'static str, &'static str)]) -> Result<AclList<'static>, ErrorCode> {
+    fn fixed(entries: &[(i32, &'static str, &'static str)]) -> Result<AclList<'static>, Invalid> {
         fixup(&list(entries), &ids(), &Options::default(), 1 << 20, weak_hash)
     }
 
     #[test]
     fn fixup_acl() {
-        let invalid = Err(ErrorCode::INVALID_ACL);
+        let invalid = Err(Invalid::Entries);
         assert_eq!(fixed(&[]), invalid);
         assert_eq!(fixed(&[(31, "world", "anyone")]), Ok(AclList::OPEN));
         assert_eq!(fixed(&[(31, "world", "someone")]), invalid);
@@ -375,12 +371,12 @@ mod tests {
         let ip_only = [Id::new("ip", "10.0.0.1")];
         assert_eq!(
             fixup(&list(&[(5, "auth", "")]), &ip_only, &Options::default(), 1 << 20, weak_hash),
-            Err(ErrorCode::INVALID_ACL)
+            Err(Invalid::Entries)
         );
         let with_super = [Id::new("super", "")];
         assert_eq!(
             fixup(&list(&[(5, "auth", "")]), &with_super, &Options::default(), 1 << 20, weak_hash),
-            Err(ErrorCode::INVALID_ACL)
+            Err(Invalid::Entries)
         );
     }
 
@@ -395,8 +391,8 @@ mod tests {
             fixup(&AclList::from_entries(entries[..count].iter()), &identities, &Options::default(), 1 << 20, weak_hash)
         };
         assert_eq!(fixed(1048).map(|list| list.iter().count()), Ok(1048));
-        assert_eq!(fixed(1049), Err(ErrorCode::INVALID_ACL));
-        assert_eq!(fixed(entries.len()), Err(ErrorCode::INVALID_ACL));
+        assert_eq!(fixed(1049), Err(Invalid::Size));
+        assert_eq!(fixed(entries.len()), Err(Invalid::Size));
     }
 
     #[test]

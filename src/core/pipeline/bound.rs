@@ -48,7 +48,7 @@ impl Pipeline {
                     MultiOp::Delete(request) | MultiOp::Check(request) => 8 + request.path.len(),
                     MultiOp::SetData(request) => 12 + request.path.len() + request.data.map_or(0, <[u8]>::len),
                     MultiOp::KeeperWrite(KeeperWrite::RemoveRecursive(root)) => {
-                        8 + root.path.len() + descendants_bytes_max(root.limit)
+                        8 + root.path.len() + descendants_bytes_max(root.limit).min(self.options.txn_bytes_max / 2)
                     }
                     MultiOp::KeeperWrite(write) => 8 + write.path().len(),
                     MultiOp::GetData(_) | MultiOp::GetChildren(_) | MultiOp::KeeperRead(_) => 0,

@@ -127,7 +127,6 @@ impl Pipeline {
             self.sessions.undo_after(last);
         }
         self.zxid = last;
-        self.exceeded.clear();
         if self.ensemble.is_some() {
             self.sessions.learn();
         }

@@ -27,6 +27,7 @@
 //! | `stepwise_close` | closing a session with very many ephemerals |
 //! | [`read`] | answering reads and setting their watches |
 //! | `prep` | validation of writes |
+//! | `limit` | log lines and counts for writes that exceed a limit |
 //! | `shape` | the response to a request that is logged as a `multi` |
 //! | `reconfig` | membership changes |
 //! | [`acl`] [`auth`] `path` [`quota`] `container` | ACLs, identities, parent paths, quotas, container cleanup |
@@ -45,6 +46,7 @@ mod container;
 mod event;
 mod follow;
 mod lead;
+mod limit;
 mod local;
 mod password;
 mod path;
@@ -62,13 +64,13 @@ use std::sync::Arc;
 pub use self::event::{AclCache, acl_allows_event, fire, may_notify, tables_of};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
 pub use self::lead::MemberOptions;
+use self::limit::Limit;
 use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
 pub use self::path::CONFIG_PATH;
 pub use self::prep::{COUNTING_CHILD, multi_cost};
 use self::prep::{FailedMulti, Prep, SessionState};
-use self::quota::Exceeded;
 pub use self::reconfig::QuorumView;
 pub use self::shape::Shape;
 pub use self::stepwise_close::begins_stepwise_close;
@@ -234,10 +236,6 @@ pub enum Reopened {
     Refused,
 }
 
-/// The maximum number of quota violations that are kept until the caller [takes](Pipeline::take_exceeded) them for
-/// logging. Further violations are dropped.
-pub const EXCEEDED_MAX: usize = 64;
-
 /// An upper bound on the bytes that a log record adds to its transaction: the header and the digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
@@ -254,7 +252,8 @@ pub struct Pipeline {
     sessions: Sessions,
     /// The last assigned zxid. Never below the tree's zxid.
     zxid: Zxid,
-    exceeded: Vec<Exceeded>,
+    /// See [`Pipeline::take_refused`].
+    refused: u64,
     quota_errors: Namespaces<u64>,
     /// The options of an ensemble member, or `None` for a standalone server.
     ensemble: Option<MemberOptions>,
@@ -289,7 +288,7 @@ impl Pipeline {
             tree,
             sessions,
             zxid: last,
-            exceeded: Vec::new(),
+            refused: 0,
             quota_errors: Namespaces::default(),
             ensemble: None,
             // Local sessions get their ids from `sessions`, just as global sessions do. The `local` table never assigns
@@ -365,9 +364,14 @@ impl Pipeline {
         self.quota_errors = Namespaces::default();
     }
 
-    /// The quotas that writes have exceeded since the last call, for the operator's log.
-    pub fn take_exceeded(&mut self) -> Vec<Exceeded> {
-        std::mem::take(&mut self.exceeded)
+    /// The number of requests that a limit has answered with an error since the last call.
+    pub fn take_refused(&mut self) -> u64 {
+        std::mem::take(&mut self.refused)
+    }
+
+    /// Whether the pipeline [refuses growth](Self::refuse_growth).
+    pub const fn is_memory_low(&self) -> bool {
+        self.refuses_growth
     }
 
     /// Processes a client request that is not a read (see [`read::is_read`]). `auth` and `sasl` requests do not come
@@ -496,10 +500,11 @@ impl Pipeline {
         prep.is_path_null = named.is_some();
         let mut prepared = prepare_single(&mut prep, request.op, named.as_deref().unwrap_or(request.body));
         if matches!(&prepared, Ok(txn) if txn.encoded_len() > self.options.txn_bytes_max) {
-            prepared = Err(NotPrepared::Refused(ErrorCode::BAD_ARGUMENTS));
+            prepared = Err(NotPrepared::Refused(prep.refuse(Limit::Size("transaction"), ErrorCode::BAD_ARGUMENTS)));
         }
-        let exceeded = prep.exceeded;
-        self.note(exceeded);
+        if let Some(limit) = prep.exceeded.take() {
+            self.report(request.session, &limit);
+        }
         let txn = match prepared {
             Ok(txn) => txn,
             Err(NotPrepared::Undecodable) if is_awaited => {
@@ -548,8 +553,9 @@ impl Pipeline {
         let mut prep = Prep::new(self.tree.view(), &self.options, request.identities, request.session, state);
         prep.refuses_growth = self.refuses_growth;
         let prepared = prep.multi(&ops, request.body.len());
-        let exceeded = prep.exceeded;
-        self.note(exceeded);
+        if let Some(limit) = prep.exceeded.take() {
+            self.report(request.session, &limit);
+        }
         let header = self.next_header(now, request.session, request.xid.0, OpCode::MULTI);
         let (mut subs, failed) = match prepared {
             Ok(subs) => (subs, None),
@@ -565,6 +571,7 @@ impl Pipeline {
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
         }
         if subs.iter().map(|sub| 8 + sub.txn.encoded_len()).sum::<usize>() > self.options.txn_bytes_max {
+            self.report(request.session, &Limit::Size("transaction"));
             return self.commit_error_and_reply(header, ErrorCode::BAD_ARGUMENTS, request.xid, sink);
         }
         let txn = Txn::Multi(subs);
@@ -733,18 +740,6 @@ impl Pipeline {
 
     const fn negotiate(&self, asked_ms: i32) -> i32 {
         negotiate(asked_ms, self.options.session_timeout_min_ms, self.options.session_timeout_max_ms)
-    }
-
-    fn note(&mut self, exceeded: Vec<Exceeded>) {
-        // Only the last entry can be a hard quota violation, because such a violation aborts the request.
-        let Some(last) = exceeded.last() else { return };
-        if last.is_hard
-            && let Some(count) = self.quota_errors.of_path(last.subject.as_bytes())
-        {
-            *count += 1;
-        }
-        let space = EXCEEDED_MAX - self.exceeded.len();
-        self.exceeded.extend(exceeded.into_iter().take(space));
     }
 }
 

@@ -11,6 +11,7 @@ mod counter;
 mod keeper;
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,8 +20,8 @@ use self::keeper::Descendants;
 pub(super) use self::keeper::descendants_bytes_max;
 pub use self::keeper::multi_cost;
 use super::acl::CheckCache;
+use super::limit::Limit;
 use super::path::CONFIG_PATH;
-use super::quota::Exceeded;
 use super::{Options, acl, path, quota};
 use crate::ids::SessionId;
 use crate::tree::ephemeral_type::{OwnerKind, TTL_MAX_MS};
@@ -117,8 +118,8 @@ pub(super) struct Prep<'p> {
     pub(super) is_path_null: bool,
     /// Whether operations that add data are rejected because memory is low.
     pub(super) refuses_growth: bool,
-    /// The quotas that the request exceeds.
-    pub(super) exceeded: Vec<Exceeded>,
+    /// The last limit that the request has exceeded.
+    pub(super) exceeded: Cell<Option<Limit>>,
 }
 
 impl<'p> Prep<'p> {
@@ -140,7 +141,7 @@ impl<'p> Prep<'p> {
             pending: None,
             is_path_null: false,
             refuses_growth: false,
-            exceeded: Vec::new(),
+            exceeded: Cell::new(None),
         }
     }
 
@@ -327,7 +328,7 @@ impl<'p> Prep<'p> {
         let present = self.view.acl(znode.acl_id());
         self.check_acl(present, Perms::ADMIN)?;
         if self.refuses_growth && acl.as_bytes().len() > present.list.as_bytes().len() {
-            return Err(ErrorCode::SYSTEM_ERROR);
+            return Err(self.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR));
         }
         let version = next_version(znode.persisted().aversion, request.version)?;
         Ok(Txn::SetAcl { path: request.path.clone(), acl, version })
@@ -374,21 +375,31 @@ impl<'p> Prep<'p> {
     /// they must fit in one transaction.
     fn fixup_acl<'a>(&mut self, list: &AclList<'a>) -> Result<AclList<'a>, ErrorCode> {
         let bytes_max = self.options.acl_bytes_max.min(self.acl_bytes_left);
-        let acl = acl::fixup(list, self.identities, &self.options.auth, bytes_max, |text| self.view.hash(text))?;
+        let acl = acl::fixup(list, self.identities, &self.options.auth, bytes_max, |text| self.view.hash(text));
+        let acl = acl.map_err(|invalid| match invalid {
+            acl::Invalid::Entries => ErrorCode::INVALID_ACL,
+            acl::Invalid::Size => self.refuse(Limit::Size("expanded ACL"), ErrorCode::INVALID_ACL),
+        })?;
         self.acl_bytes_left -= acl.as_bytes().len().min(self.acl_bytes_left);
         Ok(acl)
     }
 
+    /// Notes that `limit` is the reason for `err`, and returns `err`.
+    pub(super) fn refuse(&self, limit: Limit, err: ErrorCode) -> ErrorCode {
+        self.exceeded.set(Some(limit));
+        err
+    }
+
     /// Checks that memory and quotas allow an additional znode or longer data.
-    fn check_limits(&mut self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
+    fn check_limits(&self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
         if self.refuses_growth && (count > 0 || len > len_before) {
-            return Err(ErrorCode::SYSTEM_ERROR);
+            return Err(self.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR));
         }
         if !self.options.enforce_quota {
             return Ok(());
         }
         let bytes = i64::try_from(len).expect("data is bounded") - i64::try_from(len_before).expect("data is bounded");
-        quota::check(self.view, path, count, bytes, |exceeded| self.exceeded.push(exceeded))
+        quota::check(self.view, path, count, bytes, |exceeded| self.exceeded.set(Some(Limit::Quota(exceeded))))
     }
 
     /// Looks up a znode, including the effects of earlier operations in the multi.

@@ -363,7 +363,6 @@ impl World {
         if done.close {
             self.lose(slot);
         }
-        self.pipeline.take_exceeded();
     }
 
     fn fire(&mut self, changes: &[Change]) {

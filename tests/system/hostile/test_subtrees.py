@@ -45,7 +45,7 @@ def test_recursive_deletes(arena):
     fill(client, "/wide", 9_000)
     arena.check_latency(flood(arena, remove_recursive("/wide", 9_000), 20, NOT_EMPTY))
     arena.check_latency(flood(arena, undone(remove_recursive("/wide")), 5, OK))
-    fill(client, "/wider", 30_000)
+    fill(client, "/wider", 40_000)
     arena.check_latency(flood(arena, remove_recursive("/wider"), 20, NOT_EMPTY))
     again = [remove_recursive("/wide"), create_if_not_exists("/wide"), create_if_not_exists("/wide/a")]
     arena.check_latency(flood(arena, undone(*again * 500), 1, OK))

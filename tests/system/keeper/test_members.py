@@ -118,11 +118,11 @@ def test_an_apache_voter_ends_the_offer(new_ensemble):
     assert all(flags(client) == DEFAULT_FLAGS - WRITE_FLAGS for client in others)
 
     # The largest recursive delete fits the follower's buffer.
-    client, paths = others[0], [f"/big/{n:03995}" for n in range(67)]
+    client, paths = others[0], [f"/big/{n:03995}" for n in range(262)]
     client.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in ["/big", *paths]])
     while call(client, remove_recursive("/big")) == NOT_EMPTY:
         assert client.delete(paths.pop()) == OK
-    assert len(paths) == 65 and "/big" not in same_everywhere(ensemble)
+    assert len(paths) == 260 and "/big" not in same_everywhere(ensemble)
     assert "Unreasonable length" not in ensemble[replaced].log()
 
 

@@ -116,6 +116,15 @@ def test_bad_requests_change_nothing(server):
     assert sorted(client.children("/")) == ["a", "zookeeper"]
 
 
+def test_only_jute_maxbuffer_limits_a_recursive_delete(start_server):
+    server = start_server({})
+    client = Client(server)
+    create_all(client, "/p", "/p/a", "/p/b", *(f"/p/{parent}/{n:030000}" for parent in "ab" for n in range(30)))
+    assert call(client, remove_recursive("/p")) == NOT_EMPTY and call(client, remove_recursive("/p/a")) == []
+    assert server.mntr()["zk_requests_refused_count"] == "1"
+    wait_for("the log names the limit", lambda: 'key="jute.maxbuffer"' in server.log(), 10)
+
+
 def test_oversized_requests_change_nothing(start_server):
     client = Client(start_server({"jute.maxbuffer": 20_000, "multiRead.maxResponseBytes": 20_000}))
     create_all(client, "/p", "/p/a", "/p/b", *(f"/p/{parent}/{n:01000}" for parent in "ab" for n in range(12)))

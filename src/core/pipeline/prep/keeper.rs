@@ -9,6 +9,7 @@ use memchr::memmem;
 use super::{Prep, ZnodeState};
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::Options;
+use crate::pipeline::limit::Limit;
 use crate::time::WallTime;
 use crate::tree::ephemeral_type::OwnerKind;
 use crate::wire::acl::Perms;
@@ -29,9 +30,8 @@ const ANY: i32 = -1;
 /// The size of a `delete` in a `multi` request, without its path. It is shorter in the transaction.
 const DELETE_BYTES: usize = 17;
 
-/// The recursive deletes of one request stand for at most this many bytes of `delete`s, even if `jute.maxbuffer` is
-/// larger. Other writes wait while they run.
-const DELETES_BYTES_MAX: usize = 256 << 10;
+/// The most that recursive deletes add to a request's [cost](multi_cost): the default of `jute.maxbuffer`.
+const DELETES_COST_MAX: usize = 1 << 20;
 
 /// What each znode of a request's limit adds to its [cost](multi_cost): the size of a `delete` with a short path.
 const ZNODE_COST: usize = 32;
@@ -39,7 +39,7 @@ const ZNODE_COST: usize = 32;
 /// The bytes of `delete`s that a recursive delete with this limit may stand for. Without this bound, a few very long
 /// paths would make the request much slower than its [cost](multi_cost) says.
 pub(in crate::pipeline) fn descendants_bytes_max(limit: u32) -> usize {
-    (limit as usize).saturating_mul(4096).min(DELETES_BYTES_MAX)
+    (limit as usize).saturating_mul(4096)
 }
 
 /// The work that a request with several operations may cause, as the size of an ordinary `multi` that takes as long.
@@ -47,7 +47,7 @@ pub(in crate::pipeline) fn descendants_bytes_max(limit: u32) -> usize {
 #[inline]
 pub fn multi_cost(op: OpCode, body: &[u8]) -> Option<usize> {
     matches!(op, OpCode::MULTI | OpCode::REMOVE_RECURSIVE)
-        .then(|| body.len() + sum_of_limits(op, body).saturating_mul(ZNODE_COST).min(DELETES_BYTES_MAX))
+        .then(|| body.len() + sum_of_limits(op, body).saturating_mul(ZNODE_COST).min(DELETES_COST_MAX))
 }
 
 fn sum_of_limits(op: OpCode, body: &[u8]) -> usize {
@@ -72,7 +72,7 @@ pub(super) struct Descendants {
 impl Descendants {
     /// A request may delete what an ordinary `multi` could, so its transaction fits an Apache follower's buffer.
     pub(super) fn new(options: &Options, request_len: usize) -> Self {
-        let bytes_left = (options.txn_bytes_max / 2).saturating_sub(request_len).min(DELETES_BYTES_MAX);
+        let bytes_left = (options.txn_bytes_max / 2).saturating_sub(request_len);
         Self { paths: Vec::new(), bytes_left }
     }
 
@@ -166,11 +166,12 @@ impl Prep<'_> {
     /// The descendants of the request's znode, children first. As in Keeper, each must itself grant DELETE.
     fn deletable_below(&self, root: &SubtreeRequest<'_>, bytes_left: &mut usize) -> Result<Vec<String>, ErrorCode> {
         let reserved = bytes_left.saturating_sub(descendants_bytes_max(root.limit));
+        let part = if reserved == 0 { "recursive delete" } else { "paths beyond 4 KiB times the request's limit" };
         let mut paths = Vec::new();
         // Paths that the multi has already deleted count too. Otherwise it could have them visited again and again.
         let mut visit = |path: &str, is_new: bool| {
             let left = bytes_left.checked_sub(DELETE_BYTES + path.len()).filter(|left| *left >= reserved);
-            *bytes_left = left.ok_or(ErrorCode::NOT_EMPTY)?;
+            *bytes_left = left.ok_or_else(|| self.refuse(Limit::Size(part), ErrorCode::NOT_EMPTY))?;
             let Some(znode) = self.lookup(path).filter(|znode| znode.is_new == is_new) else { return Ok(0) };
             self.check_acl(znode.acl, Perms::DELETE)?;
             paths.push(path.to_owned());

@@ -402,9 +402,7 @@ fn check_quota_counts() {
     assert_eq!(bench.set_data("/q/1", b"much more than before", -1).err(), ErrorCode::OK, "no byte quota is set");
     bench.delete("/q/2", -1);
     assert_eq!(bench.create("/q/3", 0).err(), ErrorCode::OK);
-    let exceeded = bench.pipeline.take_exceeded();
-    assert_eq!(exceeded.len(), 2);
-    assert_eq!(exceeded[0], Exceeded { subject: "/q".to_owned(), is_bytes: false, is_hard: true, usage: 4, limit: 3 });
+    assert_eq!(bench.pipeline.take_refused(), 2);
 }
 
 #[test]
@@ -421,14 +419,16 @@ fn check_quota_bytes() {
 fn soft_quotas_only_warn_and_hard_quotas_take_precedence() {
     let mut bench = with_quota("count=1,bytes=1");
     assert_eq!(bench.create("/q/1", 0).err(), ErrorCode::OK);
-    let exceeded = bench.pipeline.take_exceeded();
-    assert_eq!(
-        exceeded.iter().map(|exceeded| (exceeded.is_bytes, exceeded.is_hard)).collect::<Vec<_>>(),
-        [(false, false), (true, false)]
-    );
+    assert_eq!(bench.pipeline.take_refused(), 0);
+    let exceeded = |bench: &Bench| {
+        let mut all = Vec::new();
+        _ = quota::check(bench.pipeline.view(), "/q/2", 1, 1, |one| all.push((one.is_bytes, one.is_hard)));
+        all
+    };
+    assert_eq!(exceeded(&bench), [(false, false), (true, false)]);
     let mut bench = with_quota("count=1,bytes=-1=;countHardLimit=9");
     assert_eq!(bench.create("/q/1", 0).err(), ErrorCode::OK);
-    assert_eq!(bench.pipeline.take_exceeded(), []);
+    assert_eq!(exceeded(&bench), []);
 }
 
 #[test]
@@ -436,16 +436,6 @@ fn quotas_are_not_enforced_unless_asked_for() {
     let mut bench = Bench::new();
     set_quota(&mut bench, "count=-1,bytes=-1=;countHardLimit=0;byteHardLimit=0");
     assert_eq!(bench.create("/q/1", 0).err(), ErrorCode::OK);
-    assert_eq!(bench.pipeline.take_exceeded(), []);
-}
-
-#[test]
-fn quota_warnings_are_bounded() {
-    let mut bench = with_quota("count=1,bytes=1");
-    for at in 0..EXCEEDED_MAX {
-        bench.create(&format!("/q/{at}"), 0);
-    }
-    assert_eq!(bench.pipeline.take_exceeded().len(), EXCEEDED_MAX);
 }
 
 #[test]
@@ -516,6 +506,7 @@ fn a_transaction_that_the_log_cannot_take_is_refused_before_it_is_applied() {
     assert_eq!(bench.create(&format!("/{}", "a".repeat(5000)), 0).err(), ErrorCode::BAD_ARGUMENTS);
     assert_eq!(bench.create("/a", 0).err(), ErrorCode::OK);
     assert_eq!(bench.pipeline.view().node_count(), 6, "/a and what every tree has");
+    assert_eq!(bench.pipeline.take_refused(), 1);
 }
 
 #[test]
@@ -546,6 +537,7 @@ fn while_memory_is_short_only_writes_that_add_data_are_refused() {
     assert_eq!(bench.set_acl("/a", AclList::OPEN, -1).err(), ErrorCode::OK);
     assert_eq!(bench.delete("/a/b", -1).err(), ErrorCode::OK);
     assert_eq!(bench.create("/c/missing/parent", 0).err(), ErrorCode::NO_NODE, "other errors are unchanged");
+    assert_eq!(bench.pipeline.take_refused(), 5);
     bench.pipeline.refuse_growth(false);
     assert_eq!(bench.create("/d", 0).err(), ErrorCode::OK);
     assert_eq!(bench.set_acl("/a", long, -1).err(), ErrorCode::OK);

@@ -280,6 +280,8 @@ impl Common {
         let (created, deleted) = self.pipeline.take_ttl_counts();
         self.count(Counter::TtlCreated, created);
         self.count(Counter::TtlDeleted, deleted);
+        let refused = self.pipeline.take_refused();
+        self.count(Counter::RequestsRefused, refused);
         if let Some(log) = log {
             self.append(log, batch.records());
         }

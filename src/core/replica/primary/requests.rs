@@ -4,6 +4,7 @@ use super::close_queue::CloseRequester;
 use super::session_close::defer_close;
 use super::{Primary, add_record, has_space_for_session, transact};
 use crate::ids::SessionId;
+use crate::metrics::Counter;
 use crate::pipeline::{Reopened, Request, Upgrade};
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SESSION_RESERVE_BYTES, clients, request_of};
@@ -57,6 +58,7 @@ pub(crate) fn handle_connect(primary: &mut impl Primary, common: &mut Common, co
         add_record(primary, common, created.zxid);
         clients::reply_created(common, connection, &created);
     } else {
+        common.count(Counter::ConnectionsShed, 1);
         common.reply(connection, ReplyKind::Close);
     }
 }
@@ -91,6 +93,7 @@ pub(crate) fn handle_write<P: Primary>(
     let request = request_of(bodies, write);
     if !has_space_for_write(common, &request) {
         common.space_mut().mark_exhausted();
+        common.count(Counter::RequestsRefused, 1);
         reply_error(common, write, ErrorCode::SYSTEM_ERROR);
         return Ok(());
     }
