@@ -188,7 +188,7 @@ impl Forwarding {
         // reuses the `createSession` opcode. So if the session has a pending `closeSession` request, a `createSession`
         // record belongs to that request.
         let pending_close =
-            || self.waiting.pending_close(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
+            || if header.op == OpCode::CREATE_SESSION { self.waiting.pending_close(header.session) } else { None };
         if let Some(waiting) = self.waiting.front(&header).or_else(pending_close) {
             waiting.begin_write(common);
         }

@@ -1,6 +1,6 @@
 //! The queue of sessions being closed. [`super::session_close`] works through it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::ids::{SessionId, Zxid};
@@ -24,6 +24,8 @@ pub(crate) enum CloseRequester {
 #[derive(Default)]
 pub(crate) struct CloseQueue {
     queue: VecDeque<SessionId>,
+    /// The sessions in `queue`.
+    queued: BTreeSet<SessionId>,
     /// Pending close requests per session, in arrival order.
     requesters: BTreeMap<SessionId, VecDeque<CloseRequester>>,
     /// The zxid of the newest transaction that was created to close a session.
@@ -95,9 +97,7 @@ impl CloseQueue {
 
     /// Queues a close request.
     pub(super) fn push_request(&mut self, session: SessionId, requester: CloseRequester) {
-        if !self.queue.contains(&session) {
-            self.queue.push_back(session);
-        }
+        self.push(session);
         self.requesters.entry(session).or_default().push_back(requester);
     }
 
@@ -120,12 +120,14 @@ impl CloseQueue {
     }
 
     pub(super) fn pop(&mut self) -> Option<SessionId> {
-        self.queue.pop_front()
+        self.queue.pop_front().inspect(|session| _ = self.queued.remove(session))
     }
 
     /// Queues a session that needs another transaction to finish closing.
     pub(super) fn push(&mut self, session: SessionId) {
-        self.queue.push_back(session);
+        if self.queued.insert(session) {
+            self.queue.push_back(session);
+        }
     }
 
     /// Replaces what is known of the learners that may hold sessions.
@@ -148,7 +150,7 @@ impl CloseQueue {
             let session = sessions.expire_next(self.expiry_cutoff, &self.holds)?;
             // `Sessions::expire_next` also returns any session that a former leader left partly closed. Skip that
             // session if a close request has already put it in the queue.
-            if !sessions.is_partly_closed(session) || !self.queue.contains(&session) {
+            if !sessions.is_partly_closed(session) || !self.queued.contains(&session) {
                 return Some(session);
             }
         }
@@ -188,6 +190,16 @@ mod tests {
         assert!(CloseQueue::default().is_drained(&sessions));
         sessions.add(SessionId(8), PARTLY_CLOSED_MS, None, Instant(0));
         assert!(!CloseQueue::default().is_drained(&sessions));
+    }
+
+    #[test]
+    fn a_session_is_queued_once_at_a_time() {
+        let mut close_queue = CloseQueue::default();
+        for _ in 0..2 {
+            close_queue.push(SessionId(7));
+            close_queue.push_request(SessionId(7), CloseRequester::Learner(1));
+            assert_eq!((close_queue.pop(), close_queue.pop()), (Some(SessionId(7)), None));
+        }
     }
 
     #[test]
