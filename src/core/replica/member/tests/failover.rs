@@ -7,7 +7,7 @@ use crate::session::password;
 use ServingState::{Following, Leading, Looking};
 
 impl World {
-    fn started() -> Self {
+    pub(super) fn started() -> Self {
         let mut world = Self::new();
         world.run(3_000);
         assert_eq!(world.serving_states(), [Following, Following, Leading]);
@@ -29,7 +29,7 @@ impl World {
         panic!("not within a minute: {:?}", self.serving_states());
     }
 
-    fn has_sent_away(&self, id: i64) -> bool {
+    pub(super) fn has_sent_away(&self, id: i64) -> bool {
         let closes = |message: &ToShard| matches!(message, ToShard::Disconnect(_) | ToShard::ServingState(..));
         self.to_shards.get(&id).is_some_and(|messages| messages.iter().any(closes))
     }
@@ -42,7 +42,7 @@ impl World {
         !self.servers[&leader].common().pipeline().sessions().is_live(session)
     }
 
-    fn send_create(&mut self, id: i64, session: SessionId, path: &str) {
+    pub(super) fn send_create(&mut self, id: i64, session: SessionId, path: &str) {
         let (bodies, item) = creation(session, 1, path, b"data");
         self.events.push_back((id, Event::Shard(ShardBatch { bodies, items: vec![item] })));
     }
@@ -384,4 +384,38 @@ fn a_follower_stays_if_all_disks_hang_and_it_was_one_record_behind() {
     world.send_create(1, session, "/b");
     world.run(5_000);
     assert!(!world.has_sent_away(1));
+}
+
+#[test]
+fn a_leader_whose_disk_returns_during_the_transfer_keeps_its_connections() {
+    let mut world = World::started();
+    let session = world.open_session(3);
+    world.space(3, world.logs[&3].0, false);
+    world.send_create(3, session, "/a");
+    world.run(800);
+    world.paused.extend([1, 2]);
+    world.time_until(None, |world| member(&world.servers[&3]).leading().unwrap().is_transferring());
+    world.space(3, u64::MAX / 2, false);
+    world.run(50);
+    world.paused.clear();
+    world.run(1_000);
+    assert!(world.has_other_leader() && world.serving_states()[2] == Following);
+    assert!(!world.has_sent_away(3));
+    assert!(matches!(world.answers(3)[..], [(ReplyKind::Answer(_), _)]));
+}
+
+#[test]
+fn a_member_that_still_follows_closes_its_connections_when_its_lease_ends() {
+    let mut world = World::with_failover(0);
+    world.run(3_000);
+    world.open_session(1);
+    world.run(2_000);
+    // The leader's pings keep the link alive, but renew no lease.
+    world.is_leader_deaf = true;
+    let until = world.servers[&1].serves_until();
+    world.run(5_000);
+    world.paused.insert(3);
+    world.time_until(None, |world| world.has_sent_away(1));
+    assert!((until..=until + Duration::from_millis(50)).contains(&world.now().instant));
+    assert_eq!(world.serving_states()[0], Following);
 }

@@ -306,3 +306,18 @@ fn a_leader_keeps_its_lease_while_its_followers_pause() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() > world.now().instant);
 }
+
+#[test]
+fn a_move_that_was_dropped_with_its_link_is_logged_at_the_next_attempt() {
+    let mut world = World::of_three("participant");
+    let session = world.open_session(2);
+    let before = world.servers[&3].common().log_end();
+    world.space(3, 0, false);
+    world.send_handshake(1, session);
+    assert!(stalled(&world.servers[&3]) > 0);
+    world.rejoin(1);
+    world.space(3, u64::MAX / 2, false);
+    assert_eq!(world.servers[&3].common().pipeline().sessions().owner(session), Some(crate::session::Owner::NO_LINK));
+    world.come(1, session);
+    assert_eq!(world.servers[&3].common().log_end(), before.next());
+}
