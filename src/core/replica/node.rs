@@ -224,7 +224,7 @@ impl Replica {
     pub fn next_timer(&self) -> Option<Instant> {
         match &self.mode {
             Mode::Standalone(standalone) => standalone.timer(),
-            Mode::Member(member) => member.timer(),
+            Mode::Member(member) => member.timer(&self.common),
         }
     }
 

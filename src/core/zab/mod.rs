@@ -95,8 +95,8 @@ use crate::wire::trust::Trust;
 pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan_by_lineage};
 pub use leader::{
-    Goal, KeyPlan, LINK_BYTES_MAX, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus,
-    OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX, Outstanding, Parting,
+    Goal, KeyPlan, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus, OUTSTANDING_BYTES_MAX,
+    OUTSTANDING_MAX, Outstanding, Parting,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 pub use settings::Settings;

@@ -68,6 +68,10 @@ impl CommitQueue {
         self.batches.is_empty()
     }
 
+    pub(crate) fn last_submitted_at(&self) -> Option<Instant> {
+        self.batches.back().map(|batch| batch.submitted_at)
+    }
+
     /// The numbers of the queued batches. The open batch gets the number at the end of this range.
     pub(crate) fn numbers(&self) -> Range<u64> {
         self.submitted - self.batches.len() as u64..self.submitted

@@ -35,10 +35,16 @@ use crate::time::Instant;
 use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
-/// The maximum number of batches in flight. At this limit, new writes wait in the next batch, which grows larger. A
-/// standalone server has only one batch in flight. A leader needs more, because reaching a quorum takes longer than a
-/// disk sync.
-const BATCHES_IN_FLIGHT_MAX: usize = 4;
+/// With this many batches in flight, new writes wait in the next batch, which grows larger. A standalone server has only
+/// one batch in flight. A leader needs more, because reaching a quorum takes longer than a disk sync.
+const BATCHES_IN_FLIGHT: usize = 4;
+
+/// A leader whose log is idle sends further batches at this interval. Otherwise a write could wait a whole round trip
+/// to distant followers before it is even proposed.
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Limits those further batches, because each holds a version of the tree. They cover a round trip of 600 ms.
+const BATCHES_IN_FLIGHT_MAX: usize = 64;
 
 /// The state that an ensemble member needs in addition to the [`Common`].
 pub(crate) struct Member {
@@ -302,12 +308,23 @@ impl Member {
         }
     }
 
+    /// When to submit the open batch. `None` if it is empty, or has to wait for an event.
+    fn batch_due(&self, common: &Common) -> Option<Instant> {
+        match common.queue().len() {
+            _ if self.kept.is_some() || common.open().is_empty() => None,
+            0..BATCHES_IN_FLIGHT => Some(common.now().instant),
+            BATCHES_IN_FLIGHT_MAX.. => None,
+            _ if self.leading().is_none() || common.log_durable() < common.log_end() => None,
+            _ => Some(common.queue().last_submitted_at()? + BATCH_INTERVAL),
+        }
+    }
+
     /// Ends an event loop turn: hands the open batch to the log, and sends the packets that were buffered during the
     /// turn.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
         self.run_leader(common, Leading::process_close_queue);
         self.run_leader(common, Leading::advance_ending);
-        if self.kept.is_none() && common.queue().len() < BATCHES_IN_FLIGHT_MAX && !common.open().is_empty() {
+        if self.batch_due(common).is_some_and(|at| at <= common.now().instant) {
             match &mut self.role {
                 Role::Settling | Role::Looking(_) => common.submit_batch(SubmitOptions::default()),
                 Role::Leading(leading) => leading.submit_batch(common),
@@ -349,14 +366,15 @@ impl Member {
     }
 
     /// The next deadline of the election or the current role.
-    pub(crate) fn timer(&self) -> Option<Instant> {
+    pub(crate) fn timer(&self, common: &Common) -> Option<Instant> {
         let of_role = match &self.role {
             Role::Settling => self.abstention.until(),
             Role::Looking(_) => None,
             Role::Leading(leading) => leading.timer(),
             Role::Following(following) => following.timer(),
         };
-        of_role.into_iter().chain(self.election.timer()).chain(self.lease.timer()).min()
+        let of_batch = self.batch_due(common).filter(|at| *at > common.now().instant);
+        of_role.into_iter().chain(of_batch).chain(self.election.timer()).chain(self.lease.timer()).min()
     }
 
     pub(crate) fn serving_state(&self) -> ServingState {

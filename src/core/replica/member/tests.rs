@@ -900,12 +900,10 @@ fn forwarded_requests_waiting_for_log_space_are_bounded() {
     QuorumPacket::with_data(kind, Zxid(-1), request.to_bytes()).encode(&mut packet);
     let now = world.now();
     let replica = world.servers.get_mut(&3).unwrap();
-    let mut waiting_max = 0;
-    for _ in 0..200 {
-        replica.handle(now, Event::LinkBytes(link, packet.clone()));
-        waiting_max = waiting_max.max(stalled(replica));
-    }
-    assert!(waiting_max * (900 << 10) <= 80 << 20, "{waiting_max} requests wait");
+    (0..100).for_each(|_| replica.handle(now, Event::LinkBytes(link, packet.clone())));
+    assert_eq!(stalled(replica), 100, "a member's requests wait while memory lasts");
+    replica.common_mut().pipeline_mut().refuse_growth(true);
+    replica.handle(now, Event::LinkBytes(link, packet));
     let is_closed = std::iter::from_fn(|| replica.poll_action()).any(|action| matches!(action, Action::CloseLink(_)));
     assert!(is_closed);
     assert_eq!(stalled(replica), 0, "the closed link's stalled requests are dropped");
@@ -1073,6 +1071,7 @@ mod divergence;
 mod failover;
 mod full_disk;
 mod keys;
+mod limits;
 mod lost_files;
 mod reconfig;
 mod session_close;

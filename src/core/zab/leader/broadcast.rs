@@ -29,8 +29,6 @@ pub(super) struct Proposal {
     /// Whether this is the last record of a batch. See [`Leader::propose`].
     ends_batch: bool,
 }
-/// Maximum number of unanswered `sync` requests. A learner that forwards one beyond this limit is disconnected.
-const SYNCS_MAX: usize = 1 << 18;
 
 /// A client's `sync` request that is not yet answered.
 #[derive(Debug)]
@@ -57,11 +55,10 @@ pub(super) struct Pings {
 }
 
 impl Leader {
-    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. Only tests need
-    /// this. In a server, the shards apply back-pressure (`shard::Options::queued_bytes_max`).
-    #[cfg(test)]
-    pub(in crate::zab) fn has_space(&self) -> bool {
-        self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
+    /// Whether the leader is below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. If not, the caller must hold new
+    /// requests back. It may still propose the transactions that it has already created.
+    pub fn has_space(&self) -> bool {
+        self.outstanding.len() + self.syncs.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }
 
     /// The number of proposals that wait for a quorum.
@@ -90,9 +87,6 @@ impl Leader {
         assert!(follows(self.last_proposed, zxid), "proposal {zxid} does not follow {}", self.last_proposed);
         if zxid.counter() == Zxid::COUNTER_MAX {
             return self.step_down("zxid counter exhausted, a new epoch is needed".to_owned());
-        }
-        if self.outstanding.len() >= 2 * OUTSTANDING_MAX || self.outstanding_bytes >= 2 * OUTSTANDING_BYTES_MAX {
-            return self.step_down(format!("{} proposals wait for a quorum", self.outstanding.len()));
         }
         self.last_proposed = zxid;
         if !self.must_defer(zxid) {
@@ -263,11 +257,6 @@ impl Leader {
         if self.phase != LeaderPhase::Established || link.is_some_and(|link| !self.links.contains_key(&link)) {
             return;
         }
-        if let Some(link) = link
-            && self.syncs.len() >= SYNCS_MAX
-        {
-            return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
-        }
         // The `sync` must wait for the next ping. Followers may have answered the current ping before the
         // `sync` arrived. Such answers do not prove that this server still leads.
         let number = self.pings.sent + 1;
@@ -346,7 +335,7 @@ impl Leader {
     fn answer_syncs(&mut self) {
         let (committed, confirmed) = (self.committed, self.pings.confirmed);
         self.answer_syncs_while(|sync| sync.after <= committed && sync.number <= confirmed);
-        if confirmed == self.pings.sent && self.syncs.iter().any(|sync| sync.number > confirmed) {
+        if confirmed == self.pings.sent && self.syncs.back().is_some_and(|sync| sync.number > confirmed) {
             self.ping_all();
         }
     }

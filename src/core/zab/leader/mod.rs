@@ -60,21 +60,12 @@ use crate::wire::quorum::{
 /// themselves, the new link evicts the link of a non-member.
 pub const LINKS_MAX: usize = 512;
 
-/// The leader steps down when it has twice this many uncommitted proposals. Such a backlog means that its learners
-/// cannot keep up.
-///
-/// The leader does nothing to stay below this limit. Instead, each shard stops reading from clients when its unanswered
-/// requests reach `shard::Options::queued_bytes_max`. That bound does not cover the ensemble as a whole. So if the quorum
-/// stalls, the requests from all servers together can still make the leader step down.
+/// New requests wait while this many proposals and `sync` requests wait for a quorum. That allows a million writes per
+/// second at a round trip of 250 ms.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
-/// The leader also steps down when its uncommitted proposals take twice this many bytes. See [`OUTSTANDING_MAX`].
+/// New requests also wait while the uncommitted proposals take this many bytes.
 pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
-
-/// The maximum bytes of proposals that may be queued for one learner. The queue size is estimated from ping responses
-/// and checked in [`Leader::tick`]. A learner that exceeds the limit is disconnected, and rejoins with a DIFF or a
-/// snapshot.
-pub const LINK_BYTES_MAX: u64 = 1 << 30;
 
 /// An action for the leader's caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -531,8 +522,6 @@ impl Leader {
                     Some((*id, format!("learner timed out ({:?})", link.stage)))
                 } else if link.has_joined() && link.lag.is_overdue(now, limit) {
                     Some((*id, "a proposal was not acknowledged within syncLimit".to_owned()))
-                } else if link.is_forwarding() && self.proposed_bytes - link.received_bytes > LINK_BYTES_MAX {
-                    Some((*id, format!("learner is more than {LINK_BYTES_MAX} bytes behind")))
                 } else {
                     None
                 }

@@ -1040,43 +1040,51 @@ fn the_number_of_unknown_servers_is_limited() {
 }
 
 #[test]
-fn proposals_are_bounded() {
+fn a_leader_without_space_stays_and_regains_it_by_a_commit() {
     let mut leader = established();
     let big = Bytes::from(vec![0; OUTSTANDING_BYTES_MAX / 4]);
-    for counter in 1..=8 {
+    for counter in 1..=9 {
         assert_eq!(leader.has_space(), counter <= 4);
         leader.propose(NOW, zxid(5, counter), big.clone(), true);
     }
-    actions(&mut leader);
-    leader.propose(NOW, zxid(5, 9), big, true);
-    assert!(steps_down(&actions(&mut leader), "proposals wait"));
+    leader.durable(zxid(5, 6));
+    feed(&mut leader, A, ack(zxid(5, 6)));
+    assert!(leader.has_space() && leader.phase() == LeaderPhase::Established);
 }
 
 #[test]
-fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
-    for observer in [false, true] {
-        let kind = if observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
-        let mut leader = established();
-        join(&mut leader, B, info(kind, if observer { 4 } else { 3 }, 4), zxid(4, 7), &history());
-        let big = Bytes::from(vec![0; 64 << 20]);
-        let mut counter = 0;
-        let closed = loop {
-            counter += 1;
-            let next = zxid(5, counter);
-            leader.propose(NOW, next, big.clone(), true);
-            leader.durable(next);
-            feed(&mut leader, A, ack(next));
-            leader.ping_all();
-            feed(&mut leader, A, packet(PacketType::PING, next));
-            leader.tick(NOW);
-            let caused = actions(&mut leader);
-            assert!(!is_closed(&caused, A, ""), "the learner on link A answers its pings");
-            if is_closed(&caused, B, "bytes behind") {
-                break counter;
-            }
-        };
-        assert_eq!(closed, 17, "1 GiB in pieces of 64 MiB");
-    }
+fn pending_syncs_take_space_and_close_no_link() {
+    let mut leader = established();
+    (0..=OUTSTANDING_MAX).for_each(|_| leader.sync_request(Some(A), START));
+    assert!(!leader.has_space() && leader.has_link(A));
+    (0..2).for_each(|_| _ = feed(&mut leader, A, packet(PacketType::PING, START)));
+    assert_eq!(leader.pending_syncs(), 0);
+}
+
+#[test]
+fn one_apache_voter_turns_the_failover_off() {
+    let mut leader = established();
+    let ours = |server| info_with_history(PacketType::FOLLOWERINFO, server, 4, 4, zxid(4, 7));
+    join(&mut leader, B, ours(3), zxid(4, 7), &history());
+    assert!(!leader.can_fail_over(), "our servers are a quorum, but server 2 could win");
+    leader.link_closed(A);
+    assert!(!leader.can_fail_over(), "server 2 may return");
+    join(&mut leader, C, ours(2), zxid(4, 7), &history());
+    join(&mut leader, LinkId(4), info(PacketType::OBSERVERINFO, 4, 4), zxid(4, 7), &history());
+    assert!(leader.can_fail_over(), "an observer cannot win");
+}
+
+#[test]
+fn sessions_are_held_for_a_learner_that_may_serve_on_the_previous_leaders_lease() {
+    let mut leader = established();
+    assert_eq!(leader.grants().count(), 0);
+    let data = crate::wire::quorum::revalidate_to_bytes(SessionId::NONE, 0);
+    let request = QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data);
+    leader.packet(NOW + Duration::from_secs(1), A, request, &history());
+    assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING], "the request is not answered yet");
+    assert!(matches!(leader.grants().next(), Some((A, NOW, _))));
+    leader.link_closed(A);
+    assert!(matches!(actions(&mut leader)[..], [LeaderAction::Lapsed { link: A, granted: NOW, .. }, ..]));
 }
 
 #[test]

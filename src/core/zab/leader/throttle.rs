@@ -26,7 +26,7 @@ use crate::zab::History;
 const PIECES_PER_SECOND_MIN: u64 = 2;
 
 /// The leader commits early if the waiting proposals would need longer than this to commit. Some clients keep
-/// sending without waiting for responses. Their proposals would otherwise pile up until the leader steps down.
+/// sending without waiting for responses. Their proposals would otherwise pile up until all new requests have to wait.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A slowdown lasts at most this many times as long as the pass that caused it.

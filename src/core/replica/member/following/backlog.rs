@@ -5,27 +5,27 @@ use std::collections::VecDeque;
 use crate::ids::Zxid;
 use crate::replica::common::{BATCH_COST_MAX, Common};
 use crate::storage::log::{Batch, BatchBuilder};
-use crate::zab::WAITING_BYTES_MAX;
+use crate::zab::{OUTSTANDING_BYTES_MAX, WAITING_BYTES_MAX};
 
 /// The maximum size in bytes of the records that wait for log space. Above this limit, the learner disconnects from the
 /// leader. It cannot rely on the leader to notice the lag, because observers send no ACKs.
 ///
-/// A joining learner may receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is
-/// larger than that history, so that a learner with a slow disk can still join.
-const BACKLOG_BYTES_MAX: u64 = 128 << 20;
+/// During a long disk operation, such as installing a snapshot, the learner buffers incoming records outside the
+/// backlog. They must all fit when the operation ends.
+const BACKLOG_BYTES_MAX: u64 = SHORT_BACKLOG_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// The backlog limit while the learner is catching up. During a long disk operation, such as installing a snapshot, the
-/// learner buffers incoming records outside the backlog. They all enter the backlog when the operation ends, so this
-/// limit is higher than `BACKLOG_BYTES_MAX`.
-///
-/// The learner switches to `BACKLOG_BYTES_MAX` as soon as it serves clients and its backlog is empty.
-const CATCH_UP_BACKLOG_BYTES_MAX: u64 = BACKLOG_BYTES_MAX + WAITING_BYTES_MAX as u64;
+// The leader holds requests back before a follower that its quorum needs has to leave.
+const _: () = assert!(BACKLOG_BYTES_MAX > OUTSTANDING_BYTES_MAX as u64 + BATCH_COST_MAX);
+
+/// The limit of a learner that has caught up, while its disk is full or its memory is low. It is larger than the
+/// leader's history (64 MiB, `zab::history`), which may arrive at once.
+const SHORT_BACKLOG_BYTES_MAX: u64 = 128 << 20;
 
 /// The backlog size, in bytes, above which a learner that is catching up reads more slowly from the leader.
 ///
 /// The backlog can grow quickly after a snapshot. Clients keep writing while the leader sends the snapshot. Their
 /// writes then reach the learner all at once, possibly faster than its disk can log them.
-pub(crate) const BACKLOG_SLOW_BYTES: u64 = BACKLOG_BYTES_MAX / 4;
+pub(crate) const BACKLOG_SLOW_BYTES: u64 = SHORT_BACKLOG_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.
 #[derive(Default)]
@@ -71,7 +71,8 @@ impl Backlog {
         if self.queued.is_empty() {
             self.queue_open();
         }
-        let bytes_max = if self.has_caught_up { BACKLOG_BYTES_MAX } else { CATCH_UP_BACKLOG_BYTES_MAX };
+        let is_short = self.has_caught_up && (common.space().is_disk_full() || common.pipeline().is_memory_low());
+        let bytes_max = if is_short { SHORT_BACKLOG_BYTES_MAX } else { BACKLOG_BYTES_MAX };
         let is_within_limit = self.queued_bytes() <= bytes_max;
         self.append_backlog(common);
         while self.unwritten.pop_front_if(|(last, _)| *last <= common.log_durable()).is_some() {}

@@ -1,5 +1,5 @@
-//! Queues for the requests that wait for log space or for a transfer, one queue per *origin*. An origin is either one
-//! learner's link, or all shards of this server together.
+//! Queues for the requests that wait for log space, for the quorum or for a transfer, one queue per *origin*. An origin
+//! is either one learner's link, or all shards of this server together.
 //!
 //! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
 //! in request order. Requests of different origins may overtake each other. So if one learner's request waits for disk
@@ -8,7 +8,7 @@
 //! When a session moves to another origin, its new requests could overtake its old ones. To prevent this reordering,
 //! the leader marks the old requests ([`StalledQueues::moved`]). It rejects them when they leave the queue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::learner_request::LearnerRequest;
@@ -18,8 +18,11 @@ use crate::replica::event::LinkId;
 use crate::session::Owner;
 use crate::wire::header::Xid;
 
-/// Maximum bytes of forwarded requests that may wait for log space. A learner that exceeds this limit is disconnected,
-/// and its clients retry. Requests of local clients need no limit here, because the shards limit them.
+/// The maximum bytes of one member's waiting requests. Its shards stop reading from clients at half of this, but count
+/// less overhead. Requests of local clients need no limit here, because the shards limit them.
+const MEMBER_BYTES_MAX: usize = 512 << 20;
+
+/// The maximum bytes of all waiting forwarded requests. It applies to non-members, and to all learners if memory is low.
 const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
 /// A request that waits for log space.
@@ -58,10 +61,14 @@ impl Stalled {
 /// All waiting requests, in arrival order.
 #[derive(Default)]
 pub(super) struct StalledQueues {
-    items: VecDeque<Stalled>,
+    /// The requests by their serial number.
+    items: BTreeMap<u64, Stalled>,
+    next_number: u64,
+    /// The session and the serial number of each forwarded request.
+    by_session: BTreeSet<(SessionId, u64)>,
     forwarded_bytes: usize,
-    /// Number of waiting requests per origin. Has no zero entries.
-    origins: BTreeMap<Origin, usize>,
+    /// The number of waiting requests and their forwarded bytes, per origin. Has no zero entries.
+    origins: BTreeMap<Origin, (usize, usize)>,
 }
 
 impl StalledQueues {
@@ -76,27 +83,40 @@ impl StalledQueues {
 
     pub(super) fn push(&mut self, stalled: Stalled) {
         self.forwarded_bytes += stalled.forwarded_len();
-        *self.origins.entry(stalled.origin()).or_default() += 1;
-        self.items.push_back(stalled);
+        let (count, bytes) = self.origins.entry(stalled.origin()).or_default();
+        *count += 1;
+        *bytes += stalled.forwarded_len();
+        if let Stalled::Forwarded(_, request) = &stalled {
+            self.by_session.insert((request.as_request().session, self.next_number));
+        }
+        self.items.insert(self.next_number, stalled);
+        self.next_number += 1;
     }
 
-    /// Whether the total size of the waiting forwarded requests exceeds `FORWARDED_BYTES_MAX`.
-    pub(super) fn is_over_limit(&self) -> bool {
-        self.forwarded_bytes > FORWARDED_BYTES_MAX
+    /// The limit in bytes that this learner has exceeded, if any.
+    pub(super) fn exceeded_limit(&self, link: LinkId, has_own_limit: bool) -> Option<usize> {
+        let (_, own) = *self.origins.get(&Origin::Learner(link))?;
+        let (bytes, max) =
+            if has_own_limit { (own, MEMBER_BYTES_MAX) } else { (self.forwarded_bytes, FORWARDED_BYTES_MAX) };
+        (bytes > max).then_some(max)
     }
 
     /// Removes the oldest request if `is_ready` accepts it.
     pub(super) fn pop_if(&mut self, is_ready: impl FnOnce(&Stalled) -> bool) -> Option<Stalled> {
-        let stalled = self.items.pop_front_if(|stalled| is_ready(stalled))?;
-        self.uncount(&stalled);
+        let (number, stalled) = self.items.first_entry().filter(|oldest| is_ready(oldest.get()))?.remove_entry();
+        self.uncount(number, &stalled);
         Some(stalled)
     }
 
-    fn uncount(&mut self, stalled: &Stalled) {
+    fn uncount(&mut self, number: u64, stalled: &Stalled) {
         self.forwarded_bytes -= stalled.forwarded_len();
+        if let Stalled::Forwarded(_, request) = stalled {
+            self.by_session.remove(&(request.as_request().session, number));
+        }
         let origin = stalled.origin();
-        let count = self.origins.get_mut(&origin).expect("every stalled request is counted");
+        let (count, bytes) = self.origins.get_mut(&origin).expect("every stalled request is counted");
         *count -= 1;
+        *bytes -= stalled.forwarded_len();
         if *count == 0 {
             self.origins.remove(&origin);
         }
@@ -104,7 +124,8 @@ impl StalledQueues {
 
     /// The sessions whose moves to this learner are not logged yet.
     pub(super) fn moves_to(&self, link: LinkId) -> impl Iterator<Item = SessionId> {
-        self.items.iter().filter_map(move |stalled| match stalled {
+        let items = self.has_origin(Origin::Learner(link)).then(|| self.items.values());
+        items.into_iter().flatten().filter_map(move |stalled| match stalled {
             Stalled::Forwarded(own, learner) if *own == link && learner.as_request().xid == Xid::MOVE => {
                 Some(learner.as_request().session)
             }
@@ -118,22 +139,15 @@ impl StalledQueues {
         if !self.has_origin(origin) {
             return;
         }
-        for stalled in std::mem::take(&mut self.items) {
-            if stalled.origin() == origin {
-                self.uncount(&stalled);
-            } else {
-                self.items.push_back(stalled);
-            }
-        }
+        let dropped: Vec<_> = self.items.extract_if(.., |_, stalled| stalled.origin() == origin).collect();
+        dropped.iter().for_each(|(number, stalled)| self.uncount(*number, stalled));
     }
 
     /// Call this when `session` has moved to `owner`. Marks the session's queued requests that came from a different
     /// owner. The marked requests will fail, even if the session moves back before they are processed.
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
-        for stalled in &mut self.items {
-            if let Stalled::Forwarded(_, request) = stalled
-                && request.as_request().session == session
-            {
+        for (_, number) in self.by_session.range((session, 0)..=(session, u64::MAX)) {
+            if let Some(Stalled::Forwarded(_, request)) = self.items.get_mut(number) {
                 request.note_session_owner(owner);
             }
         }
@@ -142,5 +156,30 @@ impl StalledQueues {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.items.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::wire::op::OpCode;
+    use crate::wire::quorum::ForwardedRequest;
+
+    #[test]
+    fn each_member_has_its_own_limit_and_the_others_share_one() {
+        let (mut queues, body) = (StalledQueues::default(), Bytes::from(vec![0; MEMBER_BYTES_MAX / 8]));
+        for link in [1, 1, 1, 1, 1, 1, 1, 1, 2].map(LinkId) {
+            assert_eq!(queues.exceeded_limit(link, true), None);
+            let request = ForwardedRequest { session: SessionId(1), cxid: 1, op: OpCode::SET_DATA, body: body.clone() };
+            queues.push(Stalled::Forwarded(link, LearnerRequest::new(request, [].into(), link)));
+        }
+        assert_eq!(queues.exceeded_limit(LinkId(1), true), Some(MEMBER_BYTES_MAX));
+        assert_eq!(queues.exceeded_limit(LinkId(2), true), None);
+        assert_eq!(queues.exceeded_limit(LinkId(2), false), Some(FORWARDED_BYTES_MAX));
+        queues.forget_link(LinkId(1));
+        assert!(queues.pop_if(|_| true).is_some());
+        assert!(queues.by_session.is_empty() && queues.origins.is_empty() && queues.forwarded_bytes == 0);
     }
 }

@@ -49,8 +49,10 @@ pub(crate) struct Leading {
     proposals: Proposals,
     /// The newest committed version, used for learners' snapshots.
     committed_version: Version,
-    /// Requests that wait for log space, or for the end of a transfer.
+    /// Requests that wait for log space, for the quorum, or for the end of a transfer.
     stalled: StalledQueues,
+    /// Whether requests wait until the ZAB leader [has space](Leader::has_space) again.
+    waits_for_quorum: bool,
     /// The leader begins no transfer of its own before this time.
     next_transfer: Instant,
     /// Whether the process ends after the transfer.
@@ -93,6 +95,7 @@ impl Leading {
             proposals: Proposals::default(),
             committed_version: cx.common.pipeline_mut().create_version(),
             stalled: StalledQueues::default(),
+            waits_for_quorum: false,
             next_transfer: cx.now(),
             is_stopping: false,
             close_queue: CloseQueue::default(),
@@ -201,7 +204,7 @@ impl Leading {
 
     /// Whether any request waits for log space.
     pub(crate) fn has_stalled(&self) -> bool {
-        !self.stalled.is_empty()
+        !self.stalled.is_empty() && !self.waits_for_quorum
     }
 
     /// Whether requests wait for nothing but the log's next segment.
@@ -456,8 +459,15 @@ impl Leading {
         // the tree. A client may hold a password that was derived from the key of either version.
         let is_in_use = cx.common.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
-        while let Some(action) = self.zab.poll() {
-            self.perform(cx, action)?;
+        loop {
+            while let Some(action) = self.zab.poll() {
+                self.perform(cx, action)?;
+            }
+            if !self.waits_for_quorum || self.is_quorum_behind() {
+                break;
+            }
+            self.waits_for_quorum = false;
+            self.resume_stalled(cx)?;
         }
         if self.has_clients() {
             cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
@@ -612,6 +622,16 @@ impl Leading {
 
 /// Methods that handle client requests, both from local clients and from the learners' clients.
 impl Leading {
+    fn is_quorum_behind(&self) -> bool {
+        !self.zab.has_space() && self.is_established()
+    }
+
+    /// Whether the next request must wait, even if the log has space.
+    fn must_hold(&mut self) -> bool {
+        self.waits_for_quorum |= self.is_quorum_behind();
+        self.waits_for_quorum || self.zab.holds_requests()
+    }
+
     /// Processes a local client's request, or queues it until the log has space.
     pub(crate) fn handle_request(
         &mut self,
@@ -619,8 +639,9 @@ impl Leading {
         bodies: &Arc<Vec<u8>>,
         request: ClientRequest,
     ) -> Step {
+        let must_hold = self.must_hold();
         let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
-        if !self.zab.holds_requests() && !self.stalled.has_origin(Origin::Shards) && is_ready() {
+        if !must_hold && !self.stalled.has_origin(Origin::Shards) && is_ready() {
             return self.process_local(cx, bodies, request);
         }
         self.stalled.push(Stalled::Local(bodies.clone(), request));
@@ -633,8 +654,9 @@ impl Leading {
     /// leader cannot reject them, because a rejection travels to the learner as an error transaction. That transaction
     /// would need log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
+        let must_hold = self.must_hold();
         let is_ready = || !self.is_established() || primary::has_space_for_write(cx.common, &learner.as_request());
-        if !self.zab.holds_requests() && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
+        if !must_hold && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
         // Check now whether the session has moved to another server, because the request must then fail. Checking only
@@ -644,31 +666,32 @@ impl Leading {
             learner.note_session_owner(owner);
         }
         self.stalled.push(Stalled::Forwarded(link, learner));
-        if self.stalled.is_over_limit() {
+        let has_own_limit = self.zab.non_member(link).is_none() && !cx.common.pipeline().is_memory_low();
+        if let Some(max_bytes) = self.stalled.exceeded_limit(link, has_own_limit) {
+            cx.common.count(Counter::ConnectionsShed, 1);
             let peer = self.links.peer(link);
             tracing::warn!(
                 target: "ensemble",
-                ?link, ?peer,
+                ?link, ?peer, max_bytes,
                 "too many requests from learners are queued on this leader, closing learner connection; check whether \
-                 this leader's disk is full or slow"
+                 a disk is full or slow, or this leader's memory is low"
             );
             self.close_link(cx.common, link);
         }
         Ok(())
     }
 
-    /// Resumes the stalled requests after the log core has reported how much space it has.
+    /// Resumes the stalled requests as far as the log and the ZAB leader have space.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
         self.close_queue.retry();
-        if self.zab.holds_requests() {
-            return Ok(());
-        }
         let is_established = self.is_established();
-        while let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
-            _ if !is_established => true,
-            Stalled::Local(bodies, request) => primary::can_handle_now(cx.common, bodies, request),
-            Stalled::Forwarded(_, learner) => primary::has_space_for_write(cx.common, &learner.as_request()),
-        }) {
+        while !self.must_hold()
+            && let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
+                _ if !is_established => true,
+                Stalled::Local(bodies, request) => primary::can_handle_now(cx.common, bodies, request),
+                Stalled::Forwarded(_, learner) => primary::has_space_for_write(cx.common, &learner.as_request()),
+            })
+        {
             match stalled {
                 Stalled::Local(bodies, request) => self.process_local(cx, &bodies, request)?,
                 Stalled::Forwarded(link, learner) => self.process_forwarded(cx, link, &learner)?,
@@ -685,6 +708,7 @@ impl Leading {
         }
         match request {
             ClientRequest::Connect(connect) if lacks_space_to_move(cx.common, connect.session) => {
+                cx.common.count(Counter::ConnectionsShed, 1);
                 cx.common.reply(connect.connection, ReplyKind::Close);
             }
             ClientRequest::Connect(connect) => {
