@@ -12,9 +12,7 @@ use zoo_core::replica::message::ConnectionId;
 use super::status_reports::StatusReports;
 use crate::admin::FourLetterCommand;
 
-/// Maximum number of waiting connections per shard. Further ones are rejected.
-const WAITERS_MAX: usize = 64;
-
+/// Each connection waits for at most one command, so the limits on connections also bound the waiters.
 #[derive(Default)]
 pub(crate) struct CommandWaiters {
     /// The four-letter commands that are running now. The key is the ticket, a number that identifies the run. The
@@ -22,7 +20,7 @@ pub(crate) struct CommandWaiters {
     /// connections have closed.
     begun: BTreeMap<u32, (FourLetterCommand, Vec<ConnectionId>)>,
     /// Connections that wait for the next run of a four-letter command, each with its command.
-    waiting: Vec<(FourLetterCommand, ConnectionId)>,
+    waiting: BTreeMap<ConnectionId, FourLetterCommand>,
     /// Queries from the HTTP interfaces, by ticket. This map needs no size limit, because the HTTP interfaces limit
     /// their own queries.
     inspections: BTreeMap<u32, (FourLetterCommand, oneshot::Sender<StatusReports>)>,
@@ -30,14 +28,9 @@ pub(crate) struct CommandWaiters {
 }
 
 impl CommandWaiters {
-    /// Queues a connection's four-letter command. Returns `false` if too many commands are already waiting.
-    pub(crate) fn add(&mut self, command: FourLetterCommand, connection: ConnectionId) -> bool {
-        let begun: usize = self.begun.values().map(|(_, waiters)| waiters.len()).sum();
-        let has_space = begun + self.waiting.len() < WAITERS_MAX;
-        if has_space {
-            self.waiting.push((command, connection));
-        }
-        has_space
+    /// Queues a connection's four-letter command.
+    pub(crate) fn add(&mut self, command: FourLetterCommand, connection: ConnectionId) {
+        self.waiting.insert(connection, command);
     }
 
     /// Starts one run of `command` for all connections that wait for it. Returns the number (ticket) that identifies
@@ -46,14 +39,12 @@ impl CommandWaiters {
         if self.begun.values().any(|(begun, _)| *begun == command) {
             return None;
         }
-        let waiting = std::mem::take(&mut self.waiting);
-        let (own, others): (Vec<_>, _) = waiting.into_iter().partition(|(asked, _)| *asked == command);
-        self.waiting = others;
+        let own: Vec<_> = self.waiting.extract_if(.., |_, asked| *asked == command).map(|(id, _)| id).collect();
         if own.is_empty() {
             return None;
         }
         let ticket = self.new_ticket();
-        self.begun.insert(ticket, (command, own.into_iter().map(|(_, connection)| connection).collect()));
+        self.begun.insert(ticket, (command, own));
         Some(ticket)
     }
 
@@ -96,11 +87,9 @@ impl CommandWaiters {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection. If its four-letter command has already started, the command still counts as
-    /// running. Otherwise a client could reconnect repeatedly to bypass the limit of one run per command at a time.
+    /// Removes a closed connection, unless its command has already started. The shard drops the output in that case.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
-        self.waiting.retain(|(_, waiter)| *waiter != connection);
-        self.begun.values_mut().for_each(|(_, waiters)| waiters.retain(|waiter| *waiter != connection));
+        self.waiting.remove(&connection);
     }
 }
 
@@ -116,13 +105,13 @@ mod tests {
     fn clients_that_ask_during_a_running_command_share_the_next_response() {
         let mut waiters = CommandWaiters::default();
         assert_eq!(waiters.begin(FourLetterCommand::Stat), None, "no client is waiting");
-        assert!(waiters.add(FourLetterCommand::Stat, waiter(0)));
+        waiters.add(FourLetterCommand::Stat, waiter(0));
         let first = waiters.begin(FourLetterCommand::Stat).expect("a client is waiting");
-        for slot in 1..=50 {
-            assert!(waiters.add(FourLetterCommand::Stat, waiter(slot)));
+        for slot in 1..=500 {
+            waiters.add(FourLetterCommand::Stat, waiter(slot));
             assert_eq!(waiters.begin(FourLetterCommand::Stat), None, "a command runs only once at a time");
         }
-        assert!(waiters.add(FourLetterCommand::Cons, waiter(51)));
+        waiters.add(FourLetterCommand::Cons, waiter(501));
         let other = waiters.begin(FourLetterCommand::Cons).expect("a different command can start");
         waiters.forget(waiter(0));
         waiters.forget(waiter(7));
@@ -131,24 +120,14 @@ mod tests {
             Some(FourLetterCommand::Stat),
             "the command keeps running after its client has left"
         );
-        assert_eq!(waiters.end(first), Some((FourLetterCommand::Stat, Vec::new())));
+        assert_eq!(waiters.end(first), Some((FourLetterCommand::Stat, vec![waiter(0)])));
         let second = waiters.begin(FourLetterCommand::Stat).expect("many clients are waiting");
-        let shared: Vec<_> = (1..=50).filter(|slot| *slot != 7).map(waiter).collect();
+        let shared: Vec<_> = (1..=500).filter(|slot| *slot != 7).map(waiter).collect();
         assert_eq!(waiters.end(second), Some((FourLetterCommand::Stat, shared)));
-        assert_eq!(waiters.end(other), Some((FourLetterCommand::Cons, vec![waiter(51)])));
+        assert_eq!(waiters.end(other), Some((FourLetterCommand::Cons, vec![waiter(501)])));
         assert_eq!(
             (waiters.end(other), waiters.command(other), waiters.begin(FourLetterCommand::Stat)),
             (None, None, None)
         );
-    }
-
-    #[test]
-    fn clients_beyond_the_waiting_limit_are_rejected() {
-        let mut waiters = CommandWaiters::default();
-        assert!((0..WAITERS_MAX as u32).all(|slot| waiters.add(FourLetterCommand::Dump, waiter(slot))));
-        assert!(waiters.begin(FourLetterCommand::Dump).is_some());
-        assert!(!waiters.add(FourLetterCommand::Dump, waiter(1000)));
-        waiters.forget(waiter(3));
-        assert!(waiters.add(FourLetterCommand::Dump, waiter(1000)));
     }
 }

@@ -5,10 +5,7 @@ use std::collections::VecDeque;
 use crate::monitor::query::{Query, QueryResult, ShardPart};
 use crate::server::shard::ToShardInbox;
 
-/// The maximum number of queries that may wait for answers from the shards. If another query arrives, the oldest one is
-/// dropped. The client that sent the dropped query gets no response, and its connection times out.
-const PENDING_MAX: usize = 4096;
-
+/// The queries need no limit here. A shard runs each command once at a time, and the HTTP interfaces limit their own.
 pub(super) struct Queries {
     shards: usize,
     /// The unfinished queries, each with the answers that have arrived so far.
@@ -24,9 +21,6 @@ impl Queries {
 
     /// Asks every shard for its data.
     pub(super) fn start(&mut self, query: Query) {
-        if self.pending.len() == PENDING_MAX {
-            self.pending.pop_front();
-        }
         self.pending.push_back((query, Vec::new()));
         self.messages.extend((0..self.shards).map(|shard| (shard, ToShardInbox::Query(query))));
     }

@@ -87,10 +87,7 @@ impl Host {
             reply(shard, id, &text.into());
             return;
         }
-        if !self.waiters.borrow_mut().add(command, id) {
-            reply(shard, id, &Bytes::new());
-            return;
-        }
+        self.waiters.borrow_mut().add(command, id);
         self.begin_command(shard, command);
     }
 
